@@ -136,7 +136,7 @@ class Settings:
     max_key_bytes: int = MAX_KEY_BYTES
     max_sessions: int = 10_000
     workers: int | None = None
-    """The number of frontend processes. None selects a default from the cores and memory."""
+    """The value of ``--workers``, if given. It has no effect other than a warning."""
     snapshot_entries: int = 10_000
     snapshot_bytes: int = 64 << 20
     snapshot_rate: int = 0  # bytes per second; 0: no limit

@@ -1,4 +1,4 @@
-"""The client API: HTTP routes, the Gunicorn server and its frontend processes.
+"""The client API: HTTP routes and the Gunicorn server.
 
 The caller's duties, in order
 =============================
@@ -34,9 +34,6 @@ With ``--secure`` every handler gets a store that authorizes each key, range and
 current caller (``auth/authorized_store.py``). A route's own requirement is listed in
 :mod:`anchor.security.access_policy`; a route that is not listed there is denied.
 
-With ``--workers``, other processes run the same dispatcher and forward their requests to this one
-(:mod:`anchor.api.frontend`).
-
 The files
 =========
 
@@ -49,10 +46,8 @@ The files
 ``limits.py``        the limits on what a client may use
 ``admin/``           membership, users, health, metrics, events and backups
 ``auth/``            authentication, authorization and the audit log
-``frontend/``        frontend processes
 ``history/``         the log, the diff and points in history
 ``http/``            request parsing and response encoding
-``ipc/``             messages and connection hand-offs between processes
 ``kv/``              keys, listings, transactions, locks and watches
 ``net/``             connections, deadlines, TLS and memory budgets
 ``openapi/``         the OpenAPI document, which must describe every route

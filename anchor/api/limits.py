@@ -48,20 +48,6 @@ class Limits:
         """The limit on concurrent watches, which leaves connections for other requests."""
         return self.max_connections * 3 // 4
 
-    def shared_by(self, processes: int) -> Limits:
-        """Return the limits for one of several processes that divide the memory budgets.
-
-        Each process can hold at least two maximum-size values, so that large writes can overlap.
-        """
-        import dataclasses  # noqa: PLC0415 - only needed with frontends
-
-        min_bytes = 2 * self.max_value_bytes
-        return dataclasses.replace(
-            self,
-            max_bodies_bytes=max(self.max_bodies_bytes // processes, min_bytes),
-            max_responses_bytes=max(self.max_responses_bytes // processes, min_bytes),
-        )
-
     @classmethod
     def from_settings(cls, settings: Settings) -> Limits:
         """Return the limits from a node's settings, with defaults for the rest."""

@@ -21,7 +21,6 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli import preflight
-from anchor.cli.config.default_workers import worker_count
 from anchor.cli.config.options import SUPERVISED_VARIABLE
 from anchor.cli.help import program_name
 from anchor.cli.logs import color_enabled
@@ -84,7 +83,6 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
         "request-timeout": f"{node.request_timeout_ms}ms",
         "max-value-bytes": f"{node.max_value_bytes}B",
         "max-sessions": node.max_sessions,
-        "workers": worker_count(node, len(peers) + 1),
         "snapshot-entries": node.snapshot_entries,
         "snapshot-bytes": node.snapshot_bytes,
         "snapshot-rate": node.snapshot_rate,
@@ -97,6 +95,8 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
         "log-level": node.log_level,
         "log-format": "json" if node.log_format == "json" else "text",
     }
+    if node.workers is not None:
+        flags["workers"] = node.workers
     if node.allow_origins:
         flags["allow-origin"] = ",".join(node.allow_origins)
     if node.no_ui:

@@ -9,7 +9,6 @@ import errno
 import fcntl
 import os
 import socket
-import sys
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -208,12 +207,6 @@ def _create_witness_directory(settings: Settings) -> None:
         except OSError as error:
             problem = f"cannot create the directory: {error.strerror}"
             raise StartError(f"--witness {directory}: {problem}. Choose another.") from None
-
-
-def check_workers(count: int | None, platform: str = sys.platform) -> None:
-    """Check that the platform can pass connections between processes, if workers are requested."""
-    if count and platform != "linux":
-        raise StartError("--workers: requires Linux. Remove the option.")
 
 
 def check_clock(

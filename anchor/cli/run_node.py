@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, NoReturn
 
 from anchor.cli import logs, preflight
 from anchor.cli.config import address_checks
-from anchor.cli.config.default_workers import worker_count
 from anchor.cli.parse.launch import describe_launch
 from anchor.cli.preflight import StartError
 from anchor.cli.process import sanitize
@@ -53,7 +52,6 @@ def run(plan: RunNode) -> int:
     preflight.check_s3_variables(settings, os.environ)
     preflight.check_witness_files(settings)
     preflight.check_clock()
-    preflight.check_workers(settings.workers)
     preflight.check_directory(settings.directory)
     retry_seconds = preflight.wait_for_directory_lock(settings.directory)
     preflight.check_port_free(settings.host, settings.port, "--port", retry_seconds)
@@ -62,6 +60,8 @@ def run(plan: RunNode) -> int:
         _log.warning("%s", listen_warning)
     if access_warning := address_checks.open_access_warning(listener.getsockname()[0], settings):
         _log.warning("%s", access_warning)
+    if settings.workers is not None:
+        _log.warning("--workers has no effect: one process serves all requests. Remove the option.")
     _log.info(
         "starting anchor %s: client URL %s://%s, peer address %s, data directory %s",
         VERSION,
@@ -72,7 +72,6 @@ def run(plan: RunNode) -> int:
     )
     sanitize.clean_environment()
 
-    from anchor.api.frontend.arbiter import arbiter_for
     from anchor.api.limits import Limits
     from anchor.api.server import application
 
@@ -84,8 +83,8 @@ def run(plan: RunNode) -> int:
             _origin_policy(settings, credentials),
             has_console=not settings.no_ui,
         )
-        limits, arbiter = Limits.from_settings(settings), arbiter_for(worker_count(settings))
-        status = application.serve(limits, starter, listener, directory, security, arbiter)
+        limits = Limits.from_settings(settings)
+        status = application.serve(limits, starter, listener, directory, security)
     if status == DISK_FULL_EXIT_CODE:
         _restart_when_space_is_free(settings, manager)
     return status

@@ -244,21 +244,17 @@ class WriteQueue:
             batch.keys |= keys
         batch.add(command, None, waiter, author)
 
-    def add_batch(
-        self, commands: list[bytes], waiter: Pending, authors: Sequence[bytes] = ()
-    ) -> None:
+    def add_batch(self, commands: list[bytes], waiter: Pending, author: bytes = b"") -> None:
         """Queue the commands as one batch, whose waiter gets the BatchOutcome. Raises Overloaded.
 
         Two writes of one key in the batch share an index; the caller must separate them if that
-        matters. ``authors`` has a tag for each command, or one for all.
+        matters.
         """
         sizes = [*map(len, commands)]
         is_bulk = max(sizes, default=0) >= BULK_BYTES
-        if len(authors) not in (0, 1, len(commands)):
-            raise ValueError(f"{len(commands)} commands cannot have {len(authors)} authors")
-        size_bytes = sum(sizes) + sum(map(len, authors))
+        size_bytes = sum(sizes) + len(author)
         self._reserve(size_bytes, is_bulk=is_bulk)
-        batch = Batch(is_bulk, commands, [*authors], _EVERY_KEY, [waiter], size_bytes)
+        batch = Batch(is_bulk, commands, [author], _EVERY_KEY, [waiter], size_bytes)
         batch.has_single_waiter = True
         self._lane_of(batch).append(batch)
 

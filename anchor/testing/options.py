@@ -22,7 +22,7 @@ _UNSUPPORTED = {
     "--config": "pass the file's options as flags",
     "--tui": "run `anchor.pyz dashboard` against the node",
 }
-_DEFAULTS = {"--workers": "0", "--log-format": "text"}
+_DEFAULTS = {"--log-format": "text"}
 _MAX_PORT = 65535
 _TLS_FLAGS = {"--secure", "--tls-cert", "--cert-file"}
 

@@ -168,7 +168,7 @@ class Supervisor:
         code = process.wait()
         with contextlib.suppress(ChildProcessError):
             while True:
-                os.waitpid(-process.pid, 0)  # as a subreaper, this process inherits the workers
+                os.waitpid(-process.pid, 0)  # as a subreaper, this process inherits the worker
         self._reader.join(1.0)
         self._process, self._is_paused = None, False
         self._ending = f"exited with status {code}" if code >= 0 else f"got signal {-code}"

@@ -39,7 +39,7 @@ from anchor.node.reads.history import HistoryView
 from anchor.node.reads.listing import ReadPosition, page_of_locks, select_page
 from anchor.node.reads.sessions import sessions_from
 from anchor.node.reads.snapshot import read_at_once
-from anchor.node.requests.request import Read, ReadGroup, Txn, Write, WriteAll
+from anchor.node.requests.request import Read, Txn, Write, WriteAll
 from anchor.node.watch.fan_out import WatchHub
 from anchor.raft import Configuration
 from anchor.raft.entry import Entry
@@ -187,13 +187,7 @@ class FakeStore:
             return self.write(*request[:-1])
         if isinstance(request, Txn):
             return self.transact(*request[:-1])
-        if isinstance(request, WriteAll):
-            return SimpleNamespace(revision=self.write_all(*request[:-1]))
-        if isinstance(request, ReadGroup):
-            for key in request.keys:
-                self.read(key, request.consistency, request.timeout_seconds)
-            return self.machine.get_records(request.keys), self.revision
-        return None  # a WriteGroup must be split
+        return SimpleNamespace(revision=self.write_all(*request[:-1]))
 
     def write(
         self, command: bytes, key: bytes | None, timeout_seconds: float

@@ -25,7 +25,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Self
 
 from anchor.system import gc_tuning
-from tests import detours
 from tests.cluster.forking import can_fork, fork_with_pipes
 from tests.cluster.processes import children_of
 from tests.waiting import eventually
@@ -37,8 +36,6 @@ if TYPE_CHECKING:
 
 ROOT = Path(__file__).parents[2]
 SLEEPS = "the store sleeps"
-FRONTEND_ENVIRON = {"TEST_FRONTS": "2", detours.VARIABLE: "1"}
-"""The environment for a server with frontends that keep all clients."""
 START_SECONDS = 60.0  # generous: the machine may be busy with other tests
 _HEADERS_END = b"\r\n\r\n"
 
@@ -257,7 +254,6 @@ def _start_node() -> Store:
 
 def main() -> int:
     """Serve."""
-    from anchor.api.frontend.arbiter import arbiter_for  # noqa: PLC0415
     from anchor.api.limits import Limits  # noqa: PLC0415
     from anchor.api.server.application import ClientSecurity, serve  # noqa: PLC0415
 
@@ -279,12 +275,9 @@ def main() -> int:
         credentials = Credentials(files_in(Path(directory)), "node1")
         is_permissive = "TEST_PERMISSIVE" in os.environ
         tls_acceptor = TlsAcceptor(credentials, "a.example:1", is_permissive=is_permissive)
-    if detours.VARIABLE in os.environ:
-        detours.have_all()
     limits = Limits(**json.loads(sys.argv[1]))
-    arbiter = arbiter_for(int(os.environ.get("TEST_FRONTS", "0")))
     return serve(
-        limits, _start_node, listener, security=ClientSecurity(tls_acceptor), arbiter=arbiter
+        limits, _start_node, listener, security=ClientSecurity(tls_acceptor)
     )
 
 

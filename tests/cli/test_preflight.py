@@ -197,13 +197,6 @@ def test_permissions_are_checked_where_o_tmpfile_is_unsupported(
         preflight.check_directory(tmp_path)
 
 
-def test_frontend_processes_require_linux() -> None:
-    preflight.check_workers(2, "linux")
-    preflight.check_workers(0, "darwin")
-    with pytest.raises(StartError, match=r"--workers: requires Linux\. Remove the option\."):
-        preflight.check_workers(2, "darwin")
-
-
 def test_stopped_clock_is_an_error() -> None:
     with pytest.raises(StartError, match="does not advance"):
         preflight.check_clock(lambda: 1.0, lambda _: None)

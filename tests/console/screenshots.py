@@ -67,7 +67,7 @@ def main():
         tempfile.TemporaryDirectory() as directory,
         redirect_stdout(io.StringIO()),
     ):  # the nodes' logs
-        os.environ |= {"XDG_CONFIG_HOME": directory, "ANCHOR_WORKERS": "0"}
+        os.environ |= {"XDG_CONFIG_HOME": directory}
         with cluster_with_tokens(Path(directory), 3) as cluster, running_browser() as browser:
             if arguments.only != "full":
                 capture(browser, cluster.nodes[0], "empty", arguments)

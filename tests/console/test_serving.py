@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from playwright.sync_api import expect
 
-from tests import detours
 from tests.cluster.processes import running_cluster
 from tests.console.tabs import origin
 
@@ -79,9 +78,8 @@ def test_the_page_cannot_turn_text_into_markup(tabs, cluster):
     tabs.problems.clear()
 
 
-def test_no_ui_turns_the_console_off_and_values_stay_inert(tmp_path, monkeypatch):
-    monkeypatch.setenv(detours.VARIABLE, "1")  # a frontend serves even a lone client
-    with running_cluster(tmp_path, 1, "--no-ui", "--workers=1") as cluster:
+def test_no_ui_turns_the_console_off_and_values_stay_inert(tmp_path):
+    with running_cluster(tmp_path, 1, "--no-ui") as cluster:
         node = cluster.nodes[0]
         browser = {"Accept": "text/html", "Accept-Language": "en"}
         for path in ("/ui", "/ui/", "/ui/main.js"):

@@ -23,7 +23,6 @@ TARGETS = {
     "credentials": "certificates, tokens, access records and TLS hellos",
     "etcd_snapshots": "etcd snapshots and their restore",
     "files": "data directories with one damaged file",
-    "frontends": "HTTP requests to nodes with and without frontends",
     "grpc_api": "HTTP/2 and gRPC from etcd clients, at a real server",
     "handshakes": "the first bytes of a connection, with or without TLS",
     "imports": "files of other tools, for import",
@@ -41,7 +40,6 @@ TARGETS = {
 ALIASES = {
     "door": "grpc_api",
     "foreign": "imports",
-    "fronts": "frontends",
     "hellos": "handshakes",
     "papers": "credentials",
     "slander": "stale_messages",

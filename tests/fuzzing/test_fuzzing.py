@@ -18,7 +18,6 @@ INPUTS = {
     "credentials": 300,
     "etcd_snapshots": 30,
     "files": 40,
-    "frontends": 100,
     "grpc_api": 200,
     "imports": 500,
     "member": 200,

@@ -186,13 +186,13 @@ def test_both_distributions_work_with_the_oldest_dependencies(tmp_path, s3):
 
 
 def check_secure_cluster(new: Environment) -> None:
-    """Use three nodes with TLS and frontend processes over HTTP, gRPC and the dashboard."""
+    """Use three nodes with TLS over HTTP, gRPC and the dashboard."""
     anchor, secure = str(new.directory / "venv/bin/anchor"), new.directory / "secure"
     nodes = " ".join(f"--node node{number}=localhost" for number in (1, 2, 3))
     new.shell(f"anchor secure new {secure} {nodes}")
     base = consecutive_ports(3)
     port = base + HTTP_PORT_OFFSET
-    flags = ["--cluster=3", f"--port={base}", "--workers=1", f"--secure={secure}"]
+    flags = ["--cluster=3", f"--port={base}", f"--secure={secure}"]
     with ExitStack() as cleanup:
         cleanup.callback(lambda: print(smoke.logs(new.directory)))
         command = ["env", "-u", "PYTHONPATH", anchor, *flags]

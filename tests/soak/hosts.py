@@ -28,7 +28,6 @@ HANG_TIMEOUT_SECONDS = 120.0
 DISK_MIB = 256
 SHIMS = ("own_address", "fsync_faults", "clock_jumps")
 FIRST_HOLDER = 101  # address number; nodes start at 1
-FRONTEND_COUNTS = (0, 1, 2)  # frontends per host, repeating
 TIMEOUT_FLAGS = (
     "--election-timeout", "500ms", "--heartbeat", "50ms",  # short timeouts keep rounds short
     "--request-timeout", "2s",
@@ -49,13 +48,11 @@ class Host(NodeProcess):
         directory: Path,
         peers: list[str],
         address: str,
-        frontends: int,
         flags: tuple[str, ...] = FLAGS,
     ) -> None:
         # All nodes have the same flags, whether they bootstrap the cluster or join it.
-        flags = (*flags, "--bootstrap-expect", str(len(peers)), "--workers", str(frontends))
+        flags = (*flags, "--bootstrap-expect", str(len(peers)))
         super().__init__(directory.name, ports, directory, peers, *flags, host=address)
-        self.frontends = frontends
         self.disk = None if unavailable_reason() else Disk(directory, self.disk_mib)
         self.clock = HostClock(directory.with_suffix(".clock"), 0)
         self._is_new = False  # the disk was wiped, and the node has not been seen running since
@@ -79,15 +76,6 @@ class Host(NodeProcess):
     def main_process(self) -> int:
         """Wait for the node's main process and return its ID."""
         return eventually("the node has started", self._children, HANG_TIMEOUT_SECONDS)[0]
-
-    def frontend_processes(self) -> list[int]:
-        """Wait for all frontends and return their process IDs."""
-
-        def all_running() -> list[int] | None:
-            frontends = self._children()[1:]
-            return frontends if len(frontends) == self.frontends else None
-
-        return eventually("all frontends are running", all_running, HANG_TIMEOUT_SECONDS)
 
     def kill(self) -> None:
         """Kill the node. Fail if it has already exited, which must not go unnoticed."""
@@ -178,8 +166,7 @@ class Hosts:
         self, number: int, ports: tuple[int, int], peers: list[str], address: str
     ) -> Host:
         directory = self.directory / f"node{number + 1}"
-        frontends = FRONTEND_COUNTS[number % len(FRONTEND_COUNTS)]
-        return Host(ports, directory, peers, address, frontends, self._flags)
+        return Host(ports, directory, peers, address, self._flags)
 
     def _start(self) -> None:
         self.cluster.start(HANG_TIMEOUT_SECONDS)

@@ -39,14 +39,9 @@ FAULTS = {
     "crashes": [
         "kill -9 of the leader",
         "kill -9 of all",
+        "kill -9 of a main process",
         "power cut of the leader",
         "power cut of all",
-    ],
-    "frontends": [
-        "kill -9 of a frontend",
-        "kill -9 of all frontends",
-        "pause of a frontend",
-        "kill -9 of a main process",
     ],
     "disks": ["slow fsync of the leader", "failing fsync of one", "replacement of one"],
     "full-disk": ["full disk of the leader"],

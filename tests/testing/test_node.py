@@ -172,7 +172,7 @@ def test_a_missing_server_says_how_to_get_one(tmp_path):
         (lambda: Node(binary="missing.pyz"), ServerError, "missing.pyz does not exist"),
         (lambda: Cluster(binary=__file__), ServerError, "is not an executable file"),
         (lambda: Node(flags="--learner"), TypeError, "must be a list of strings"),
-        (lambda: Node(flags=["--workers", 2]), TypeError, "must be a list of strings"),
+        (lambda: Node(flags=["--max-sessions", 2]), TypeError, "must be a list of strings"),
         (lambda: Node(flags=["--dir=x"]), ValueError, "set by the argument directory"),
         (lambda: Node(directory="x", peers=["a:1"]), ValueError, "needs a port"),
         (lambda: Node(directory=""), ValueError, "directory is empty"),

@@ -65,11 +65,6 @@ class MetricsResource:
         counters = self._counters
         yield family("http_requests_total", counters.totals())
         yield family("http_refusals_total", self._denials)
-        if counters.shared is not None:
-            frontends = enumerate(counters.shared.frontends, 1)
-            yield family(
-                "front_cpu_seconds_total", {str(i): row.cpu_seconds for i, row in frontends}
-            )
         yield family("http_connections", len(counters.connections or ()))
         yield family("http_event_listeners", self._subscribers.count)
 

@@ -69,10 +69,7 @@ ReadOptions: TypeAlias = "tuple[ReadConditions | None, bool, Consistency]"
 """How to respond to a read: its conditions, whether as JSON, and its consistency."""
 
 Encoder: TypeAlias = "Callable[[Any], Response]"
-"""Converts the outcome of a request, a result or an exception, to a response.
-
-It raises only in a frontend, and only ``NeedsMainProcess``.
-"""
+"""Converts the outcome of a request, a result or an exception, to a response. Never raises."""
 
 
 class SingleKeyHandler:

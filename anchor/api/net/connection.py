@@ -83,7 +83,6 @@ class Connection:
         "sock",
         "status",
         "submitted_at",
-        "swept_request_count",
         "trace",
         "user",
     )
@@ -105,7 +104,7 @@ class Connection:
         self.body_bytes = 0  # reserved for a large request body
         self.reserved_bytes = 0  # reserved for a large response
         self.last_sent_at = NEVER  # when the client last accepted part of a large response
-        self.request_count = self.swept_request_count = 0  # now, and at the last sweep
+        self.request_count = 0
         self.is_tls = False
         self.in_callback = False  # a callback is serving the request while the greenlet sleeps
         self.submitted_at = 0.0  # when that request arrived, on the monotonic clock

@@ -1,4 +1,4 @@
-"""What the connections of a process share: limits, a clock, memory budgets and I/O batches.
+"""What all client connections share: limits, a clock, memory budgets and I/O batches.
 
 Readable connections are read first, and their requests are handled together afterwards. Alternating
 between the kernel, OpenSSL and the handlers evicts each one from the CPU caches: with TLS and 64
@@ -34,7 +34,7 @@ class Receiver(Protocol):
 
 
 class ConnectionContext:
-    """What the client connections of a process share: limits, memory budgets and I/O queues.
+    """What all client connections share: limits, memory budgets and I/O queues.
 
     ``now`` is the clock for deadlines, which a subclass advances every ``SWEEP_SECONDS``.
     """

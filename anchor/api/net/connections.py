@@ -30,7 +30,7 @@ _CROWDED_SHARE = 0.75  # of max_connections; above it, idle connections are clos
 
 
 class Connections(ConnectionContext):
-    """All open connections of a process."""
+    """All open client connections."""
 
     def __init__(self, limits: Limits) -> None:
         super().__init__(limits)

@@ -22,8 +22,7 @@ HTTP2_PREFIX = b"PRI *"  # RFC 9113 §3.4 and §11.6: no HTTP/1.1 request starts
 _OPTIONS = {"TCP_NODELAY": 1, "TCP_KEEPIDLE": 60, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
 
 
-def enable_tcp_keepalive(sock: socket.socket) -> None:
-    """Enable TCP keepalive on a socket."""
+def _enable_tcp_keepalive(sock: socket.socket) -> None:
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in _OPTIONS.items():
         if hasattr(socket, name):  # not every platform has all of them
@@ -58,9 +57,7 @@ class GrpcSocket:
         self.socket = connection.raw
         self.user, self.host = connection.user, connection.host
         self.flush_soon = self._connections.flush_soon
-        # otherwise a frontend holds the TCP connection
-        if connection.sock.family != socket.AF_UNIX:
-            enable_tcp_keepalive(connection.sock)
+        _enable_tcp_keepalive(connection.sock)
         self.mark_idle()
 
     def mark_idle(self) -> None:
@@ -72,7 +69,6 @@ class GrpcSocket:
     def mark_busy(self) -> None:
         """Clear the idle timeout; each call has its own deadline."""
         connection = self._connection
-        connection.request_count += 1
         connection.serving = True
         if not connection.sending:
             connection.deadline = NEVER

@@ -13,12 +13,9 @@ from anchor.api.http.key_path import KEY_ROUTE
 from anchor.etcd.errors import Code
 
 if TYPE_CHECKING:
-    from collections.abc import MutableSequence
-
     import falcon
 
     from anchor.api.net.connections import Connections
-    from anchor.api.net.shared_counters import SharedCounters
     from anchor.api.net.watch_limit import WatchLimit
     from anchor.etcd.grpc import GrpcServer
 
@@ -26,15 +23,14 @@ NO_ROUTE = "none"  # unknown path, unsupported method or malformed request
 
 
 class RequestCounters:
-    """The counters of one worker. Also the Falcon middleware that counts Falcon's responses."""
+    """The counters of a node. Also the Falcon middleware that counts Falcon's responses."""
 
     def __init__(self) -> None:
-        self.by_status: MutableSequence[int] = [0] * 600  # single-key fast path
+        self.by_status = [0] * 600  # single-key fast path
         self._by_route: Counter[tuple[str, int]] = Counter()
         self.connections: Connections | None = None
         self.grpc_server: GrpcServer | None = None
         self.watch_limit: WatchLimit | None = None  # counts the watch streams of all APIs
-        self.shared: SharedCounters | None = None  # the counters of the frontends
 
     def record(self, route: str, status: int) -> None:
         self._by_route[route, status] += 1
@@ -53,8 +49,6 @@ class RequestCounters:
         from anchor.etcd.gateway import http_status  # noqa: PLC0415 - keeps the parent process small
 
         counts = Counter({(KEY_ROUTE, i): count for i, count in enumerate(self.by_status) if count})
-        for row in () if self.shared is None else self.shared.frontends:
-            counts += Counter({(KEY_ROUTE, i): n for i, n in enumerate(row.by_status) if n})
         if self.grpc_server is not None:
             for path, code, count in self.grpc_server.status_counts():
                 if code is not Code.CANCELLED:  # the client got no response

@@ -25,13 +25,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.http.origin_policy import OriginPolicy
-    from anchor.api.ipc.process_table import FrontendTable
     from anchor.api.limits import Limits
-    from anchor.api.net.shared_counters import SharedCounters
     from anchor.api.net.tls_accept import TlsAcceptor
     from anchor.api.store import Store
     from anchor.etcd.methods import Service
-    from anchor.node.diagnostics.slow.log import SlowLog
 
 _log = logging.getLogger("anchor.api")
 
@@ -54,25 +51,23 @@ class ClientSecurity(NamedTuple):
     has_console: bool = True
 
 
-def serve(  # noqa: PLR0913, PLR0917 - the settings of the command line
+def serve(
     limits: Limits,
     start_node: Callable[[], Store],
     listener: socket.socket,
     directory: str = "",
     security: ClientSecurity | None = None,
-    arbiter: Callable[[NodeApplication], NodeArbiter] = NodeArbiter,
 ) -> int:
     """Serve until stopped and return the exit status. Takes ownership of the bound socket.
 
-    ``directory`` must be writable; it is the last resort for temporary files. ``arbiter`` creates
-    the parent process; that of :mod:`anchor.api.frontend` adds frontend processes.
+    ``directory`` must be writable; it is the last resort for temporary files.
     """
     limits = raise_file_limit(limits)
     application = NodeApplication(
         limits, start_node, listener, directory, security or ClientSecurity()
     )
     try:
-        arbiter(application).run()
+        NodeArbiter(application).run()
     except SystemExit as exit_error:
         return exit_error.code if isinstance(exit_error.code, int) else 1
     return 0
@@ -108,8 +103,6 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
 
     context: ServerContext
     etcd: Service
-    slow_log: SlowLog
-    frontends: FrontendTable | None = None
 
     def __init__(
         self,
@@ -125,18 +118,6 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
         self._listener = listener
         self._directory = directory
         super().__init__()
-
-    def add_frontends(self, frontends: FrontendTable) -> None:
-        """Add frontend processes to the worker that hosts the node."""
-        self.frontends = frontends
-        self.cfg.set("workers", 1 + frontends.count)
-        self.cfg.set("worker_class", "anchor.api.frontend.workers.MainWorker")
-
-    @property
-    def shared_counters(self) -> SharedCounters:
-        """The counters that the node shares with its frontend processes."""
-        assert self.frontends is not None  # noqa: S101 - narrows the type
-        return self.frontends.shared_counters
 
     def load_config(self) -> None:
         """Set every relevant option explicitly, so that no environment variable changes it."""
@@ -169,9 +150,9 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
         key_values = SingleKeyHandler(store, limits)
         gateway = UnaryGateway(self.etcd, key_values.error_response, store.load_meter)
         load = HttpLoad(store.load_meter)
-        self.slow_log = SlowLog(limits.slow_threshold)
-        store.inspection.register(TOPIC, self.slow_log.report)
-        recorder = SlowRecorder(limits.slow_threshold, self.slow_log)
+        slow_log = SlowLog(limits.slow_threshold)
+        store.inspection.register(TOPIC, slow_log.report)
+        recorder = SlowRecorder(limits.slow_threshold, slow_log)
         tls = self.security.tls_acceptor
         self.context = ServerContext(
             store, authorizer, tls, key_values, gateway, counters, load, recorder

@@ -21,7 +21,7 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
     """Gunicorn's parent process. It starts one worker and never restarts it."""
 
     def __init__(self, app: BaseApplication) -> None:
-        self.is_stopping = False
+        self._is_stopping = False
         self._survives_hangup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
         super().__init__(app)
 
@@ -39,21 +39,21 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
         return pid
 
     def reap_workers(self) -> None:
-        """Collect the exit status of the workers that have exited."""
+        """Collect the worker's exit status, if it has exited."""
         for pid in list(self.WORKERS):
             with contextlib.suppress(ChildProcessError):
                 exited, status = os.waitpid(pid, os.WNOHANG)
                 if not exited:
                     continue
                 self.WORKERS.pop(pid).tmp.close()
-                self.on_worker_exit(pid, status)
+                self._on_worker_exit(pid, status)
 
     def handle_chld(self, *signal_and_frame: object) -> None:
-        """Reap workers, but not in the middle of starting one.
+        """Reap the worker, but not in the middle of starting it.
 
         Gunicorn 23 calls this as a signal handler, and later versions from the main loop.
         """
-        if signal_and_frame and not self.is_stopping:
+        if signal_and_frame and not self._is_stopping:
             self.wakeup()
         else:
             self.reap_workers()
@@ -61,23 +61,23 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
     handle_cld = handle_chld  # Gunicorn 24.0 looks for the signal's other name
 
     def murder_workers(self) -> None:
-        """Reap workers whenever the main loop wakes up. No worker is killed for being slow."""
+        """Reap the worker whenever the main loop wakes up. It is never killed for being slow."""
         self.reap_workers()
 
-    def on_worker_exit(self, pid: int, status: int) -> None:
+    def _on_worker_exit(self, pid: int, status: int) -> None:
         """Halt the parent if the worker exited unexpectedly."""
-        if not self.is_stopping:
+        if not self._is_stopping:
             code = os.WEXITSTATUS(status) if os.WIFEXITED(status) else 1
             raise HaltServer(_describe_exit(pid, status), code or 1)
 
     def stop(self, graceful: bool = True) -> None:  # noqa: FBT001, FBT002 - Gunicorn's signature
         """Stop the worker and wait for it."""
-        self.is_stopping = True
+        self._is_stopping = True
         self.reap_workers()
         super().stop(graceful)
 
     def halt(self, reason: str | None = None, exit_status: int = 0) -> NoReturn:
-        self.is_stopping = True
+        self._is_stopping = True
         if reason:
             self.log.critical(reason)
         self.stop()

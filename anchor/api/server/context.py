@@ -1,4 +1,4 @@
-"""The components that a worker process serves its connections with."""
+"""The components that the worker process serves its connections with."""
 
 from __future__ import annotations
 

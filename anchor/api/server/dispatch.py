@@ -39,7 +39,6 @@ from anchor.api.http.responses import (
     chunked_head,
     serialize_response,
 )
-from anchor.api.ipc.errors import NeedsMainProcess
 from anchor.api.net import slow_requests
 from anchor.api.net.chunked import ChunkedBody
 from anchor.api.net.connection import NEVER, RECEIVE_BYTES, SMALL_BYTES, Connection
@@ -77,7 +76,7 @@ def _too_many_connections() -> Problem:
 
 
 class Dispatcher:
-    """Serves all client connections of a worker process."""
+    """Serves all client connections of a node."""
 
     def __init__(
         self,
@@ -133,9 +132,6 @@ class Dispatcher:
     ) -> None:
         try:
             response = encode(outcome)
-        except NeedsMainProcess:
-            connection.retry_on_greenlet(data)
-            return
         except Exception:
             connection.resume(b"")  # closes it, so that the client does not wait for ever
             raise
@@ -175,7 +171,7 @@ class Dispatcher:
     def _serve_connection(
         self, listener: socket.socket, connection: Connection, received: bytes | None = None
     ) -> None:
-        """Serve a connection. ``received`` is what another process has read from it, if any."""
+        """Serve a connection. ``received`` is the request head if it carries an HTTP/2 stream."""
         client_address.set(connection.host)
         current_requester.set(connection)
         tls = self._tls_acceptor

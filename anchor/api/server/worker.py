@@ -80,7 +80,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         application = self.app.wsgi()
         context, limits = self.app.context, self.app.limits
         counters, authorizer = context.counters, context.authorizer
-        connections = counters.connections = self._create_connections()
+        connections = counters.connections = Connections(limits)
         admit = None if authorizer is None else partial(authorize_grpc_call, authorizer)
         fast_path = FastPathService(
             context.store,
@@ -93,16 +93,8 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         )
         self.grpc_server.load = EtcdLoad(context.store.load_meter, GRPC)
         self.grpc_server.recorder = context.slow_recorder
-        self.dispatcher = self._dispatcher_class()(self, context, connections, self.grpc_server)
+        self.dispatcher = Dispatcher(self, context, connections, self.grpc_server)
         self.wsgi = partial(self.dispatcher.fallback.call_wsgi, application)
-
-    def _create_connections(self) -> Connections:
-        """Create the registry of open connections."""
-        return Connections(self.app.limits)
-
-    def _dispatcher_class(self) -> type[Dispatcher]:
-        """Return the class that serves connections."""
-        return Dispatcher
 
     def run(self) -> None:
         """Serve until signalled to stop."""
@@ -113,7 +105,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         if self.app.security.tls_acceptor is not None:
             gevent.spawn(self.app.security.tls_acceptor.reload_forever)
             sys.setswitchinterval(GIL_SWITCH_SECONDS)
-        servers = self.accept()
+        servers = self._accept()
         while self.alive:
             self.notify()
             gevent.sleep(aligned_timers.until(POLL_SECONDS))
@@ -121,7 +113,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
             server.close()
         self._stop()
 
-    def accept(self) -> list[Acceptor]:
+    def _accept(self) -> list[Acceptor]:
         """Start accepting connections."""
         hold = self.dispatcher.serve
         servers = [
@@ -142,14 +134,14 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         self.app.context.store.watches.cancel_all(
             Stopping("the node is stopping; continue with another node")
         )
-        self.drain(started_at + DRAIN_SECONDS)
+        self._drain(started_at + DRAIN_SECONDS)
         try:
             self.app.context.store.stop(NODE_STOP_SECONDS)
         except Exception as error:  # noqa: BLE001 - the process exits in any case
             _log.error("the node did not stop cleanly: %r", error, exc_info=error)
-        self.drain(started_at + STOP_SECONDS)
+        self._drain(started_at + STOP_SECONDS)
 
-    def drain(self, deadline: float) -> None:
+    def _drain(self, deadline: float) -> None:
         """Wait until no request is in progress, or until a time on the monotonic clock."""
         while self.dispatcher.connections.any_serving() and time.monotonic() < deadline:
             gevent.sleep(0.01)

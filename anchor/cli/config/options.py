@@ -152,8 +152,8 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "storage quota; deletes still succeed when it is exceeded (default 0: no limit)",
            "number", missing_unit_warning(range(1, 10_000), "B", "GiB")),
     Option("workers", "N", value_types.integer(0, 64), _TIMING,
-           "frontend processes that serve clients in addition to the main process (default: 0 "
-           "to 4, depending on cores and memory)", "number"),
+           "has no effect, because one process serves all requests; accepted for compatibility",
+           "number"),
     Option("history", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
            "how long old revisions stay available to reads and watches; at least 10000 changes "
            "are kept (default 24h)", "number", missing_unit_warning(range(100_000), "ms", "s")),

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm import keys_written
-from anchor.replica.writes import MAX_ROUND_BYTES
-
 if TYPE_CHECKING:
     from anchor.storage import DataDirectory
 
@@ -24,8 +21,3 @@ class DirectoryLoad:
     def replaced_bytes(self, key: bytes) -> int:
         """Return the size of the key's value if it is known to be large, otherwise 0."""
         return self._directory.state.large_records.size_of(key)
-
-    def is_too_costly(self, commands: list[bytes]) -> bool:
-        """Whether these puts and deletions replace more large values than one entry should."""
-        large = self._directory.state.large_records
-        return bool(large) and sum(map(large.size_of, keys_written(commands))) > MAX_ROUND_BYTES

@@ -208,9 +208,6 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
             "Requests denied by authentication or authorization, by error code.",
             "reason",
         ),
-        _counter(
-            "front_cpu_seconds_total", "CPU time of each frontend process (--workers).", "front"
-        ),
         _gauge("http_connections", "Open client connections."),
         _gauge("http_event_listeners", "Clients waiting for an event."),
     ),

@@ -1,11 +1,10 @@
 """The one path that client requests take through a node.
 
 Every protocol adapter decodes a request into one of the types in ``request.py`` and calls
-``store.submit(request, on_done)``. Three stores implement that method:
+``store.submit(request, on_done)``. Two stores implement that method:
 
 - ``Node`` admits the request and queues it for Raft (``pipeline.py``);
-- the authorizing store of ``--secure`` checks permissions and passes the request on;
-- the store of a frontend process sends it to the main process in a batch.
+- the authorizing store of ``--secure`` checks permissions and passes the request on.
 
 ``submit`` never blocks and never raises. ``on_done`` is called exactly once, on the event loop
 (``completions.py``), with a result or an exception, and must not block. Code that runs on a

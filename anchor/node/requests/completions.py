@@ -43,12 +43,9 @@ class PendingRequest:
         "_decided_at",
         "_entry",
         "deadline",
-        "remote_stages",
         "sent_at",
         "started_at",
     )
-
-    remote_stages: WaitStages  # set only in a frontend, for a request that may be slow
 
     def __init__(self, request: Request, on_done: OnDone, completions: CompletionQueue) -> None:
         self.started_at = now = monotonic()
@@ -71,8 +68,6 @@ class PendingRequest:
 
     def stages(self) -> WaitStages:
         """Split the time until the outcome was decided."""
-        if hasattr(self, "remote_stages"):
-            return self.remote_stages
         return self._completions.split(self.started_at, self.sent_at, self._decided_at)
 
 
@@ -94,7 +89,7 @@ class CompletionQueue:
     def __init__(
         self,
         deliver: Callable[[list[Completion]], int],
-        split: Callable[[float, float, float], WaitStages] = lambda *_: (0.0, 0.0, 0.0),
+        split: Callable[[float, float, float], WaitStages],
     ) -> None:
         self.split = split
         self._deliver = deliver
@@ -138,12 +133,3 @@ def notify(on_done: OnDone, outcome: object) -> None:
         on_done(outcome)
     except Exception as error:  # noqa: BLE001 - see above
         _log.error("a request failed unexpectedly: %r", error, exc_info=error)
-
-
-def call_back(completions: list[Completion]) -> int:
-    """The ``deliver`` function for outcomes that are final as they are."""
-    for completion in completions:
-        delivery.completion = completion
-        _, on_done, _, outcome = completion
-        notify(on_done, outcome)
-    return 0

@@ -17,15 +17,12 @@ import gevent
 
 from anchor.fsm import BatchOutcome, decode_value
 from anchor.node.consistency import Consistency
-from anchor.node.diskspace.storage_load import DirectoryLoad
 from anchor.node.requests.completions import CompletionQueue, PendingRequest, mark_sent, notify
-from anchor.node.requests.request import NOT_READ, Read, ReadGroup, Txn, Write, WriteAll, WriteGroup
+from anchor.node.requests.request import Read, Txn, Write, WriteAll
 from anchor.replica.errors import (
-    DiskFull,
     NodeError,
     PartialBatchError,
     PermissionsChanged,
-    QuotaExceeded,
     Stalled,
     StalledWrite,
     WrongCluster,
@@ -47,10 +44,6 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger("anchor.node")
 
-MAX_GROUP_BYTES = 4 << 20  # of the records in the result of a ReadGroup
-_KEYS_PER_LOOKUP = 16
-_READS = Read, ReadGroup
-_BATCHES = WriteAll, WriteGroup
 _STALE, _LEASE = Consistency.STALE, Consistency.LEASE
 
 
@@ -71,13 +64,11 @@ class RequestPipeline:
         self._loop = loop
         self._replica = loop.replica
         self._machine = dependencies.machine
-        self._load = DirectoryLoad(dependencies.directory)
         self._space = space
         self._cluster_check = cluster_check
         self._apply_stall = apply_stall
         self._renewals = renewals
         self._metrics = metrics
-        self._split_last_group = False
         # Separate queues, so that a lease renewal never waits behind reads of large values.
         self._completed_writes = CompletionQueue(self._complete_writes, loop.timeline.split_write)
         self._completed_reads = CompletionQueue(self._complete_reads, loop.timeline.split_read)
@@ -85,7 +76,7 @@ class RequestPipeline:
 
     def submit(self, request: Request, on_done: OnDone) -> None:
         """Start a request. ``on_done`` is called later with its result or a NodeError."""
-        if isinstance(request, _READS):
+        if isinstance(request, Read):
             try:
                 self._start_read(request, on_done)
             except Exception as error:  # noqa: BLE001 - every request must complete
@@ -95,10 +86,8 @@ class RequestPipeline:
         try:
             if type(request) is Write and request.key is None:
                 self._try_renewal(request, pending)
-            elif type(request) is WriteGroup or self._space.needs_cleanup:
-                self._start_write(request, pending)
             else:
-                self._admit_write(request, pending)
+                self._start_write(request, pending)
         except Exception as error:  # noqa: BLE001 - as above
             pending.resolve(_as_outcome(error))
 
@@ -112,22 +101,11 @@ class RequestPipeline:
             fall_back()
 
     def _start_write(self, request: WriteRequest, pending: PendingRequest) -> None:
-        if isinstance(request, WriteGroup) and self._must_split(request):
-            pending.resolve(None)
-        elif self._space.needs_cleanup:
+        if self._space.needs_cleanup:
             wait = partial(self._wait_for_space, self._machine.access_version)
             gevent.spawn(_run_step, wait, request, pending)
         else:
             self._admit_write(request, pending)
-
-    def _must_split(self, group: WriteGroup) -> bool:
-        self._split_last_group = (
-            (group.follows and self._split_last_group)
-            or self._space.needs_cleanup
-            or self._space.rejects_writes
-            or self._load.is_too_costly(group.commands)
-        )
-        return self._split_last_group
 
     def _wait_for_space(
         self, access_version: int, request: WriteRequest, pending: PendingRequest
@@ -148,8 +126,7 @@ class RequestPipeline:
         elif isinstance(request, Txn):
             writes.add_transaction(request.command, request.keys, pending, request.author)
         else:
-            authors = (request.author,) if isinstance(request, WriteAll) else request.authors
-            writes.add_batch(request.commands, pending, authors)
+            writes.add_batch(request.commands, pending, request.author)
         if not writes.is_blocked:  # otherwise the end of that round runs the replica
             self._loop.wake()
 
@@ -168,11 +145,11 @@ class RequestPipeline:
         for completion in completions:
             request, on_done, pending, decided = completion
             outcome, count = decided, 1
-            if type(request) in _BATCHES:
-                outcome, count = _batch_outcome(request, decided), len(request.commands)
+            if type(request) is WriteAll:
+                outcome, count = _batch_outcome(decided), len(request.commands)
             if isinstance(outcome, NodeError):
                 metrics.write_failed(outcome, count)
-            elif outcome is not None and pending is not None:
+            elif pending is not None:
                 metrics.writes.add(now - pending.started_at, count)
             delivery.completion = completion
             notify(on_done, outcome)
@@ -180,7 +157,7 @@ class RequestPipeline:
 
     # ----------------------------------------------------------------- reads
 
-    def _start_read(self, request: Read | ReadGroup, on_done: OnDone) -> None:
+    def _start_read(self, request: Read, on_done: OnDone) -> None:
         consistency = request.consistency
         error: NodeError | None = None
         if consistency is _STALE:
@@ -213,46 +190,28 @@ class RequestPipeline:
 
     def _look_up(self, completions: list[Completion]) -> tuple[list[object], int]:
         """Return the outcome of each read, and the total size of the records."""
-        keys = [each[0].key for each in completions if each[3] is None and type(each[0]) is Read]
+        keys = [each[0].key for each in completions if each[3] is None]
         began = time.monotonic()
         records = iter(self._machine.get_records(keys) if keys else ())
         now, revision, metrics = time.monotonic(), self._machine.revision, self._metrics
         outcomes: list[object] = []
         size_bytes = 0
-        for request, _, pending, error in completions:
+        for _, _, pending, error in completions:
             if error is not None:
                 outcomes.append(error)
-            elif type(request) is Read:
-                record = next(records)
-                if record is None:
-                    outcomes.append((None, revision))
-                else:
-                    size_bytes += len(record)
-                    outcomes.append((decode_value(record), revision))
-                if pending is not None:
-                    metrics.reads.add(now - pending.started_at)
-                else:
-                    metrics.count_immediate_read()
+                continue
+            record = next(records)
+            if record is None:
+                outcomes.append((None, revision))
             else:
-                group, group_bytes = self._look_up_group(request.keys)
-                size_bytes += group_bytes
-                outcomes.append((group, revision))
-                metrics.reads.add(0.0 if pending is None else now - pending.started_at, len(group))
-                now = time.monotonic()
+                size_bytes += len(record)
+                outcomes.append((decode_value(record), revision))
+            if pending is not None:
+                metrics.reads.add(now - pending.started_at)
+            else:
+                metrics.count_immediate_read()
         delivery.lookup_seconds = now - began
         return outcomes, size_bytes
-
-    def _look_up_group(self, keys: list[bytes]) -> tuple[list[bytes | bool | None], int]:
-        """Read keys up to ``MAX_GROUP_BYTES``; the remaining ones are ``NOT_READ``."""
-        records: list[bytes | bool | None] = []
-        size_bytes = 0
-        for start in range(0, len(keys), _KEYS_PER_LOOKUP):
-            for record in self._machine.get_records(keys[start : start + _KEYS_PER_LOOKUP]):
-                records.append(record)
-                size_bytes += len(record) if record else 0
-                if size_bytes > MAX_GROUP_BYTES:
-                    return records + [NOT_READ] * (len(keys) - len(records)), size_bytes
-        return records, size_bytes
 
 
 def _run_step(step: Callable[..., None], request: WriteRequest, pending: PendingRequest) -> None:
@@ -275,11 +234,8 @@ def _commands_of(request: WriteRequest) -> list[bytes]:
     return [request.command] if isinstance(request, Write | Txn) else request.commands
 
 
-def _batch_outcome(request: WriteAll | WriteGroup, outcome: object) -> object:
-    """Convert the write queue's outcome of a batch to what its request type promises."""
-    if isinstance(request, WriteGroup):
-        must_split = isinstance(outcome, DiskFull | QuotaExceeded) and len(request.commands) > 1
-        return None if must_split else outcome
+def _batch_outcome(outcome: object) -> object:
+    """Return the outcome of a ``WriteAll``, which is an error if one of its commands aborted."""
     if isinstance(outcome, BatchOutcome) and (failed := outcome.first_aborted()):
         return PartialBatchError(*failed)
     return outcome

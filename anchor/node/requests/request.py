@@ -9,12 +9,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable
 
     from anchor.node.consistency import Consistency
-
-NOT_READ = False
-"""Stands for a record that did not fit into the result of a ``ReadGroup``."""
 
 
 class Read(NamedTuple):
@@ -57,34 +54,8 @@ class WriteAll(NamedTuple):
     author: bytes = b""
 
 
-class ReadGroup(NamedTuple):
-    """The reads of many clients, batched by a frontend process.
-
-    The result is a list with an encoded record, None or ``NOT_READ`` per key, and the revision.
-    """
-
-    keys: list[bytes]
-    consistency: Consistency
-    timeout_seconds: float
-
-
-class WriteGroup(NamedTuple):
-    """The writes of many clients to distinct keys, batched by a frontend process.
-
-    The result is a ``BatchOutcome``. It is None if the writes cannot share an entry or an error (a
-    full disk still accepts deletions): nothing was written then, and each must be submitted alone.
-    A group that ``follows`` the one submitted just before is split if that one is, so that it
-    cannot overtake it.
-    """
-
-    commands: list[bytes]
-    timeout_seconds: float
-    follows: bool = False
-    authors: Sequence[bytes] = ()  # one for each command, one for all of them, or none
-
-
-WriteRequest: TypeAlias = Write | Txn | WriteAll | WriteGroup
-Request: TypeAlias = Read | ReadGroup | WriteRequest
+WriteRequest: TypeAlias = Write | Txn | WriteAll
+Request: TypeAlias = Read | WriteRequest
 OnDone: TypeAlias = "Callable[[Any], None]"
 SubmitAs: TypeAlias = "Callable[[bytes | None, str, str, Request, OnDone, str], bool]"
 """Submits a request for a token, certificate user and host; False if the user is not yet known.

@@ -1,1 +1,1 @@
-"""What clients see: the HTTP API, the Python clients, locks, large reads and frontends."""
+"""What clients see: the HTTP API, the Python clients, locks and large reads."""

@@ -16,7 +16,6 @@ import pytest
 from anchor.client import Client, Key, aio
 from anchor.etcd import etcd_pb2 as pb
 from anchor.settings import MAX_MESSAGE_BYTES
-from tests import detours
 from tests.cli.processes import run
 from tests.cluster.harness.all_writes import AllWrites, Caller
 from tests.cluster.harness.secure import new_token, running_secure_cluster
@@ -29,19 +28,10 @@ LONGEST = "é" * (MAX_MESSAGE_BYTES // 2)
 SECRET = "hunter2"  # noqa: S105 - of a test user
 
 
-@pytest.fixture(
-    scope="module", params=["--workers=0", "--workers=1"], ids=["one-process", "frontend"]
-)
-def workers(request):
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv(detours.VARIABLE, "1")  # or the main process would serve a lone client
-        yield request.param
-
-
 @pytest.fixture(scope="module")
-def node(tmp_path_factory, workers):
+def node(tmp_path_factory):
     """A follower, so that authors and messages also travel to the leader."""
-    with running_cluster(tmp_path_factory.mktemp("plain"), 2, workers) as cluster:
+    with running_cluster(tmp_path_factory.mktemp("plain"), 2) as cluster:
         leader = cluster.leader()
         yield next(each for each in cluster.nodes if each is not leader)
 
@@ -66,13 +56,13 @@ def test_without_authentication_the_author_is_the_address(node):
     check_all_writes(node, Caller(node, token=SECRET), "all/", "127.0.0.1")
 
 
-def test_an_ipv6_client_is_named_by_its_address(tmp_path, workers):
+def test_an_ipv6_client_is_named_by_its_address(tmp_path):
     try:
         socket.create_server(("::1", 0), family=socket.AF_INET6).close()
     except OSError:
         pytest.skip("this machine has no IPv6 loopback address")
     port, http_port = free_ports(2)
-    node = NodeProcess("node1", (port, http_port), tmp_path / "node1", [], workers, host="::1")
+    node = NodeProcess("node1", (port, http_port), tmp_path / "node1", [], host="::1")
     bootstrap_single_node(node)
     node.start()
     try:
@@ -83,9 +73,9 @@ def test_an_ipv6_client_is_named_by_its_address(tmp_path, workers):
 
 
 @pytest.mark.parametrize("mode", ["strict", "permissive"])
-def test_with_authentication_the_author_is_the_user(tmp_path, workers, mode):
+def test_with_authentication_the_author_is_the_user(tmp_path, mode):
     pki = create_pki(tmp_path / "pki", "node1", users=("bob",))
-    with running_secure_cluster(pki, 1, workers, f"--secure-mode={mode}") as cluster:
+    with running_secure_cluster(pki, 1, f"--secure-mode={mode}") as cluster:
         (node,) = cluster.nodes
         token = eventually("ann has a token", lambda: _token_of_new_user(node, "ann"))
         if mode == "permissive":

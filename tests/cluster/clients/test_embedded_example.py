@@ -37,8 +37,7 @@ def descendants(pid):
     return [each for child in children_of(pid) for each in (child, *descendants(child))]
 
 
-def test_another_copy_leads_after_the_leading_copy_is_killed(tmp_path, monkeypatch):
-    monkeypatch.setenv("ANCHOR_WORKERS", "0")
+def test_another_copy_leads_after_the_leading_copy_is_killed(tmp_path):
     ports = list(map(str, free_ports(6)))
     flags = "--web-ports", *ports[:3], "--peer-ports", *ports[3:], f"--data={tmp_path}", "--ttl=3"
     web = {f"copy{number}": int(ports[number - 1]) for number in (1, 2, 3)}

@@ -1,4 +1,4 @@
-"""Large reads on a real node: every API, with and without TLS and frontend processes."""
+"""Large reads on a real node: every API, with and without TLS."""
 
 from __future__ import annotations
 
@@ -30,16 +30,16 @@ RANGE = json.dumps({"key": b64encode(b"k").decode(), "range_end": b64encode(b"l"
 GETS = json.dumps({"then": [{"get": f"k{number:02}"} for number in range(len(VALUES))]})
 
 
-@pytest.fixture(scope="module", params=["plain", "tls-and-workers"])
+@pytest.fixture(scope="module", params=["plain", "tls"])
 def node(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[NodeProcess]:
     """Return a node that stores ``VALUES``."""
     directory = tmp_path_factory.mktemp("large-reads")
     with (
-        running_cluster(directory, 1, "--workers=0")
+        running_cluster(directory, 1)
         if request.param == "plain"
-        else running_secure_cluster(create_pki(directory / "secure", "node1"), 1, "--workers=2")
+        else running_secure_cluster(create_pki(directory / "secure", "node1"), 1)
     ) as cluster:
         (node,) = cluster.nodes
         for number, value in enumerate(VALUES):

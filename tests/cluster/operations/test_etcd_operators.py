@@ -1,6 +1,6 @@
 """An etcd operator's commands and probes, on real clusters.
 
-Two combinations of client, TLS and frontends run by default. ``TEST_ALL_MODES=1`` runs all eight.
+Two combinations of client and TLS run by default. ``TEST_ALL_MODES=1`` runs all four.
 """
 
 from __future__ import annotations
@@ -95,8 +95,8 @@ class Operator:
 
 @contextmanager
 def operated_cluster(directory, mode, size, *flags):
-    client, transport, workers = mode
-    flags = (*flags, f"--workers={workers}", "--request-timeout=30s")
+    client, transport = mode
+    flags = (*flags, "--request-timeout=30s")
     if transport == "plain":
         with running_cluster(directory, size, *flags) as cluster:
             yield cluster, Operator(client, None)

@@ -262,7 +262,7 @@ def lose_the_quorum(tracker: MetricTracker, cluster: Cluster, leader: NodeProces
 def test_every_metric_changes_with_what_it_measures(tmp_path: Path) -> None:
     """A new metric must be exercised here or listed as untested."""
     tracker = MetricTracker()
-    with running_cluster(tmp_path, 3, *FLAGS, "--workers=0") as cluster:
+    with running_cluster(tmp_path, 3, *FLAGS) as cluster:
         leader = cluster.leader()
         stopped = next(node for node in cluster.nodes if node is not leader)
         serve_clients(tracker, leader)

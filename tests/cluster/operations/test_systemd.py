@@ -17,7 +17,7 @@ def test_node_sends_ready_watchdog_and_stopping_notifications(tmp_path: Path) ->
     http_port, port, *others = free_ports(4)
     peers = [f"127.0.0.1:{other}" for other in others]
     node = NodeProcess(
-        "node1", (port, http_port), tmp_path / "node1", peers, "--bootstrap-expect=3", "--workers=0"
+        "node1", (port, http_port), tmp_path / "node1", peers, "--bootstrap-expect=3"
     )
     with FakeServiceManager(tmp_path / "notify", watchdog_seconds=1) as manager:
         node.start(**manager.variables)

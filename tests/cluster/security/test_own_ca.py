@@ -17,7 +17,6 @@ from copy import copy
 import pytest
 
 from anchor.security import pki_directory
-from tests import detours
 from tests.cluster.harness.manual_setup import shell_blocks, shell_environment, with_ports_of
 from tests.cluster.processes import RESPONSE_SECONDS, Cluster
 from tests.etcd.servers import program
@@ -96,16 +95,13 @@ class Billing:
 
 
 @pytest.mark.skipif(not all(map(shutil.which, ("openssl", "curl"))), reason="needs openssl, curl")
-def test_the_openssl_recipe_works_and_its_ca_is_rotated_without_downtime(tmp_path, monkeypatch):
-    """node1 serves its clients in a frontend process, which reloads the files for itself."""
+def test_the_openssl_recipe_works_and_its_ca_is_rotated_without_downtime(tmp_path):
     create, start, use = shell_blocks("certificates", "Creating certificates with openssl")
     trust_both, reissue, remove_old = shell_blocks("certificates", "Rotating the CA")
     functions = create[: create.rindex("\n}\n") + 3]
-    monkeypatch.setenv(detours.VARIABLE, "1")
     cluster = Cluster(tmp_path / "data", 3)
     (tmp_path / "data").mkdir()
     environ = shell_environment(tmp_path, cluster) | {"ANCHOR_ELECTION_TIMEOUT": "3s"}
-    workers = dict(zip(cluster.nodes, (1, 0, 0), strict=True))
     old_ca, new_ca = tmp_path / "ca1/ca.crt", tmp_path / "ca2/ca.crt"
     old_user, new_user = tmp_path / "ca1/billing.crt", tmp_path / "ca2/billing.crt"
 
@@ -117,7 +113,7 @@ def test_the_openssl_recipe_works_and_its_ca_is_rotated_without_downtime(tmp_pat
 
     def start_node(node):
         line = with_ports_of(cluster, start.replace("$N", node.node_id[-1]))
-        script = f"exec {line} --http-port {node.http_port} --workers {workers[node]}"
+        script = f"exec {line} --http-port {node.http_port}"
         with node.log_path.open("ab") as log:
             node.process = subprocess.Popen(
                 ["sh", "-c", script], cwd=tmp_path, env=environ, stdout=log, stderr=log
@@ -126,7 +122,7 @@ def test_the_openssl_recipe_works_and_its_ca_is_rotated_without_downtime(tmp_pat
     def wait_until_loaded(step, ca, user, *, is_accepted=True):
         def has_loaded(node):
             loads = node.log_path.read_text().count("loaded a new certificate")
-            return loads >= step * (1 + workers[node]) and all(
+            return loads >= step and all(
                 completes_handshake(port, ca, user) == is_accepted
                 for port in (node.port, node.http_port)
             )

@@ -28,10 +28,10 @@ STALLED = "etcdserver: this member cannot apply committed entries"
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes with frontend processes, each with a disk that a test can hang."""
+    """Three nodes, each with a disk that a test can hang."""
     directory = tmp_path_factory.mktemp("hung")
     shim = compile_shim("fsync_faults", directory)
-    nodes = Cluster(directory, 3, "--workers", "2")
+    nodes = Cluster(directory, 3)
     try:
         for node in nodes.nodes:
             node.start(LD_PRELOAD=str(shim), FSYNC_FAULT=str(fault_file(node)))

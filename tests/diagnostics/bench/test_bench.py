@@ -28,7 +28,7 @@ def certificates(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def node(certificates):
-    with running_secure_cluster(certificates, 1, "--workers=1") as cluster:
+    with running_secure_cluster(certificates, 1) as cluster:
         assert cluster.nodes[0].request("PUT", "/kv/app/keep", b"me")[0] == 200
         yield cluster.nodes[0]
 

@@ -134,7 +134,7 @@ def test_a_restart_command_repeats_all_settings_from_any_source(tmp_path):
     (config := tmp_path / "node.toml").write_text('history = "90m"\nlearner = true\n')
     arguments = [
         "--id=-node", f"--config={config}", f"--dir={tmp_path}/it's $data", "--peers=[::1]:1,b:2",
-        "--secure=/secure", "--client-cert-auth", "--snapshot-bytes=100kB", "--workers=0",
+        "--secure=/secure", "--client-cert-auth", "--snapshot-bytes=100kB",
         "--backup-to=s3://bucket/a", "--backup-continuous", "--backup-then=true", "--replace",
     ]  # fmt: skip
     environ = {"ANCHOR_QUOTA_BYTES": "2GiB"}

@@ -1,4 +1,4 @@
-"""The route and the subcommand, on a real node with users and a frontend process."""
+"""The route and the subcommand, on a real node with users."""
 
 import base64
 import json
@@ -32,7 +32,7 @@ def certificates(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def node(certificates):
-    with running_secure_cluster(certificates, 1, "--workers=1", "--quota-bytes=1GiB") as cluster:
+    with running_secure_cluster(certificates, 1, "--quota-bytes=1GiB") as cluster:
         for key, value in REGISTRY.items():
             assert cluster.nodes[0].request("PUT", f"/kv/{key}", value.encode())[0] == 200
         yield cluster.nodes[0]

@@ -10,7 +10,6 @@ from pathlib import Path
 
 from anchor.__main__ import main
 from anchor.fsm import StateMachine
-from tests import detours
 
 _apply, _sleep = StateMachine.apply, time.sleep  # gevent's replacement would not block
 
@@ -24,5 +23,4 @@ def _delayed_apply(machine, entries):
 
 if __name__ == "__main__":
     StateMachine.apply = _delayed_apply
-    detours.have_all()
     sys.exit(main())

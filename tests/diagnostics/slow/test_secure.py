@@ -1,4 +1,4 @@
-"""Slow requests on a node with TLS and users, and without frontends."""
+"""Slow requests on a node with TLS and users."""
 
 import json
 
@@ -18,7 +18,7 @@ VALUE = "a-value-that-must-not-appear"
 def node(tmp_path_factory):
     directory = tmp_path_factory.mktemp("slow")
     certificates = create_pki(directory / "pki", "node1")
-    cluster = Cluster(directory, 1, f"--slow-threshold={THRESHOLD_MS}ms", "--workers=0")
+    cluster = Cluster(directory, 1, f"--slow-threshold={THRESHOLD_MS}ms")
     (node,) = cluster.nodes
     make_secure(node, certificates)
     bootstrap_single_node(node)

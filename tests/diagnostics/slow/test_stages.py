@@ -40,11 +40,11 @@ TIMEOUT_MS = 3000
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """Three nodes whose frontends keep all their clients. No delay here causes an election."""
+    """Three nodes. No delay here causes an election."""
     directory = tmp_path_factory.mktemp("slow")
     shim = compile_shim("fsync_faults", directory)
     flags = f"--slow-threshold={THRESHOLD_MS}ms", f"--request-timeout={TIMEOUT_MS}ms"
-    nodes = Cluster(directory, 3, "--workers=1", "--election-timeout=4s", *flags)
+    nodes = Cluster(directory, 3, "--election-timeout=4s", *flags)
     try:
         for node in nodes.nodes:
             start(node, LD_PRELOAD=str(shim), FSYNC_FAULT=str(control_file(node, "disk")))

@@ -1,4 +1,4 @@
-"""The route and the subcommand on real nodes: one open, and three with TLS, users and frontends."""
+"""The route and the subcommand on real nodes: one open, and three with TLS and users."""
 
 import base64
 import json
@@ -11,7 +11,6 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from tests import detours
 from tests.cli.processes import run
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.cluster.processes import running_cluster
@@ -24,13 +23,6 @@ NDJSON = "application/x-ndjson"
 BROWSER = {"Sec-Fetch-Site": "same-origin"}  # Such a request does not take the fast path.
 
 
-@contextmanager
-def only_through_frontends():
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv(detours.VARIABLE, "1")
-        yield
-
-
 @pytest.fixture(scope="module")
 def certificates(tmp_path_factory):
     return create_pki(tmp_path_factory.mktemp("top") / "pki", "node1", "node2", "node3")
@@ -38,15 +30,13 @@ def certificates(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def secure(certificates):
-    with ExitStack() as stack:
-        with only_through_frontends():
-            cluster = stack.enter_context(running_secure_cluster(certificates, 3, "--workers=1"))
+    with running_secure_cluster(certificates, 3) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="module")
 def plain(tmp_path_factory):
-    with running_cluster(tmp_path_factory.mktemp("plain"), 1, "--workers=0") as cluster:
+    with running_cluster(tmp_path_factory.mktemp("plain"), 1) as cluster:
         yield cluster
 
 
@@ -72,7 +62,7 @@ def counts(rows, name="key"):
 
 
 def await_keys(node, prefix, expected):
-    """A frontend reports its requests a moment after it has responded."""
+    """Wait until the node has counted the expected requests, and return its report."""
     requests = sum(reads + writes for reads, writes, *_ in expected.values())
 
     def poll():
@@ -309,10 +299,9 @@ def test_a_member_that_is_down_is_named(secure, certificates):
     eventually("it is back", lambda: not any(top(node)["missing"] for node in secure.nodes))
 
 
-@pytest.mark.parametrize("workers", [0, 2])
-def test_a_hot_key_is_found_among_many_cold_ones(tmp_path, workers):
+def test_a_hot_key_is_found_among_many_cold_ones(tmp_path):
     rounds = scaled(3000)
-    with only_through_frontends(), running_cluster(tmp_path, 1, f"--workers={workers}") as cluster:
+    with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster.nodes
         targets = [f"/kv/cold/{n}/{'x' * 300}" if n % 3 else "/kv/hot" for n in range(3 * rounds)]
         pipeline(node, [raw_request(node, "GET", target) for target in targets])

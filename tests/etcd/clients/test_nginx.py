@@ -60,13 +60,13 @@ def is_listening(port):
         return sock.connect_ex(("127.0.0.1", port)) == 0
 
 
-@pytest.fixture(scope="module", params=["0", "2"], ids=["one process", "frontends"])
-def site(request, tmp_path_factory):
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
     nginx = require_packages("bookworm", "nginx") / "usr/sbin/nginx"
     directory = tmp_path_factory.mktemp("nginx")
     pki = create_pki(directory / "pki", "node1")
     token = (pki / "admin.token").read_text().strip()
-    cluster = Cluster(directory, 1, "--secure", str(pki / "node1"), "--workers", request.param)
+    cluster = Cluster(directory, 1, "--secure", str(pki / "node1"))
     (node,) = cluster.nodes
     node.tls_context, node.token = ssl.create_default_context(cafile=pki / "ca.crt"), token
     grpc_port, http_port = free_ports(2)

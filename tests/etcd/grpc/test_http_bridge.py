@@ -10,7 +10,7 @@ import pytest
 from h2.settings import SettingCodes
 
 from tests.api.admin.support import open_backups
-from tests.api.serving import FRONTEND_ENVIRON, SLEEPS, serving
+from tests.api.serving import SLEEPS, serving
 from tests.etcd.grpc.fake_server import FakeGrpcServer
 from tests.etcd.grpc.http2_client import Http2Client
 from tests.etcd.grpc.raw_client import RANGE, message
@@ -18,9 +18,9 @@ from tests.security.pki import create_pki
 from tests.waiting import eventually
 
 
-@pytest.fixture(scope="module", params=[{}, FRONTEND_ENVIRON], ids=["one process", "frontends"])
-def server(request):
-    with serving(request.param, FakeGrpcServer) as running:
+@pytest.fixture(scope="module")
+def server():
+    with serving(kind=FakeGrpcServer) as running:
         yield running
 
 
@@ -166,11 +166,10 @@ def test_requests_are_limited_and_finish_during_a_shutdown():
         assert client.finish(waiting[0]).status in {200, 201}
 
 
-@pytest.mark.parametrize("environ", [{}, FRONTEND_ENVIRON], ids=["one process", "frontends"])
-def test_tls_client_that_offers_both_protocols_keeps_its_identity(tmp_path, environ):
+def test_tls_client_that_offers_both_protocols_keeps_its_identity(tmp_path):
     pki = create_pki(tmp_path / "s", "node1", users=("bob",))
     context = ssl.create_default_context(cafile=pki / "ca.crt")
-    environ = environ | {"TEST_SECURE": str(pki / "node1"), "TEST_USERS": "bob"}
+    environ = {"TEST_SECURE": str(pki / "node1"), "TEST_USERS": "bob"}
     with serving(environ, FakeGrpcServer) as server:
         with closing(Http2Client(server, context)) as anonymous:
             assert anonymous.request("GET", "/kv/bob").status == 401

@@ -64,12 +64,12 @@ def watch_streams(channel: grpc.Channel, count: int, **options: Any) -> Iterator
             stream.cancel()
 
 
-def test_bursts_and_large_events_pass_through_tls_and_workers(
+def test_bursts_and_large_events_pass_through_tls(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
-    """The client is grpcio, and a frontend process relays its connection."""
+    """The client is grpcio."""
     directory = create_pki(tmp_path_factory.mktemp("secure") / "credentials", "node1")
-    with running_secure_cluster(directory, 1, "--workers", "2") as cluster:
+    with running_secure_cluster(directory, 1) as cluster:
         (node,) = cluster.nodes
         trust = grpc.ssl_channel_credentials((directory / "ca.crt").read_bytes())
         token = [("token", node.token)]

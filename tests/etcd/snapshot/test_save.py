@@ -54,7 +54,7 @@ def etcdctl(node, certificates, *arguments):
 def saved(tmp_path_factory):
     directory = tmp_path_factory.mktemp("save")
     certificates = create_pki(directory / "secure", "node1", "node2", "node3")
-    with running_secure_cluster(certificates, 3, "--workers=1") as cluster:
+    with running_secure_cluster(certificates, 3) as cluster:
         leader = cluster.leader()
         follower = next(node for node in cluster.nodes if node is not leader)
         token = new_token(leader, "billing", "app/")["token"]

@@ -14,7 +14,7 @@ AUTHORS = (
         "author_tag(caller.name, message)",
         "author_tag(host, message)",
         Tested(
-            f"{_TESTS}::test_with_authentication_the_author_is_the_user[one-process-permissive]",
+            f"{_TESTS}::test_with_authentication_the_author_is_the_user[permissive]",
             "127.0.0.1",
         ),
     ),
@@ -25,19 +25,8 @@ AUTHORS = (
         "current_message.set(call.history_message)",
         "current_message.set(call.history_message or current_message.get())",
         Tested(
-            f"{_TESTS}::test_without_authentication_the_author_is_the_address[one-process]",
+            f"{_TESTS}::test_without_authentication_the_author_is_the_address",
             "all/plain",
-        ),
-    ),
-    Mutant(
-        "split-group-has-one-author",
-        "the writes of a frontend that are submitted one by one all get the first one's author",
-        "api/frontend/backend.py",
-        "request.authors[position]",
-        "request.authors[0]",
-        Tested(
-            "tests/api/frontend/test_backend.py::test_the_writes_of_a_split_group_keep_their_authors",
-            "bob",
         ),
     ),
 )

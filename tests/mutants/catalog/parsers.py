@@ -29,14 +29,6 @@ PARSERS = (
         _found_by("routes", "a traceback was logged"),
     ),
     Mutant(
-        "handoff-drops-a-byte",
-        "a request is corrupted when a frontend hands its connection off",
-        "api/ipc/fd_passing.py",
-        "return Handoff(sock, received, address",
-        "return Handoff(sock, received[1:], address",
-        _found_by("frontends", "the paths differ"),
-    ),
-    Mutant(
         "malformed-response-unhandled",
         "the client raises undeclared errors when the server is not an anchor node",
         "client/transactions.py",

@@ -10,11 +10,10 @@ import pytest
 from anchor.node.requests.completions import (
     BYTES_PER_COMPLETION,
     CHUNK_SIZE,
-    CompletionQueue,
     PendingRequest,
-    call_back,
 )
 from anchor.node.requests.request import Write
+from tests.node.requests.callbacks import call_back, completion_queue
 
 if TYPE_CHECKING:
     from anchor.node.requests.completions import Completion
@@ -24,7 +23,7 @@ REQUEST = Write(b"", None, 1.0)
 
 def test_only_the_first_outcome_counts() -> None:
     outcomes: list[object] = []
-    pending = PendingRequest(REQUEST, outcomes.append, CompletionQueue(call_back))
+    pending = PendingRequest(REQUEST, outcomes.append, completion_queue())
     pending.resolve(1)
     pending.resolve(2)
     gevent.idle()
@@ -34,7 +33,7 @@ def test_only_the_first_outcome_counts() -> None:
 
 
 def test_a_failing_callback_affects_no_other(caplog: pytest.LogCaptureFixture) -> None:
-    queue, results = CompletionQueue(call_back), []
+    queue, results = completion_queue(), []
     for divisor in (1, 0, 2):
         PendingRequest(REQUEST, lambda outcome: results.append(2 // outcome), queue).resolve(
             divisor
@@ -57,7 +56,7 @@ def test_large_values_are_delivered_one_by_one(value_bytes: int, chunk_sizes: li
         call_back(chunk)
         return len(chunk) * value_bytes
 
-    queue, count = CompletionQueue(deliver), sum(chunk_sizes)
+    queue, count = completion_queue(deliver), sum(chunk_sizes)
     for number in range(count):
         PendingRequest(REQUEST, outcomes.append, queue).resolve(number)
     with gevent.Timeout(10):

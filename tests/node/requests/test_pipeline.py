@@ -10,19 +10,10 @@ import gevent
 import pytest
 from gevent.exceptions import BlockingSwitchOutError
 
-from anchor.fsm import Result, decode_value, encode_delete, encode_put
+from anchor.fsm import Result, encode_delete, encode_put
 from anchor.node.consistency import Consistency
-from anchor.node.requests import pipeline
 from anchor.node.requests.blocking import execute, wait_for
-from anchor.node.requests.request import (
-    NOT_READ,
-    Read,
-    ReadGroup,
-    Txn,
-    Write,
-    WriteAll,
-    WriteGroup,
-)
+from anchor.node.requests.request import Read, Txn, Write, WriteAll
 from anchor.replica.errors import (
     PermissionsChanged,
     QuotaExceeded,
@@ -43,7 +34,6 @@ TIMEOUT = 60.0
 PUT = encode_put(b"k", b"v")
 WRITE = Write(PUT, b"k", TIMEOUT)
 WRITES: list[Request] = [WRITE, Txn(PUT, frozenset([b"k"]), TIMEOUT), WriteAll([PUT], TIMEOUT)]
-GROUP = WriteGroup([PUT, encode_delete(b"other")], TIMEOUT)
 READS: list[Request] = [Read(b"k", level, TIMEOUT) for level in Consistency]
 
 
@@ -57,7 +47,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
 
 
 def test_every_request_completes_once_later_and_on_the_event_loop(node: Node) -> None:
-    requests: list[Request] = [*WRITES, GROUP, *READS, ReadGroup([b"k"], Consistency.STALE, 1)]
+    requests: list[Request] = [*WRITES, *READS]
     calls: list[tuple[object, object]] = []
     for request in requests:
         node.submit(request, lambda outcome: calls.append((gevent.getcurrent(), outcome)))
@@ -75,23 +65,16 @@ def test_a_read_returns_the_revision_of_its_value(node: Node) -> None:
         assert (found.value, revision) == (b"new", result.revision)
 
 
-def test_a_read_group_is_limited_in_bytes(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pipeline, "MAX_GROUP_BYTES", 1)
-    records, _ = execute(node, ReadGroup([b"absent", b"k", b"k"], Consistency.LEASE, TIMEOUT))
-    assert (records[0], decode_value(records[1]).value, records[2]) == (None, b"v", NOT_READ)
-
-
-def test_the_quota_rejects_every_kind_of_write_and_splits_groups(node: Node) -> None:
+def test_the_quota_rejects_every_kind_of_write(node: Node) -> None:
     node.space.rejects_writes = node.space.is_over_quota = True
     assert [type(wait_for(node, write)) for write in WRITES] == [QuotaExceeded] * len(WRITES)
-    assert wait_for(node, GROUP) is None
     assert isinstance(node.write(encode_delete(b"k"), b"k", TIMEOUT), Result)
     assert node.stats.requests.failed_writes == {QuotaExceeded.code: len(WRITES)}
 
 
 def test_a_stalled_node_serves_no_write_and_no_linearizable_read(node: Node) -> None:
     node.apply_stall.reason = "stalled"
-    assert {type(wait_for(node, write)) for write in [*WRITES, GROUP]} == {StalledWrite}
+    assert {type(wait_for(node, write)) for write in WRITES} == {StalledWrite}
     assert isinstance(wait_for(node, Read(b"k", Consistency.LINEARIZABLE, TIMEOUT)), Stalled)
     assert node.read(b"k", Consistency.STALE, TIMEOUT) is not None
 
@@ -154,18 +137,6 @@ def test_a_completed_request_is_freed_without_the_garbage_collector(
         assert reference() is None
     finally:
         gc.enable()
-
-
-def test_a_group_does_not_overtake_one_that_is_split(
-    node: Node, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(node._pipeline._load, "is_too_costly", lambda commands: len(commands) > 1)
-    cheap = WriteGroup([PUT], TIMEOUT)
-    outcomes: list[object] = []
-    for group in (GROUP, cheap._replace(follows=True), cheap._replace(follows=True), cheap):
-        node.submit(group, outcomes.append)
-    node.write(*WRITE[:3])
-    assert [outcome is None for outcome in outcomes] == [True, True, True, False]
 
 
 @pytest.mark.parametrize("needs_cleanup", [False, True])

@@ -12,7 +12,8 @@ import pytest
 from gevent.event import AsyncResult
 
 from anchor.fsm import CloseSession, KeepAlive, OpenSession, SessionResult, encode_command
-from anchor.node.requests.completions import CompletionQueue, PendingRequest, call_back
+from anchor.node.requests.completions import PendingRequest
+from tests.node.requests.callbacks import completion_queue
 from anchor.node.requests.forwarding import Forwarding
 from anchor.node.requests.request import Write
 from anchor.replica.errors import CommitUnknown
@@ -60,7 +61,7 @@ class Pair:
         def call(command: Command) -> SessionResult | CommitUnknown | None:
             outcome: AsyncResult[Any] = AsyncResult()
             request = Write(encode_command(command), None, 0)
-            pending = PendingRequest(request, outcome.set, CompletionQueue(call_back))
+            pending = PendingRequest(request, outcome.set, completion_queue())
             pending.deadline = deadline
             if self.follower.renewals.renew(request.command, pending, outcome.set):
                 return outcome.get()

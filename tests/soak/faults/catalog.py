@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from tests.cluster.harness.loop_disk import unavailable_reason as no_disks
 from tests.cluster.harness.network import unavailable_reason as no_rules
 from tests.soak.faults import holder, host, network
-from tests.soak.faults.victims import FaultContext, all_nodes, any_node, leader, node_with_frontends
+from tests.soak.faults.victims import FaultContext, all_nodes, any_node, leader
 from tests.soak.workloads.lock_holder import TTL_SECONDS
 
 if TYPE_CHECKING:
@@ -52,7 +52,6 @@ class Fault(NamedTuple):
 
 
 KILL = Kind("kill", 0.01, 0.5)
-FRONTEND = Kind("front", 0.1, 5.0)
 POWER = Kind("power", 0.01, 0.5, no_disks)
 PAUSE = Kind("pause", 0.1, 10.0)
 FSYNC = Kind("disk", 0.5, 2.0)
@@ -69,10 +68,7 @@ HOSTS = [
     Fault(KILL, "kill -9 of one", any_node, host.killed),
     Fault(KILL, "kill -9 of the leader", leader, host.killed),
     Fault(KILL, "kill -9 of all", all_nodes, host.killed),
-    Fault(FRONTEND, "kill -9 of a frontend", node_with_frontends, host.frontend_killed),
-    Fault(FRONTEND, "kill -9 of all frontends", node_with_frontends, host.frontends_killed),
-    Fault(FRONTEND, "pause of a frontend", node_with_frontends, host.frontend_paused),
-    Fault(FRONTEND, "kill -9 of a main process", node_with_frontends, host.main_process_killed),
+    Fault(KILL, "kill -9 of a main process", any_node, host.main_process_killed),
     Fault(POWER, "power cut of one", any_node, host.without_power),
     Fault(POWER, "power cut of the leader", leader, host.without_power),
     Fault(POWER, "power cut of all", all_nodes, host.without_power),

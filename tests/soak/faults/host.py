@@ -38,45 +38,13 @@ def killed(target: Target) -> Iterator[None]:
 
 @contextmanager
 def main_process_killed(target: Target) -> Iterator[None]:
-    """Kill the main process, which makes the frontends and the supervisor exit too."""
+    """Kill the main process, which makes the supervisor exit too."""
     for host in target.victims:
         os.kill(host.main_process(), signal.SIGKILL)
         host.await_exit()
     yield
     for host in target.victims:
         host.start()
-
-
-@contextmanager
-def frontend_killed(target: Target) -> Iterator[None]:
-    """Kill one frontend, and wait for its replacement."""
-    for host in target.victims:
-        os.kill(target.rng.choice(host.frontend_processes()), signal.SIGKILL)
-    yield
-    for host in target.victims:
-        host.frontend_processes()
-
-
-@contextmanager
-def frontends_killed(target: Target) -> Iterator[None]:
-    """Kill all frontends of a node, and wait for their replacements."""
-    for host in target.victims:
-        for frontend in host.frontend_processes():
-            os.kill(frontend, signal.SIGKILL)
-    yield
-    for host in target.victims:
-        host.frontend_processes()
-
-
-@contextmanager
-def frontend_paused(target: Target) -> Iterator[None]:
-    """Suspend one frontend, so that its view of the node becomes stale."""
-    frontends = [target.rng.choice(host.frontend_processes()) for host in target.victims]
-    for frontend in frontends:
-        os.kill(frontend, signal.SIGSTOP)
-    yield
-    for frontend in frontends:
-        os.kill(frontend, signal.SIGCONT)
 
 
 @contextmanager

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 # Relative frequencies of the kinds of faults when no counts are requested.
 DEFAULT_WEIGHTS = {
-    "kill": 10, "front": 6, "power": 3, "pause": 4, "disk": 2, "member": 1,
+    "kill": 10, "power": 3, "pause": 4, "disk": 2, "member": 1,
     "partition": 6, "transfer": 1, "clock": 1,
     "holder-stop": 2, "holder-kill": 1, "holder-cut": 1,
     "witness-access": 12, "witness-restart": 1, "witness-change": 2,

@@ -45,11 +45,6 @@ def leader(hosts: Hosts, rng: random.Random) -> list[Host]:
     return matching or any_node(hosts, rng)
 
 
-def node_with_frontends(hosts: Hosts, rng: random.Random) -> list[Host]:
-    """Choose a random node that has frontends."""
-    return [rng.choice([host for host in hosts.all if host.frontends])]
-
-
 def all_nodes(hosts: Hosts, _: random.Random) -> list[Host]:
     """Choose all nodes."""
     return hosts.all

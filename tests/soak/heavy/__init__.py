@@ -3,8 +3,8 @@
 It checks that a heavy client or one bad disk does not harm the other clients. It needs root, a C
 compiler and Go.
 
-:mod:`.profile` starts one three-node cluster after another (:mod:`.cluster`), with and without TLS
-and ``--workers``. Clients write before each cluster has formed (:mod:`.bootstrap`). The cluster is
+:mod:`.profile` starts one three-node cluster after another (:mod:`.cluster`), with and without TLS.
+Clients write before each cluster has formed (:mod:`.bootstrap`). The cluster is
 then filled (:mod:`.dataset`) and runs a *round* (:mod:`.rounds`) of *steps* (:mod:`.steps`). A step
 is one workload (:mod:`.workloads`) and at most one fault (:mod:`.faults`), so every violation has
 one suspect. During each step, *bystanders* watch, renew leases and write small values through every

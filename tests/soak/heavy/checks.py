@@ -57,7 +57,7 @@ class Impact(NamedTuple):
 
 
 class Memory(NamedTuple):
-    """The peak RSS of a node in bytes. ``others`` are its frontend processes and their parent."""
+    """The peak RSS of a node in bytes. ``others`` are its supervisor and any other processes."""
 
     main: int = 0
     others: int = 0

@@ -18,19 +18,13 @@ FLAGS = ("--history-bytes", "128MiB")  # bounds the disk use
 
 
 class Variant(NamedTuple):
-    """How the nodes of a cluster are configured. ``workers`` has a number for each node."""
+    """How the nodes of a cluster are configured."""
 
     name: str
-    workers: tuple[int, int, int] = (0, 0, 0)
     tls: bool = False
 
 
-VARIANTS = (
-    Variant("plain"),
-    Variant("TLS and workers", (2, 2, 2), tls=True),
-    Variant("workers", (2, 2, 2)),
-    Variant("TLS", tls=True),
-)
+VARIANTS = (Variant("plain"), Variant("TLS", tls=True))
 
 
 def prioritize(process_id: int) -> None:
@@ -64,7 +58,7 @@ class HeavyHosts(Hosts):
         self, number: int, ports: tuple[int, int], peers: list[str], address: str
     ) -> Host:
         directory = self.directory / f"node{number + 1}"
-        return HeavyHost(ports, directory, peers, address, self.variant.workers[number], FLAGS)
+        return HeavyHost(ports, directory, peers, address, FLAGS)
 
     def _start(self) -> None:
         if not self.variant.tls:

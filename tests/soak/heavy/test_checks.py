@@ -113,7 +113,7 @@ def test_a_traceback_in_the_log_is_a_violation() -> None:
     assert not check_log("node1", "the disk is slow")
 
 
-def test_front_end_processes_count_against_the_memory_budget() -> None:
+def test_all_processes_of_a_node_count_against_the_memory_budget() -> None:
     """The main process alone is within the budget here."""
     assert not check_memory("node1", Memory(MEMORY_BUDGET_BYTES, 0))
     assert check_memory("node1", Memory(MEMORY_BUDGET_BYTES, 1))

@@ -32,10 +32,9 @@ STEPS = (
 
 @pytest.mark.long
 def test_heavy_clients_and_bad_disks_harm_no_other_client(tmp_path: Path) -> None:
-    """One of the three nodes has frontend processes."""
     if (reason := unavailable_reason()) is not None:
         pytest.skip(reason)
-    with HeavyHosts(tmp_path, Variant("mixed", (0, 0, 1))) as hosts, Monitor(hosts.all) as monitor:
+    with HeavyHosts(tmp_path, Variant("plain")) as hosts, Monitor(hosts.all) as monitor:
         build_program(SOURCE)
         finished = Round("slice", hosts, Dataset(SCALE), monitor)
         finished.run(STEPS)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from tests.cluster.processes import Cluster
 from tests.cluster.shims import compile_shim
-from tests.soak.hosts import FRONTEND_COUNTS, SHIMS, Host, Hosts
+from tests.soak.hosts import SHIMS, Host, Hosts
 from tests.soak.witness.storages import STORAGES
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ class Pair(Hosts):
         self, number: int, ports: tuple[int, int], peers: list[str], address: str
     ) -> PairHost:
         directory = self.directory / f"node{number + 1}"
-        return PairHost(ports, directory, peers, address, FRONTEND_COUNTS[number], self._flags)
+        return PairHost(ports, directory, peers, address, self._flags)
 
     def _fault_of(self, address: str) -> str:
         return next((each.current_witness_fault for each in self.all if each.host == address), "")

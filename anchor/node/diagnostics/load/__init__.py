@@ -5,9 +5,9 @@ that returns a weight, it works out which keys the request touched and calls ``m
 requests of a busy node pay only for one subtraction and one comparison.
 
 ===============  ==========================================================================
-``meter.py``     decides which requests are sampled, in every process that serves clients
+``meter.py``     decides which requests are sampled
 ``accesses.py``  the keys and ranges that a request touches
-``window.py``    the counts of the last minute, in fixed memory, in the main process
+``window.py``    the counts of the last minute, in fixed memory
 ``watchers.py``  the watchers that are behind
 ``report.py``    a member's report, and how the reports of all members are merged
 ===============  ==========================================================================

@@ -1,4 +1,4 @@
-"""Samples requests, so that counting them takes a fixed share of a process's time.
+"""Samples requests, so that counting them takes a fixed share of a node's time.
 
 Theory of operation
 ===================
@@ -44,7 +44,7 @@ Sample: TypeAlias = "tuple[Client, bytes | None, bool, bool, int, float, bool]"
 
 
 class LoadMeter:
-    """Passes samples of a process's requests to ``sink``. Nothing here blocks."""
+    """Passes samples of a node's requests to ``sink``. Nothing here blocks."""
 
     __slots__ = (
         "_adjust_timer",
@@ -53,10 +53,9 @@ class LoadMeter:
         "_interval",
         "_refilled_at",
         "_rng",
+        "_sink",
         "distance",
         "request_cost",
-        "samples_per_second",
-        "sink",
     )
 
     def __init__(
@@ -65,8 +64,7 @@ class LoadMeter:
         clock: Callable[[], float] = time.monotonic,
         rng: random.Random | None = None,
     ) -> None:
-        self.sink = sink
-        self.samples_per_second: float = SAMPLES_PER_SECOND
+        self._sink = sink
         self._clock = clock
         self._rng = rng or random.Random()  # noqa: S311 - not for secrets
         self._budget = float(BURST_SAMPLES)
@@ -96,7 +94,7 @@ class LoadMeter:
         """Record a sampled request."""
         self._budget -= 1
         self._adjust()
-        self.sink((client, *access, weight, weight == 1.0 and not self._interval))
+        self._sink((client, *access, weight, weight == 1.0 and not self._interval))
 
     def record_many(
         self, weight: float, client: Client, items: Sequence[_T], describe: Callable[[_T], Access]
@@ -115,7 +113,7 @@ class LoadMeter:
         The distribution has no memory, so drawing again at any time causes no bias.
         """
         now = self._clock()
-        refill = (now - self._refilled_at) * self.samples_per_second
+        refill = (now - self._refilled_at) * SAMPLES_PER_SECOND
         self._budget, self._refilled_at = min(self._budget + refill, BURST_SAMPLES), now
         if self._budget >= 0:
             self._interval, self.distance = 0.0, 0

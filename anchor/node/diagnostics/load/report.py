@@ -118,7 +118,7 @@ class Load:
 
 
 def create_meter(inspection: Inspection, watches: WatchHub) -> LoadMeter:
-    """Return the meter of a node's main process, and serve the report of its samples."""
+    """Return the meter of a node, and serve the report of its samples."""
     window = LoadWindow()
     inspection.register(TOPIC, partial(member_report, window, watches))
     return LoadMeter(window.add)

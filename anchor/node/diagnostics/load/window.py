@@ -115,7 +115,7 @@ def _aligned_clock() -> Callable[[], float]:
 
 
 class LoadWindow:
-    """Sums the samples of all processes of a node."""
+    """Sums the samples of a node."""
 
     def __init__(self, clock: Callable[[], float] | None = None) -> None:
         self._clock = clock or _aligned_clock()

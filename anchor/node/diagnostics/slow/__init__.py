@@ -12,7 +12,6 @@ A fast request pays for a few clock readings. Its time is split only if it turns
    leader and decided.
 3. The node keeps one timeline (``timeline.py``) of what its oldest unapplied entry waits for.
    Entries are applied in order, so every request that has been sent waits for the same thing.
-4. The recorder of each process (``recorder.py``) combines these into a ``SlowRequest``. A frontend
-   gets the stages of a slow batch from the main process, and sends its records there.
-5. The main process keeps the newest records and logs some of them (``log.py``).
+4. The recorder (``recorder.py``) combines these into a ``SlowRequest``.
+5. The node keeps the newest records and logs some of them (``log.py``).
 """

@@ -27,7 +27,7 @@ _LOGGED_KEY_BYTES = 200
 
 
 class SlowLog:
-    """The slow requests of all processes of a node.
+    """The slow requests of a node.
 
     The first one is logged at once. After that, one line per interval names the slowest.
     """

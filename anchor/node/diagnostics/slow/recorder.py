@@ -1,10 +1,10 @@
-"""Turns the traces of one process's slow requests into records, at a bounded rate."""
+"""Turns the traces of slow requests into records, at a bounded rate."""
 
 from __future__ import annotations
 
 import math
 import time
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
@@ -12,6 +12,7 @@ from anchor.security.access_policy import current_caller
 from anchor.settings import MAX_KEY_BYTES
 
 if TYPE_CHECKING:
+    from anchor.node.diagnostics.slow.log import SlowLog
     from anchor.system.request_trace import Trace
 
 MAX_PER_SECOND = 50
@@ -36,22 +37,12 @@ class SlowRequest(NamedTuple):
     stages: tuple[float, ...]
 
 
-class Sink(Protocol):
-    """Where records go: the node's ``SlowLog``, or from a frontend the main process."""
-
-    def add_slow(self, request: SlowRequest) -> None:
-        """Take a record."""
-
-    def count_slow(self, count: int) -> None:
-        """Take the number of slow requests that got no record."""
-
-
 class SlowRecorder:
     """An :class:`anchor.system.request_trace.Recorder`. A threshold of 0 turns it off."""
 
-    def __init__(self, threshold_seconds: float, sink: Sink) -> None:
+    def __init__(self, threshold_seconds: float, log: SlowLog) -> None:
         self.threshold_seconds = threshold_seconds or math.inf
-        self._sink = sink
+        self._log = log
         self._admitted = self._skipped = 0  # in the current second
         self._slowest_seconds = 0.0
 
@@ -70,7 +61,7 @@ class SlowRecorder:
         skipped = self._skipped
         self._admitted, self._skipped, self._slowest_seconds = 0, 0, 0.0
         if skipped:
-            self._sink.count_slow(skipped)
+            self._log.count_slow(skipped)
 
     def record(  # noqa: PLR0913 - the fields of a request
         self, trace: Trace, api: str, operation: str, status: str, *, failed: bool, client: str
@@ -81,7 +72,7 @@ class SlowRecorder:
         if max(len(key), len(range_end)) > MAX_KEY_BYTES:  # no key is that long
             key = range_end = b""
         user = current_caller.get().name
-        self._sink.add_slow(
+        self._log.add_slow(
             SlowRequest(
                 time.time(), api, operation, key, range_end, status, failed, client, user, stages
             )
