@@ -2,6 +2,8 @@
 
 Nodes run from the built ``anchor.pyz`` named by ``FILE_UNDER_TEST``, or else from the sources. A
 node can also run from the source directory of another version (``tests.released``).
+
+``ServerProcess`` and ``ServerCluster`` hold what anchor shares with etcd (``tests.etcd.servers``).
 """
 
 from __future__ import annotations
@@ -14,9 +16,10 @@ import signal
 import subprocess
 import sys
 import uuid
+from abc import ABC, abstractmethod
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from anchor.raft import Configuration, Member
 from anchor.settings import NEWEST_PROTOCOL
@@ -26,7 +29,7 @@ from tests.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Container, Iterator, Mapping, Sequence
 
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -65,8 +68,8 @@ def wait_until_gone(process_ids: Sequence[int]) -> None:
     eventually(f"{process_ids} have exited", lambda: not any(map(is_running, process_ids)))
 
 
-class NodeProcess:
-    """One node: its command line, its process, and an HTTP client for it."""
+class ServerProcess(ABC):
+    """One member of a cluster: its command line, its process, and an HTTP client for it."""
 
     receives_ctrl_c = True  # from the terminal that runs the tests
 
@@ -75,7 +78,6 @@ class NodeProcess:
         node_id: str,
         ports: tuple[int, int],
         directory: Path,
-        peers: list[str],
         *flags: str,
         host: str = "127.0.0.1",
     ) -> None:
@@ -84,8 +86,8 @@ class NodeProcess:
         self.port, self.http_port = ports
         self.directory = directory
         self.log_path = directory.parent / f"{node_id}.log"
-        self._peers = peers
         self._flags = flags
+        self.command_prefix: Sequence[str] = ()  # a program that executes the server, like nsenter
         self.sources: Path | None = None  # the source directory, to run another version
         self.process: subprocess.Popen[bytes] | None = None
         self._is_paused = False
@@ -97,25 +99,48 @@ class NodeProcess:
         """The address that peers dial."""
         return f"{self.host}:{self.port}"
 
+    @property
+    def url(self) -> str:
+        """The URL for clients."""
+        return f"{'https' if self.tls_context else 'http'}://{self.host}:{self.http_port}"
+
+    @abstractmethod
+    def command_line(self) -> list[str]:
+        """Return the command that ``start`` runs."""
+
     def start(self, **environment: str) -> None:
-        """Start the node with additional environment variables, without waiting for it."""
-        arguments = ["--id", self.node_id, "--host", self.host, "--port", str(self.port)]
-        arguments += ["--http-port", str(self.http_port), "--dir", str(self.directory)]
-        if self._peers:
-            arguments += ["--peers", ",".join(self._peers)]
-        arguments = [*command(self.sources), *arguments, *self._flags]
-        environment = os.environ | environment
+        """Start the server with additional environment variables, without waiting for it."""
+        self.start_command(self.command_line(), environment, self.sources)
+
+    def start_in_shell(self, line: str, environment: Mapping[str, str], cwd: Path) -> None:
+        """Start the server with a shell command, such as one from the manual."""
+        self.start_command(["sh", "-c", f"exec {line}"], environment, cwd)
+
+    def start_command(
+        self,
+        command_line: Sequence[str],
+        environment: Mapping[str, str] | None = None,
+        cwd: Path | None = None,
+    ) -> None:
+        """Start the server with this command and additional variables, without waiting for it.
+
+        A node is forked if possible (``tests.cluster.forking``), but never with ``cwd``, because
+        that directory may hold other sources.
+        """
+        arguments = [*self.command_prefix, *command_line]
+        variables = {**os.environ, **(environment or {})}
         is_detached = not self.receives_ctrl_c
+        self.log_path.parent.mkdir(parents=True, exist_ok=True)
         with self.log_path.open("ab") as log:
-            if self.sources is None and can_fork(arguments, environment):
+            if cwd is None and can_fork(arguments, variables):
                 self.process = ForkedProcess(
-                    self.node_id, arguments, environment, log, start_new_session=is_detached
+                    self.node_id, arguments, variables, log, start_new_session=is_detached
                 )
                 return
             self.process = subprocess.Popen(
                 arguments,
-                cwd=self.sources,
-                env=environment,
+                cwd=cwd,
+                env=variables,
                 stdout=log,
                 stderr=log,
                 stdin=subprocess.DEVNULL,
@@ -130,6 +155,66 @@ class NodeProcess:
     def kill(self) -> None:
         """Send SIGKILL and wait for the process to exit."""
         self._terminate(signal.SIGKILL)
+
+    def stop(self) -> int:
+        """Send SIGTERM and return the exit code."""
+        return self._terminate(signal.SIGTERM)
+
+    def _terminate(self, signal_number: signal.Signals) -> int:
+        assert self.process is not None
+        self.process.send_signal(signal_number)
+        code = self.process.wait(RESPONSE_SECONDS)
+        self.process, self._is_paused = None, False
+        return code
+
+    def request(
+        self,
+        method: str,
+        path: str,
+        body: bytes | None = None,
+        headers: dict[str, str] | None = None,
+        timeout: float = RESPONSE_SECONDS,
+    ) -> tuple[int, dict[str, str], bytes]:
+        """Send one HTTP request. Raise OSError or HTTPException if there is no response."""
+        connection = self.connection(timeout)
+        try:
+            token = {"Authorization": f"Bearer {self.token}"} if self.token else {}
+            connection.request(method, path, body, {**token, **(headers or {})})
+            response = connection.getresponse()
+            return response.status, dict(response.getheaders()), response.read()
+        finally:
+            connection.close()
+
+    def connection(self, timeout: float) -> http.client.HTTPConnection:
+        """Return a new HTTP or HTTPS connection to the node."""
+        address = self.host, self.http_port
+        if self.tls_context is None:
+            return http.client.HTTPConnection(*address, timeout=timeout)
+        return http.client.HTTPSConnection(*address, timeout=timeout, context=self.tls_context)
+
+
+class NodeProcess(ServerProcess):
+    """An anchor node, which consists of a supervisor and its child, the main process."""
+
+    def __init__(
+        self,
+        node_id: str,
+        ports: tuple[int, int],
+        directory: Path,
+        peers: list[str],
+        *flags: str,
+        host: str = "127.0.0.1",
+    ) -> None:
+        super().__init__(node_id, ports, directory, *flags, host=host)
+        self._peers = peers
+
+    def command_line(self) -> list[str]:
+        """Return the command that ``start`` runs."""
+        arguments = ["--id", self.node_id, "--host", self.host, "--port", str(self.port)]
+        arguments += ["--http-port", str(self.http_port), "--dir", str(self.directory)]
+        if self._peers:
+            arguments += ["--peers", ",".join(self._peers)]
+        return [*command(self.sources), *arguments, *self._flags]
 
     def lose_disk(self) -> None:
         """Kill the node and delete its data directory. A restart creates a new incarnation."""
@@ -166,17 +251,6 @@ class NodeProcess:
         assert self.process is not None
         return children_of(self.process.pid)
 
-    def stop(self) -> int:
-        """Send SIGTERM and return the exit code."""
-        return self._terminate(signal.SIGTERM)
-
-    def _terminate(self, signal_number: signal.Signals) -> int:
-        assert self.process is not None
-        self.process.send_signal(signal_number)
-        code = self.process.wait(RESPONSE_SECONDS)
-        self.process, self._is_paused = None, False
-        return code
-
     def memory_bytes(self) -> int:
         """Return the main process's resident memory (Linux)."""
         status = Path(f"/proc/{self._pids()[1]}/status").read_text()
@@ -186,35 +260,10 @@ class NodeProcess:
         """Return the main process's number of open file descriptors (Linux)."""
         return len(list(Path(f"/proc/{self._pids()[1]}/fd").iterdir()))
 
-    def request(
-        self,
-        method: str,
-        path: str,
-        body: bytes | None = None,
-        headers: dict[str, str] | None = None,
-        timeout: float = RESPONSE_SECONDS,
-    ) -> tuple[int, dict[str, str], bytes]:
-        """Send one HTTP request. Raise OSError or HTTPException if there is no response."""
-        connection = self.connection(timeout)
-        try:
-            token = {"Authorization": f"Bearer {self.token}"} if self.token else {}
-            connection.request(method, path, body, {**token, **(headers or {})})
-            response = connection.getresponse()
-            return response.status, dict(response.getheaders()), response.read()
-        finally:
-            connection.close()
-
-    def connection(self, timeout: float) -> http.client.HTTPConnection:
-        """Return a new HTTP or HTTPS connection to the node."""
-        address = self.host, self.http_port
-        if self.tls_context is None:
-            return http.client.HTTPConnection(*address, timeout=timeout)
-        return http.client.HTTPSConnection(*address, timeout=timeout, context=self.tls_context)
-
-    def status(self) -> dict[str, Any] | None:
+    def status(self, timeout: float = RESPONSE_SECONDS) -> dict[str, Any] | None:
         """Return the result of ``GET /status``, or None if the request fails."""
         try:
-            timeout = PAUSED_SECONDS if self._is_paused else RESPONSE_SECONDS
+            timeout = min(timeout, PAUSED_SECONDS) if self._is_paused else timeout
             code, _, body = self.request("GET", "/status", timeout=timeout)
         except (OSError, http.client.HTTPException):
             return None
@@ -235,7 +284,77 @@ def bootstrap_single_node(node: NodeProcess, protocol_version: int = NEWEST_PROT
         directory.bootstrap(uuid.uuid4().hex, configuration)
 
 
-class Cluster:
+Server = TypeVar("Server", bound=ServerProcess)
+
+
+class ServerCluster(ABC, Generic[Server]):
+    """The servers of one cluster.
+
+    As a context manager, it kills the servers at the end and prints their logs on failure.
+    """
+
+    nodes: list[Server]
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, error_type: object, *_: object) -> None:
+        try:
+            if error_type is not None:
+                print(self.logs())
+        finally:
+            self.kill_all()
+
+    @abstractmethod
+    def is_healthy(self) -> bool:
+        """Return whether all nodes are members of a cluster that has a leader."""
+
+    @abstractmethod
+    def find_leader(self) -> Server | None:
+        """Return the leader, or None if no node reports that it leads."""
+
+    def start(self, seconds: float = READY_SECONDS) -> None:
+        """Start all nodes and wait until the cluster is healthy."""
+        for node in self.nodes:
+            node.start()
+        self.wait_until_healthy(seconds)
+
+    def wait_until_healthy(self, seconds: float = READY_SECONDS) -> None:
+        """Wait until ``is_healthy`` holds."""
+        eventually("the cluster is healthy", self.is_healthy, seconds)
+
+    def leader(self) -> Server:
+        """Wait for a leader and return it."""
+        return eventually("a leader is elected", self.find_leader)
+
+    def logs(self) -> str:
+        """Return the end of each node's log, for a failure report."""
+        return "\n".join(
+            f"--- {node.node_id}\n{node.log_path.read_text(errors='replace')[-4000:]}"
+            for node in self.nodes
+            if node.log_path.exists()
+        )
+
+    def kill_all(self) -> None:
+        """Kill all running nodes."""
+        for node in self.nodes:
+            if node.process is not None:
+                node.kill()
+
+
+def placements(
+    count: int, hosts: Sequence[str] = (), ports: Sequence[int] = ()
+) -> list[tuple[str, tuple[int, int]]]:
+    """Return each node's host with its peer port and client port.
+
+    ``ports`` lists the peer ports and then the client ports. The default is free ports on
+    127.0.0.1.
+    """
+    hosts, ports = hosts or ["127.0.0.1"] * count, ports or free_ports(2 * count)
+    return [(hosts[number], (ports[number], ports[count + number])) for number in range(count)]
+
+
+class Cluster(ServerCluster[NodeProcess]):
     """Nodes with the same flags that bootstrap one cluster together."""
 
     def __init__(
@@ -244,18 +363,19 @@ class Cluster:
         count: int,
         *flags: str,
         sources: Path | None = None,
+        hosts: Sequence[str] = (),
         ports: Sequence[int] = (),
     ) -> None:
-        """Pass ``ports`` to reuse those of an existing cluster; the default is free ports."""
-        ports = ports or free_ports(2 * count)
-        addresses = [f"127.0.0.1:{port}" for port in ports[:count]]
+        """Prepare the nodes without starting them. See ``placements`` for the addresses."""
+        places = placements(count, hosts, ports)
+        addresses = [f"{host}:{port}" for host, (port, _) in places]
         if count > 1:
             flags = ("--bootstrap-expect", str(count), *flags)
-        self.nodes: list[NodeProcess] = []
-        for number in range(count):
-            pair, node_id = (ports[number], ports[count + number]), f"node{number + 1}"
+        self.nodes = []
+        for number, (host, pair) in enumerate(places):
+            node_id = f"node{number + 1}"
             peers = [address for address in addresses if address != addresses[number]]
-            node = NodeProcess(node_id, pair, directory / node_id, peers, *flags)
+            node = NodeProcess(node_id, pair, directory / node_id, peers, *flags, host=host)
             node.sources = sources
             self.nodes.append(node)
 
@@ -263,13 +383,7 @@ class Cluster:
         """Start all nodes and wait until all are voters."""
         if len(self.nodes) == 1:
             bootstrap_single_node(self.nodes[0])
-        for node in self.nodes:
-            node.start()
-        self.wait_until_healthy(seconds)
-
-    def wait_until_healthy(self, seconds: float = READY_SECONDS) -> None:
-        """Wait until all nodes know the same leader and see each other as voters."""
-        eventually("the cluster is healthy", self.is_healthy, seconds)
+        super().start(seconds)
 
     def is_healthy(self) -> bool:
         """Return whether all nodes know the same leader and see each other as voters."""
@@ -287,16 +401,16 @@ class Cluster:
             leaders.add(status["leader_id"])
         return len(leaders) == 1
 
-    def leader(self) -> NodeProcess:
-        """Wait for a leader and return it."""
-        return eventually("a leader is elected", self._find_leader)
-
-    def _find_leader(self) -> NodeProcess | None:
+    def find_leader(
+        self, excluded: Container[NodeProcess] = (), timeout: float = RESPONSE_SECONDS
+    ) -> NodeProcess | None:
+        """Return the leader with the highest term among the nodes that respond in time."""
         leaders = [
             (status["term"], node)
             for node in self.nodes
             if node.process is not None
-            and (status := node.status()) is not None
+            and node not in excluded
+            and (status := node.status(timeout)) is not None
             and status["role"] == "leader"
         ]
         return max(leaders, key=lambda pair: pair[0])[1] if leaders else None
@@ -311,32 +425,12 @@ class Cluster:
             return False
         return len({(s["applied_index"], s["digest"]) for s in statuses if s}) == 1
 
-    def logs(self) -> str:
-        """Return the end of each node's log, for a failure report."""
-        return "\n".join(
-            f"--- {node.node_id}\n{node.log_path.read_text(errors='replace')[-4000:]}"
-            for node in self.nodes
-            if node.log_path.exists()
-        )
-
-    def kill_all(self) -> None:
-        """Kill all running nodes."""
-        for node in self.nodes:
-            if node.process is not None:
-                node.kill()
-
 
 @contextmanager
 def running_cluster(
     directory: Path, count: int, *flags: str, sources: Path | None = None
 ) -> Iterator[Cluster]:
     """Yield a healthy cluster and kill it afterwards. Print its logs on failure."""
-    cluster = Cluster(directory, count, *flags, sources=sources)
-    try:
+    with Cluster(directory, count, *flags, sources=sources) as cluster:
         cluster.start()
         yield cluster
-    except BaseException:
-        print(cluster.logs())
-        raise
-    finally:
-        cluster.kill_all()

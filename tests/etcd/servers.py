@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-import subprocess
+import http.client
+import json
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, Self
 
@@ -11,22 +12,99 @@ import grpc
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.methods import METHODS
-from tests.cluster.processes import running_cluster
+from tests.cluster.processes import ServerCluster, ServerProcess, placements, running_cluster
 from tests.debian import require_packages
-from tests.ports import free_ports
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
     from pathlib import Path
 
     from google.protobuf.message import Message
 
+STATUS_SECONDS = 1.0  # a member that has not joined yet accepts connections but does not respond
 _PATHS = {call.request_type: path for path, call in METHODS.items() if not call.is_streaming}
 
 
 def program(name: str, suite: str = "trixie") -> str:
     """Return the path of ``etcd`` or ``etcdctl``: version 3.5, or 3.4 from ``bookworm``."""
     return str(require_packages(suite, "etcd-server", "etcd-client") / "usr/bin" / name)
+
+
+class EtcdProcess(ServerProcess):
+    """A member of an ``EtcdCluster``."""
+
+    def __init__(
+        self,
+        cluster: EtcdCluster,
+        node_id: str,
+        ports: tuple[int, int],
+        directory: Path,
+        *flags: str,
+        host: str = "127.0.0.1",
+    ) -> None:
+        super().__init__(node_id, ports, directory, *flags, host=host)
+        self._cluster = cluster
+        self.advertised_port = self.port  # differs if the peers dial a relay
+
+    def _peer_url(self, port: int) -> str:
+        return f"{'https' if self.tls_context else 'http'}://{self.host}:{port}"
+
+    def command_line(self) -> list[str]:
+        """Return the command that ``start`` runs. With a ``tls_context``, all URLs use HTTPS."""
+        urls = {each.node_id: each._peer_url(each.advertised_port) for each in self._cluster.nodes}
+        flags = {
+            "name": self.node_id,
+            "data-dir": self.directory,
+            "listen-client-urls": self.url,
+            "advertise-client-urls": self.url,
+            "listen-peer-urls": self._peer_url(self.port),
+            "initial-advertise-peer-urls": urls[self.node_id],
+            "initial-cluster": ",".join(f"{name}={url}" for name, url in urls.items()),
+        }
+        arguments = [f"--{name}={value}" for name, value in flags.items()]
+        return [str(self._cluster.etcd or program("etcd")), *arguments, *self._flags]
+
+    def status(self) -> dict[str, Any] | None:
+        """Return the member's status from the JSON gateway, or None if the request fails."""
+        try:
+            code, _, body = self.request(
+                "POST", "/v3/maintenance/status", b"{}", timeout=STATUS_SECONDS
+            )
+        except (OSError, http.client.HTTPException):
+            return None
+        return json.loads(body) if code == 200 else None
+
+
+class EtcdCluster(ServerCluster[EtcdProcess]):
+    """Members of etcd that bootstrap one cluster together."""
+
+    def __init__(
+        self,
+        directory: Path,
+        count: int,
+        *flags: str,
+        etcd: str | Path = "",
+        hosts: Sequence[str] = (),
+        ports: Sequence[int] = (),
+    ) -> None:
+        """Prepare the members without starting them. ``etcd`` is the program, by default 3.5."""
+        self.etcd = etcd
+        self.nodes = [
+            EtcdProcess(self, f"etcd{number}", pair, directory / f"etcd{number}", *flags, host=host)
+            for number, (host, pair) in enumerate(placements(count, hosts, ports), 1)
+        ]
+
+    def is_healthy(self) -> bool:
+        """Return whether all members respond and one of them leads."""
+        return all(node.status() for node in self.nodes) and self.find_leader() is not None
+
+    def find_leader(self) -> EtcdProcess | None:
+        """Return the first member that reports that it leads."""
+        for node in self.nodes:
+            status = node.process and node.status()
+            if status and status.get("leader") == status["header"]["member_id"]:
+                return node
+        return None
 
 
 class Stubs:
@@ -61,26 +139,16 @@ class Stubs:
 @contextmanager
 def running_etcd(directory: Path, etcd: str | Path = "", *options: str) -> Iterator[Stubs]:
     """Run a single-member etcd, by default version 3.5."""
-    port, peer_port = free_ports(2)
-    url, peer_url = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
-    flags = [
-        "--data-dir",
-        str(directory),
-        "--listen-client-urls",
-        url,
-        "--advertise-client-urls",
-        url,
-    ]
-    flags += ["--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url]
-    flags += ["--initial-cluster", f"default={peer_url}", "--log-level", "error"]
-    command = [etcd or program("etcd"), *flags, *options, "--unsafe-no-fsync"]
-    with subprocess.Popen(command) as process:
-        try:
-            with Stubs(f"127.0.0.1:{port}") as stubs:
-                stubs.call(pb.StatusRequest())
-                yield stubs
-        finally:
-            process.terminate()
+    flags = "--log-level=error", *options, "--unsafe-no-fsync"
+    with EtcdCluster(directory.parent, 1, *flags, etcd=etcd) as cluster:
+        (member,) = cluster.nodes
+        member.node_id, member.directory = "default", directory
+        member.log_path = directory.with_name(f"{directory.name}.log")
+        member.start()
+        with Stubs(f"{member.host}:{member.http_port}") as stubs:
+            stubs.call(pb.StatusRequest())
+            yield stubs
+        member.stop()  # gracefully, because some tests read the data directory afterwards
 
 
 @contextmanager

@@ -16,21 +16,25 @@ import signal
 import subprocess
 import tempfile
 import time
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from tests.benchmarks.comparison.results import ETCD, OURS
-from tests.cluster.processes import ROOT, children_of, command, is_running
+from tests.benchmarks.harness.stores import ETCD_FLAGS
+from tests.cluster import processes
+from tests.cluster.processes import ServerProcess, children_of, wait_until_gone
 from tests.debian import unpack_packages
+from tests.etcd.servers import EtcdCluster
 from tests.kubernetes.network import NAMESPACES, Network
 from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-CLIENT_PORT, PEER_PORT = 2379, 2380
+MEMBERS = 3
+_PORTS = [2380] * MEMBERS + [2379] * MEMBERS  # for peers, then for clients
 _CLONE_NEWNS, _CLONE_NEWNET = 0x20000, 0x40000000
 _IDLE_CORES, _IDLE_SECONDS, _MAX_SETTLE_SECONDS = 0.2, 0.15, 20
 _numbers = itertools.count()
@@ -44,22 +48,15 @@ class Anchor(NamedTuple):
     flags: Sequence[str] = ()
     has_archive: bool = False  # continuous backup to a directory that the members share
 
-    def command(self, member: Member, members: Sequence[Member]) -> list[str]:
-        """Return the command that starts a member."""
-        flags = {
-            "id": member.name,
-            "dir": member.directory,
-            "host": member.host,
-            "port": PEER_PORT,
-            "http-port": CLIENT_PORT,
-            "peers": ",".join(f"{m.host}:{PEER_PORT}" for m in members if m is not member),
-            "bootstrap-expect": len(members),
-        }
+    def servers(self, directory: Path, hosts: Sequence[str]) -> Sequence[ServerProcess]:
+        """Return a member for each host, without starting it."""
+        flags = self.flags
         if self.has_archive:
-            flags["backup-to"] = member.directory.with_name("archive")
-            flags["backup-to"].mkdir(exist_ok=True)
-        archive_flags = ["--backup-continuous"] if self.has_archive else []
-        return [*command(self.sources), *_arguments(flags), *archive_flags, *self.flags]
+            (directory / "archive").mkdir()
+            flags = (f"--backup-to={directory / 'archive'}", "--backup-continuous", *flags)
+        return processes.Cluster(
+            directory, MEMBERS, *flags, sources=self.sources, hosts=hosts, ports=_PORTS
+        ).nodes
 
 
 class Etcd(NamedTuple):
@@ -67,7 +64,6 @@ class Etcd(NamedTuple):
 
     program: Path
     name: str = ETCD
-    sources: None = None
 
     @classmethod
     def newest(cls) -> Etcd:
@@ -78,27 +74,14 @@ class Etcd(NamedTuple):
         """Return the version number."""
         return subprocess.check_output([self.program, "--version"], text=True).split()[2]
 
-    def command(self, member: Member, members: Sequence[Member]) -> list[str]:
-        """Return the command that starts a member."""
-        flags = {
-            "name": member.name,
-            "data-dir": member.directory,
-            "listen-client-urls": f"http://{member.endpoint}",
-            "advertise-client-urls": f"http://{member.endpoint}",
-            "listen-peer-urls": f"http://{member.host}:{PEER_PORT}",
-            "initial-advertise-peer-urls": f"http://{member.host}:{PEER_PORT}",
-            "initial-cluster": ",".join(f"{m.name}=http://{m.host}:{PEER_PORT}" for m in members),
-            "quota-backend-bytes": 8 << 30,
-            "log-level": "error",  # otherwise it logs every slow request
-        }
-        return [str(self.program), *_arguments(flags)]
+    def servers(self, directory: Path, hosts: Sequence[str]) -> Sequence[ServerProcess]:
+        """Return a member for each host, without starting it."""
+        return EtcdCluster(
+            directory, MEMBERS, *ETCD_FLAGS, etcd=self.program, hosts=hosts, ports=_PORTS
+        ).nodes
 
 
 Store = Anchor | Etcd
-
-
-def _arguments(flags: dict[str, object]) -> list[str]:
-    return [f"--{name}={value}" for name, value in flags.items()]
 
 
 @cache
@@ -117,30 +100,22 @@ def cpu_seconds(pid: int) -> float:
 
 
 class Member:
-    """A member's host and its process."""
+    """A server in its network namespace."""
 
-    def __init__(self, directory: Path) -> None:
-        self.name = f"member{next(_numbers)}"
-        self.host = _network().attach(self.name)
-        self.endpoint = f"{self.host}:{CLIENT_PORT}"
-        self.directory, self.log_path = directory / self.name, directory / f"{self.name}.log"
-        self._process: subprocess.Popen[bytes] | None = None
+    def __init__(self, namespace: str, server: ServerProcess) -> None:
+        self.namespace, self._server = namespace, server
+        self.endpoint = f"{server.host}:{server.http_port}"
+        server.command_prefix = ("nsenter", f"--net={NAMESPACES / namespace}")
 
-    def start(self, store: Store, members: Sequence[Member]) -> None:
+    def start(self) -> None:
         """Start the process without waiting for it."""
-        _network().reconnect(self.name)
-        with self.log_path.open("ab") as log:
-            self._process = subprocess.Popen(
-                ["nsenter", f"--net={NAMESPACES / self.name}", *store.command(self, members)],
-                cwd=store.sources or ROOT,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
+        _network().reconnect(self.namespace)
+        self._server.start()
 
     def pids(self) -> list[int]:
-        """Return the process IDs. anchor has a supervisor, a main process and any frontends."""
-        return [self._process.pid, *children_of(self._process.pid)] if self._process else []
+        """Return the process IDs. anchor has a supervisor and a main process."""
+        process = self._server.process
+        return [process.pid, *children_of(process.pid)] if process else []
 
     def main_pid(self) -> int:
         """Return the ID of the process that runs Raft."""
@@ -159,7 +134,7 @@ class Member:
 
     def disconnect(self) -> None:
         """Take the host's link down until the next start, as if it had lost power."""
-        _network().disconnect(self.name)
+        _network().disconnect(self.namespace)
 
     def crash(self) -> None:
         """Send SIGKILL without waiting, because releasing a large memory takes time."""
@@ -174,21 +149,18 @@ class Member:
         """Send SIGKILL and wait until all processes have exited."""
         if pids := self.pids():
             self.crash()
-            self._process.wait()
-            self._process = None
-            eventually("the member has exited", lambda: not any(map(is_running, pids)), 60, 0.005)
+            self._server.kill()
+            wait_until_gone(pids)
 
     def call(self, path: str, body: str = "{}") -> dict[str, Any] | None:
         """Send a request to etcd's JSON API. Return None if it fails."""
-        if self._process.poll() is not None:
-            raise SystemExit(f"a member has exited:\n{self.log_path.read_text()[-2000:]}")
-        with closing(http.client.HTTPConnection(self.endpoint, timeout=2)) as connection:
-            try:
-                connection.request("POST", f"/v3/{path}", body)
-                response = connection.getresponse()
-                return json.load(response) if response.status == http.client.OK else None
-            except (OSError, http.client.HTTPException):
-                return None
+        if self._server.has_exited:
+            raise SystemExit(f"a member has exited:\n{self._server.log_path.read_text()[-2000:]}")
+        try:
+            code, _, content = self._server.request("POST", f"/v3/{path}", body.encode(), timeout=2)
+        except (OSError, http.client.HTTPException):
+            return None
+        return json.loads(content) if code == http.client.OK else None
 
     def serves(self) -> bool:
         """Return whether a linearizable read succeeds."""
@@ -205,11 +177,9 @@ class Cluster:
 
     def __init__(self, store: Store, directory: Path) -> None:
         self.store, self.name = store, store.name
-        self.members = [Member(directory) for _ in range(3)]
-
-    def start(self, member: Member) -> None:
-        """Start a member without waiting for it."""
-        member.start(self.store, self.members)
+        namespaces = [f"member{next(_numbers)}" for _ in range(MEMBERS)]
+        servers = store.servers(directory, list(map(_network().attach, namespaces)))
+        self.members = list(map(Member, namespaces, servers))
 
     def wait_until_ready(self) -> None:
         """Wait until all members vote and serve."""
@@ -248,12 +218,14 @@ class Cluster:
 
     def settle(self) -> None:
         """Wait for background work, such as compactions, so that it cannot slow the next run."""
-        deadline = time.monotonic() + _MAX_SETTLE_SECONDS
-        while time.monotonic() < deadline:
+
+        def is_idle() -> bool:
             before = self.cpu_seconds()
             time.sleep(_IDLE_SECONDS)
-            if self.cpu_seconds() - before < _IDLE_CORES * _IDLE_SECONDS:
-                return
+            return self.cpu_seconds() - before < _IDLE_CORES * _IDLE_SECONDS
+
+        with suppress(AssertionError):  # a store that stays busy is measured as it is
+            eventually(f"{self.name} is idle", is_idle, _MAX_SETTLE_SECONDS, poll_seconds=0)
 
 
 @contextmanager
@@ -265,12 +237,12 @@ def running(stores: Sequence[Store]) -> Iterator[list[Cluster]]:
     with ExitStack() as stack:
         directory = Path(tempfile.mkdtemp())
         stack.callback(shutil.rmtree, directory)
-        clusters = [Cluster(store, directory) for store in stores]
+        clusters = [Cluster(store, Path(tempfile.mkdtemp(dir=directory))) for store in stores]
         for cluster in clusters:
             for member in cluster.members:
-                stack.callback(_network().detach, member.name)
+                stack.callback(_network().detach, member.namespace)
                 stack.callback(member.kill)
-                cluster.start(member)
+                member.start()
         for cluster in clusters:
             cluster.wait_until_ready()
         yield clusters

@@ -39,6 +39,6 @@ def _lose_leader(cluster: Cluster, fault: Callable[[Member], None]) -> dict[str,
         load.run()
         seconds = load.result()["p50_ms"] / 1000
     leader.kill()
-    cluster.start(leader)
+    leader.start()
     cluster.wait_until_ready()
     return {"value": seconds, "elections": cluster.term() - term}

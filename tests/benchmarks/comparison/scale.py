@@ -85,7 +85,7 @@ def _restart_seconds(cluster: Cluster) -> float:
     follower = cluster.leader_first()[-1]
     follower.kill()
     began = time.monotonic()
-    cluster.start(follower)
+    follower.start()
     eventually("the member serves", follower.serves, poll_seconds=0.02)
     elapsed = time.monotonic() - began
     cluster.settle()

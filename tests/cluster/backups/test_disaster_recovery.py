@@ -63,15 +63,7 @@ class Operator:
     def _start_node(self, line: str) -> None:
         """Start a node in the background."""
         node = self._cluster.nodes[int(line.split()[2].removeprefix("node")) - 1]
-        with node.log_path.open("ab") as log:
-            node.process = subprocess.Popen(
-                ["sh", "-c", f"exec {line}"],
-                cwd=self._directory,
-                env=self._environ,
-                stdout=log,
-                stderr=log,
-                stdin=subprocess.DEVNULL,
-            )
+        node.start_in_shell(line, self._environ, self._directory)
 
     def _run_on_terminal(self, line: str) -> str:
         """Run a command on a terminal, and enter the node's ID at the confirmation prompt."""

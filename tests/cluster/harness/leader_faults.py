@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import http.client
-import json
 import random
 import threading
 import time
@@ -14,9 +12,10 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import Cluster, NodeProcess
 
-PAUSE_SECONDS = (0.0, 2.5)  # in addition to the 0.5 s check that it is paused
+PAUSE_SECONDS = (0.0, 2.5)  # in addition to STATUS_SECONDS, the check that it is paused
 MAX_DOWN_SECONDS = 1.0
 POLL_SECONDS = 0.1
+STATUS_SECONDS = 0.5
 
 
 class LeaderFaults:
@@ -63,23 +62,10 @@ class LeaderFaults:
                 continue
             if self._one_at_a_time and (self._down or not self._cluster.is_healthy()):
                 continue
-            leader = self._find_leader()
+            leader = self._cluster.find_leader(self._down, STATUS_SECONDS)
             if leader is not None:
                 due = time.monotonic() + self._interval_seconds
                 self._inject(leader)
-
-    def _find_leader(self) -> NodeProcess | None:
-        leaders = [
-            (status["term"], node.node_id)
-            for node in self._cluster.nodes
-            if node not in self._down
-            and (status := _status(node)) is not None
-            and status["role"] == "leader"
-        ]
-        if not leaders:
-            return None
-        by_id = {node.node_id: node for node in self._cluster.nodes}
-        return by_id[max(leaders)[1]]
 
     def _inject(self, node: NodeProcess) -> None:
         if self._rng.random() < 0.5:
@@ -91,7 +77,7 @@ class LeaderFaults:
             self.pauses += 1
             self._record(f"pause {node.node_id}")
             node.pause()
-            if _status(node) is not None:
+            if node.status(STATUS_SECONDS) is not None:
                 self.violations.append(f"{node.node_id} responded while paused")
             self._recover_later(node, self._rng.uniform(*PAUSE_SECONDS), node.resume)
 
@@ -108,12 +94,3 @@ class LeaderFaults:
 
     def _record(self, event: str) -> None:
         self.log.append((time.monotonic(), event))
-
-
-def _status(node: NodeProcess) -> dict[str, object] | None:
-    try:
-        code, _, body = node.request("GET", "/status", timeout=0.5)
-    except (OSError, http.client.HTTPException):
-        return None
-    document: dict[str, object] = json.loads(body)
-    return document if code == 200 else None

@@ -32,13 +32,8 @@ def cluster_from_manual(directory: Path, *flags: str) -> Iterator[Cluster]:
         subprocess.run(["sh", "-c", create_certificates], cwd=directory, env=environ, check=True)
         for node, line in zip(cluster.nodes, start_commands, strict=True):
             make_secure(node, directory / "secure", *flags)
-            node.directory.parent.mkdir(exist_ok=True)
             extra_flags = shlex.join(["--http-port", str(node.http_port), *flags])
-            script = f"exec {with_ports_of(cluster, line)} {extra_flags}"
-            with node.log_path.open("ab") as log:
-                node.process = subprocess.Popen(
-                    ["sh", "-c", script], cwd=directory, env=environ, stdout=log, stderr=log
-                )
+            node.start_in_shell(f"{with_ports_of(cluster, line)} {extra_flags}", environ, directory)
         if shutil.which("curl"):
             script = with_ports_of(cluster, "\n".join(["set -e", *usage]))
             result = subprocess.run(

@@ -12,7 +12,6 @@ from pathlib import Path
 from anchor.cli.parse.actions import RunNode, UsageErrors
 from anchor.cli.parse.parser import parse_command_line
 from tests.cli.processes import run
-from tests.cluster.forking import ForkedProcess, can_fork
 from tests.cluster.processes import command
 from tests.waiting import eventually
 
@@ -110,15 +109,10 @@ def start(node, words, environment=None):
     """Start a node with exactly these arguments."""
     directory = node.log_path.parent
     words = [str(directory / each) if each.startswith("./") else each for each in words]
-    arguments, environment = [*command(), *words], os.environ | (environment or {})
     if "--secure" in words:
         certificates = Path(words[words.index("--secure") + 1]).parent
         node.tls_context = ssl.create_default_context(cafile=certificates / "ca.crt")
         node.token = (certificates / "admin.token").read_text().strip()
-    with node.log_path.open("ab") as log:
-        if can_fork(arguments, environment):
-            node.process = ForkedProcess(node.node_id, arguments, environment, log)
-        else:
-            node.process = subprocess.Popen(arguments, env=environment, stdout=log, stderr=log)
+    node.start_command([*command(), *words], environment)
     eventually(f"{node.node_id} responds", lambda: node.has_exited or node.status())
     assert not node.has_exited, node.log_path.read_text()[-2000:]

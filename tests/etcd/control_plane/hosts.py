@@ -78,17 +78,28 @@ class Host(NodeProcess):
         assert result.returncode == 0, result.stdout + result.stderr
         return result.stdout
 
+    def command_line(self) -> list[str]:
+        """Return the page's command that starts anchor."""
+        return shlex.split(self.block("start"))
+
     def start(self, **environment: str) -> None:
         """Start the anchor node, without waiting for it."""
-        with self.log_path.open("ab") as log:
-            self.process = subprocess.Popen(
-                shlex.split(self.block("start")),
-                cwd=ROOT,
-                env=os.environ | self.settings | environment,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
+        self.start_command(self.command_line(), self.settings | environment, ROOT)
+
+    def etcd_member(self, cluster: servers.EtcdCluster) -> servers.EtcdProcess:
+        """Return this host's member of etcd, configured as by kubeadm."""
+        flags = ["--experimental-watch-progress-notify-interval=5s"]
+        for prefix, name in (("", "server"), ("peer-", "peer")):
+            flags += [
+                f"--{prefix}cert-file={self.pki}/etcd/{name}.crt",
+                f"--{prefix}key-file={self.pki}/etcd/{name}.key",
+                f"--{prefix}trusted-ca-file={self.pki}/etcd/ca.crt",
+                f"--{prefix}client-cert-auth=true",
+            ]
+        ports, directory = (self.port, self.http_port), self.root / "var/lib/etcd"
+        member = servers.EtcdProcess(cluster, self.node_id, ports, directory, *flags)
+        member.log_path, member.tls_context = self.root / "etcd.log", self.tls_context
+        return member
 
 
 class Hosts(Cluster):
@@ -112,48 +123,18 @@ class Hosts(Cluster):
     @contextmanager
     def running_anchor(self) -> Iterator[None]:
         """Run anchor on every host, with the users that the page creates."""
-        try:
+        with self:
             for host in self.nodes:
                 host.start()
             self.first.run("users")
             self.wait_until_healthy()
             yield
-        except BaseException:
-            print(self.logs())
-            raise
-        finally:
-            self.kill_all()
 
     @contextmanager
     def running_etcd(self) -> Iterator[None]:
         """Run etcd on every host, configured as by kubeadm. It may not have a leader yet."""
-        processes = []
-        try:
-            for host in self.nodes:
-                with (host.root / "etcd.log").open("ab") as log:
-                    arguments = self._etcd_command(host)
-                    processes.append(subprocess.Popen(arguments, stdout=log, stderr=log))
+        with servers.EtcdCluster(self.first.root, 0) as etcd:
+            etcd.nodes = [host.etcd_member(etcd) for host in self.nodes]
+            for member in etcd.nodes:
+                member.start()
             yield
-        finally:
-            for process in processes:
-                process.kill()
-                process.wait()
-
-    def _etcd_command(self, host: Host) -> list[str]:
-        client_url, peer_url = f"https://{host.host}:{host.http_port}", f"https://{host.address}"
-        flags = {
-            "name": host.node_id,
-            "data-dir": host.root / "var/lib/etcd",
-            "listen-client-urls": client_url,
-            "advertise-client-urls": client_url,
-            "listen-peer-urls": peer_url,
-            "initial-advertise-peer-urls": peer_url,
-            "initial-cluster": ",".join(f"{h.node_id}=https://{h.address}" for h in self.nodes),
-            "experimental-watch-progress-notify-interval": "5s",
-        }
-        for prefix, name in (("", "server"), ("peer-", "peer")):
-            flags[f"{prefix}cert-file"] = host.pki / f"etcd/{name}.crt"
-            flags[f"{prefix}key-file"] = host.pki / f"etcd/{name}.key"
-            flags[f"{prefix}trusted-ca-file"] = host.pki / "etcd/ca.crt"
-            flags[f"{prefix}client-cert-auth"] = "true"
-        return [servers.program("etcd"), *(f"--{name}={value}" for name, value in flags.items())]

@@ -17,7 +17,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from tests.cluster.processes import ROOT, Cluster, command, running_cluster
-from tests.etcd.servers import Stubs, program, running_etcd
+from tests.etcd.servers import EtcdCluster, Stubs, program, running_etcd
 from tests.ports import free_ports
 from tests.waiting import eventually
 
@@ -48,10 +48,16 @@ class Host:
         path = f"{Path(program('etcdctl')).parent}:{os.environ['PATH']}"
         self._environment = os.environ | variables | {"PYTHONPATH": str(ROOT), "PATH": path}
 
-    def start(self, line, **options):
+    def _localize(self, line):
         for printed, actual in self._replacements.items():
             line = line.replace(printed, actual)
-        arguments = ["sh", "-c", f"exec {line}"]
+        return line
+
+    def start_server(self, server, line):
+        server.start_in_shell(self._localize(line), self._environment, self.directory)
+
+    def start(self, line, **options):
+        arguments = ["sh", "-c", f"exec {self._localize(line)}"]
         return subprocess.Popen(arguments, cwd=self.directory, env=self._environment, **options)
 
     def run(self, line):
@@ -64,7 +70,6 @@ class Host:
     def run_in_background(self, line, stack):
         process = stack.enter_context(self.start(line))
         stack.callback(process.kill)
-        return process
 
 
 def fill(etcd):
@@ -116,24 +121,23 @@ def test_cluster_moves_from_etcd_to_anchor_and_back(tmp_path):
         hosts[0].run(save)
 
     assert "Restored 2 keys" in hosts[0].run(restore)
-    cluster = Cluster(tmp_path, 3)
-    with ExitStack() as running:
-        for host, node, address in zip(hosts, cluster.nodes, HOSTS.values(), strict=True):
-            node.host, node.http_port = address, client_port
-            node.process = host.run_in_background(start, running)
+    addresses = {"hosts": list(HOSTS.values()), "ports": [peer_port] * 3 + [client_port] * 3}
+    with Cluster(tmp_path, 3, **addresses) as cluster:
+        for host, node in zip(hosts, cluster.nodes, strict=True):
+            host.start_server(node, start)
         cluster.wait_until_healthy()
         keys = check_and_write(f"{HOSTS[3]}:{client_port}", keys)
         hosts[0].run(save_back)
         for node in cluster.nodes:
             assert node.stop() == 0
 
-    with ExitStack() as running:
+    with EtcdCluster(tmp_path, 3, **addresses) as etcd:
         for host in hosts[1:]:
             (host.directory / "anchor.db").hardlink_to(hosts[0].directory / "anchor.db")
         for host in hosts:
             host.run(restore_back)
-        for host in hosts:
-            host.run_in_background(start_etcd, running)
+        for host, member in zip(hosts, etcd.nodes, strict=True):
+            host.start_server(member, start_etcd)
         check_and_write(f"{HOSTS[3]}:{client_port}", keys)
 
 
