@@ -30,7 +30,9 @@ def cases(directory, literal, **variables):
     command = [sys.executable, "-m", "pytest", "-s", "-p", "tests.seeds"]
     output = subprocess.check_output(command, cwd=directory, env=environment, text=True)
     lines = output.splitlines()
-    return [[line for line in lines if line.startswith(name)] for name in ("hypothesis ", "random ")]
+    return [
+        [line for line in lines if line.startswith(name)] for name in ("hypothesis ", "random ")
+    ]
 
 
 def test_only_another_seed_changes_the_cases(tmp_path):

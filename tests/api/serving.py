@@ -276,9 +276,7 @@ def main() -> int:
         is_permissive = "TEST_PERMISSIVE" in os.environ
         tls_acceptor = TlsAcceptor(credentials, "a.example:1", is_permissive=is_permissive)
     limits = Limits(**json.loads(sys.argv[1]))
-    return serve(
-        limits, _start_node, listener, security=ClientSecurity(tls_acceptor)
-    )
+    return serve(limits, _start_node, listener, security=ClientSecurity(tls_acceptor))
 
 
 if __name__ == "__main__":
