@@ -1,20 +1,28 @@
 """Runs the tests on a machine that has only a supported Python.
 
-The first run creates a virtual environment below ``.cache/`` from the lock files in ``.build/``.
-The environment is recreated when a lock file or the interpreter changes.
-
-``python3 -m tests``                runs the default tier: no root, and only packages from PyPI
-``python3 -m tests --all``          runs the default tier and the system tests
-``python3 -m tests --system``       runs only the system tests
+``python3 -m tests [--default]``    runs the default tier: no root, and only packages from PyPI
+``python3 -m tests --coverage``     requires full branch coverage of the pure packages
+``python3 -m tests --system``       runs the system tier
+``python3 -m tests --extended``     runs the extended tier
+``python3 -m tests --all``          runs all of the above, with a fresh seed for the random tests
 ``python3 -m tests ARGUMENT…``      passes the arguments to pytest instead: paths, -k, -x …
 ``python3 -m tests --environment``  only creates the environment and prints its interpreter's path
+
+Arguments after one of the first five options go to pytest. ``tests/tiers.py`` defines the tiers.
+
+The first run creates a virtual environment below ``.cache/`` from the lock files in ``.build/``: a
+small one for the default tier, and one with all development tools for the other commands. An
+environment is recreated when a lock file or the interpreter changes.
 """
 
 import fcntl
 import hashlib
 import os
+import secrets
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import TYPE_CHECKING
 
 from build_zipapp import (
@@ -30,30 +38,35 @@ from tests.branch_coverage import PURE_PACKAGES
 if TYPE_CHECKING:
     from pathlib import Path
 
+# The lock files of each step share no package, so they are installed at the same time.
+SMALL = (("runtime", "tests"),)
+FULL = (("tools",), ("development",))
+
+_CORES = min(os.cpu_count() or 1, 8)
+
 
 def main(arguments: "list[str]") -> int:
     """Run the command line and return its exit status."""
     try:
-        python = environment()
+        if not arguments:
+            return run_default_tier()
+        if arguments == ["--environment"]:
+            print(environment())
+            return 0
+        if arguments[0] == "--all":
+            return run_all(*arguments[1:])
+        if arguments[0] in STEPS:
+            return STEPS[arguments[0]](*arguments[1:])
+        return run(environment(), "pytest", *arguments)
     except BuildError as error:
         print(f"tests: {error}", file=sys.stderr)
         return 1
-    if arguments == ["--environment"]:
-        print(python)
-        return 0
-    if not arguments:
-        return run_default_tier(python)
-    if arguments == ["--system"]:
-        return run_in_parallel(python, "--tier=system")
-    if arguments == ["--all"]:
-        return max(run_default_tier(python), run_in_parallel(python, "--tier=system"))
-    return run(python, "pytest", *arguments)
 
 
-def environment() -> "Path":
-    """Create the virtual environment if necessary, and return the path of its interpreter."""
-    lock = (LOCKS / "development.txt").read_bytes()
-    digest = hashlib.sha256(f"{sys.version} {sys.base_prefix}".encode() + lock).hexdigest()
+def environment(steps: "tuple[tuple[str, ...], ...]" = FULL) -> "Path":
+    """Create a virtual environment if necessary, and return the path of its interpreter."""
+    locks = b"".join((LOCKS / f"{name}.txt").read_bytes() for name in steps[-1])
+    digest = hashlib.sha256(f"{sys.version} {sys.base_prefix}".encode() + locks).hexdigest()
     directory = ROOT / ".cache" / f"environment-{digest[:12]}"
     finished = directory / "finished"
     if finished.exists():
@@ -65,28 +78,53 @@ def environment() -> "Path":
         if not finished.exists():  # another process may have created it meanwhile
             print(f"tests: creating {directory.relative_to(ROOT)} …", file=sys.stderr, flush=True)
             python = create_environment(directory)
-            install(python, "tools")
-            install(python, "development")
+            with ThreadPoolExecutor() as pool:
+                for names in steps:
+                    list(pool.map(partial(install, python), names))
             finished.touch()
     return directory / "bin" / "python"
 
 
-def run_default_tier(python: "Path") -> int:
-    """Run the default tier, and require full branch coverage of the pure packages."""
-    traced = ["--tier=default", "-m", "traced", *(f"tests/{name}" for name in PURE_PACKAGES)]
+def run_default_tier(*arguments: str) -> int:
+    """Run the default tier in the small environment."""
+    return run_in_parallel(environment(SMALL), _CORES + 1, "--tier=default", *arguments)
+
+
+def run_tier(tier: str, *arguments: str) -> int:
+    """Run a later tier with more workers than cores, because its tests wait for other processes."""
+    return run_in_parallel(environment(), _CORES + 3, f"--tier={tier}", *arguments)
+
+
+def check_coverage(*arguments: str) -> int:
+    """Run the deterministic tests of the pure packages, and require full branch coverage."""
+    traced = ["-m", "traced", *(f"tests/{name}" for name in PURE_PACKAGES)]
     coverage = [*(f"--cov=anchor.{name}" for name in PURE_PACKAGES), "--cov-report="]
     report = ["report", "--show-missing", "--skip-covered", "--fail-under=100"]
-    traced_status = run_in_parallel(python, *coverage, *traced, extra_workers=0)
-    other_status = run_in_parallel(python, "--tier=default", "-m", "not traced")
-    if traced_status:
-        print(f"tests: tests of {' or '.join(PURE_PACKAGES)} failed; see above", file=sys.stderr)
-    # The report comes last, so that a lack of coverage is not hidden above pages of passed tests.
-    return max(other_status, traced_status or run(python, "coverage", *report))
+    python = environment()
+    status = run_in_parallel(python, _CORES, *coverage, *traced, *arguments)
+    return status or run(python, "coverage", *report)
 
 
-def run_in_parallel(python: "Path", *arguments: str, extra_workers: int = 3) -> int:
-    """Run pytest with more workers than cores, because many tests wait for other processes."""
-    workers = min(os.cpu_count() or 1, 8) + extra_workers
+STEPS = {
+    "--default": run_default_tier,
+    "--coverage": check_coverage,
+    "--system": partial(run_tier, "system"),
+    "--extended": partial(run_tier, "extended"),
+}
+
+
+def run_all(*arguments: str) -> int:
+    """Run every step, even after a failure, and name those that failed."""
+    seed = os.environ.setdefault("TEST_SEED", str(1 + secrets.randbelow(1_000_000)))
+    print(f"tests: TEST_SEED={seed}", flush=True)
+    failed = [option for option, step in STEPS.items() if step(*arguments)]
+    for option in failed:
+        print(f"tests: failed: TEST_SEED={seed} python3 -m tests {option}", file=sys.stderr)
+    return 1 if failed else 0
+
+
+def run_in_parallel(python: "Path", workers: int, *arguments: str) -> int:
+    """Run pytest with this many workers."""
     options = ["--dist=worksteal", "--durations=10", f"--numprocesses={workers}"]
     return run(python, "pytest", *options, *arguments)
 

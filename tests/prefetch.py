@@ -21,7 +21,7 @@ from tests.etcd.control_plane import kubeadm
 from tests.etcd.patroni.programs import Programs
 from tests.golang import build_program
 from tests.packaging.image import python_slim
-from tests.packaging.interpreters import BUILT, find_python
+from tests.packaging.interpreters import OTHERS, find_python
 from tests.soak.heavy.client import SOURCE
 from tests.storage.locations.keys import age_program
 
@@ -29,7 +29,7 @@ STEPS = {
     "etcd 3.5": partial(servers.program, "etcd"),
     "etcd 3.4": partial(servers.program, "etcd", "bookworm"),
     "Kubernetes": partial(kubeadm.program, "kubeadm"),
-    **{f"Python {each}": partial(find_python, each) for each in BUILT},
+    **{f"Python {each}": partial(find_python, each) for each in OTHERS},
     "Patroni": Programs,
     "SeaweedFS": seaweedfs.program,
     "MinIO": minio.program,

@@ -1,16 +1,23 @@
-"""A pytest plugin that splits the tests into two tiers, and lets CI reject skipped tests.
+"""A pytest plugin that splits the tests into three tiers, and lets CI reject skipped tests.
 
-The default tier needs only the packages from PyPI and an ordinary user. A test belongs to the
-system tier if it is slow, or if it needs root, a compiler or a third-party program. Such a test has
-the marker ``system`` or lies in one of ``SYSTEM_DIRECTORIES``.
+``default``   starts no process, and needs only the packages of ``.build/tests.txt``
+``system``    starts processes, is slow, or needs root or other programs; CI runs it
+``extended``  takes too long for CI; ``python3 -m tests --all`` runs it
 
-With ``CI`` set in the environment, a skipped test fails. The exception is a test that cannot apply
-to the machine because of its kernel or hardware; its reason starts with ``UNSUPPORTED``.
+A test is in the tier that ``PATHS`` gives it, unless its marker ``system`` or ``extended`` names a
+later one. A run of one tier does not import a file whose path or ``pytestmark`` puts it in a later
+tier.
+
+With ``CI`` set in the environment, a test of the default tier fails if it starts a process, and a
+skipped test fails. The exception is a test that cannot apply to the machine because of its kernel
+or hardware; its reason starts with ``UNSUPPORTED``.
 """
 
 from __future__ import annotations
 
 import os
+import re
+import sys
 from typing import TYPE_CHECKING, TypeVar
 
 import pytest
@@ -19,24 +26,34 @@ if TYPE_CHECKING:
     from collections.abc import Generator
     from pathlib import Path
 
-SYSTEM_DIRECTORIES = (
-    "tests/benchmarks",
-    "tests/console",
-    "tests/etcd/control_plane",
-    "tests/etcd/patroni",
-    "tests/fuzzing",
-    "tests/kubernetes",
-    "tests/mutants",
-    "tests/packaging",
-    "tests/released",
-    "tests/soak",
-    "tests/tla",
-)
+TIERS = DEFAULT, SYSTEM, EXTENDED = "default", "system", "extended"
+PATHS = {  # the longest path that matches decides
+    "tests": DEFAULT,
+    "tests/benchmarks": EXTENDED,
+    "tests/cluster": SYSTEM,
+    "tests/console": EXTENDED,
+    "tests/etcd/control_plane": SYSTEM,
+    "tests/etcd/patroni": EXTENDED,
+    "tests/fuzzing": EXTENDED,
+    "tests/kubernetes": EXTENDED,
+    "tests/mutants/test_mutants.py": EXTENDED,
+    "tests/packaging": SYSTEM,
+    "tests/released": SYSTEM,
+    "tests/soak": SYSTEM,
+    "tests/soak/heavy": EXTENDED,
+    "tests/soak/witness": EXTENDED,
+    "tests/tla": EXTENDED,
+}
 UNSUPPORTED = "unsupported on this machine: "
 
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
+_MAY_START_PROCESSES = "tests/test_three_nodes.py"
+_PROCESS_EVENTS = {"os.fork", "os.forkpty", "os.posix_spawn", "os.system", "subprocess.Popen"}
+_MODULE_MARKERS = re.compile(r"^pytestmark = (\[[^\]]*|.*)", re.MULTILINE)
+
 _in_default_tier = False
+_process_starts: list[str] = []
 
 
 def require_system_tier(what: str) -> None:
@@ -45,39 +62,73 @@ def require_system_tier(what: str) -> None:
         pytest.fail(f"this test needs {what}; give it the marker `system`")
 
 
+def record_process_start(event: str, _arguments: object = ()) -> None:
+    """Note an audit event if it starts a process. Raising here could be caught by the test."""
+    if event in _PROCESS_EVENTS:
+        _process_starts.append(event)
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--tier", choices=("default", "system"), help="run only this tier")
+    parser.addoption("--tier", choices=TIERS, help="run only this tier")
 
 
-def _in_system_directory(path: Path, config: pytest.Config) -> bool:
-    return any(path.is_relative_to(config.rootpath / name) for name in SYSTEM_DIRECTORIES)
+def pytest_configure(config: pytest.Config) -> None:
+    if "CI" in os.environ and config.getoption("tier") == DEFAULT:
+        sys.addaudithook(record_process_start)
 
 
-def _is_system(item: pytest.Item) -> bool:
-    return bool(item.get_closest_marker("system")) or _in_system_directory(item.path, item.config)
+def _rank_of_path(path: Path, config: pytest.Config) -> int:
+    names = (os.path.relpath(each, config.rootpath) for each in (path, *path.parents))
+    return TIERS.index(next((PATHS[name] for name in names if name in PATHS), DEFAULT))
+
+
+def _tier_of(item: pytest.Item, path_rank: int) -> str:
+    marked = (TIERS.index(mark.name) for mark in item.iter_markers() if mark.name in TIERS)
+    return TIERS[max([path_rank, *marked])]
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Save the default tier the time of importing the system directories."""
-    if config.getoption("tier") == "default" and _in_system_directory(collection_path, config):
-        return True
-    return None
+    """Skip what belongs to other tiers. Its imports take time, and may not be installed."""
+    if not (tier := config.getoption("tier")):
+        return None
+    ranks = [_rank_of_path(collection_path, config)]
+    if collection_path.is_dir():
+        below = (n for n in PATHS if (config.rootpath / n).is_relative_to(collection_path))
+        rank = min([*ranks, *(TIERS.index(PATHS[name]) for name in below)])
+        return rank > TIERS.index(tier) or None
+    if not collection_path.match("test_*.py"):
+        return None
+    source = collection_path.read_text(encoding="utf-8")
+    markers = "".join(_MODULE_MARKERS.findall(source))
+    rank = max([*ranks, *(TIERS.index(name) for name in TIERS if f"mark.{name}" in markers)])
+    return (
+        not (TIERS[rank] == tier or (rank < TIERS.index(tier) and f"mark.{tier}" in source)) or None
+    )
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if tier := config.getoption("tier"):
-        items[:] = [item for item in items if _is_system(item) == (tier == "system")]
+        ranks = {path: _rank_of_path(path, config) for path in {item.path for item in items}}
+        items[:] = [item for item in items if _tier_of(item, ranks[item.path]) == tier]
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     global _in_default_tier  # noqa: PLW0603 - helper functions have no access to the test
-    _in_default_tier = not _is_system(item)
+    _in_default_tier = _tier_of(item, _rank_of_path(item.path, item.config)) == DEFAULT
+    _process_starts.clear()
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    return _fail_if_skipped_in_ci((yield))
+def pytest_runtest_makereport(
+    item: pytest.Item,
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    is_checked = "CI" in os.environ and _in_default_tier and report.when == "call" and report.passed
+    if is_checked and _process_starts and not item.nodeid.startswith(_MAY_START_PROCESSES):
+        report.outcome = "failed"
+        report.longrepr = "This test starts a process; give it the marker `system`."
+    return _fail_if_skipped_in_ci(report)
 
 
 @pytest.hookimpl(wrapper=True)

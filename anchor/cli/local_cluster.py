@@ -95,8 +95,6 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
         "log-level": node.log_level,
         "log-format": "json" if node.log_format == "json" else "text",
     }
-    if node.workers is not None:
-        flags["workers"] = node.workers
     if node.allow_origins:
         flags["allow-origin"] = ",".join(node.allow_origins)
     if node.no_ui:
@@ -115,7 +113,8 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
         flags["backup-recipient"] = ",".join(node.backup_recipients)
     if node.backup_then:
         flags["backup-then"] = shlex.join(node.backup_then)
-    witness_flags = {
+    optional_flags = {
+        "workers": node.workers,
         "witness": node.witness,
         "witness-ca": node.witness_ca,
         "witness-token-file": node.witness_token_file,
@@ -123,7 +122,7 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
         "witness-key": node.witness_key,
         "witness-hosts": ",".join(node.witness_hosts),
     }
-    flags |= {name: value for name, value in witness_flags.items() if value}
+    flags |= {name: value for name, value in optional_flags.items() if value}
     if node.credentials is not None:
         flags["secure"] = node.credentials.certificate.parent
     if peers:

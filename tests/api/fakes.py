@@ -39,7 +39,7 @@ from anchor.node.reads.history import HistoryView
 from anchor.node.reads.listing import ReadPosition, page_of_locks, select_page
 from anchor.node.reads.sessions import sessions_from
 from anchor.node.reads.snapshot import read_at_once
-from anchor.node.requests.request import Read, Txn, Write, WriteAll
+from anchor.node.requests.request import Read, Txn, Write
 from anchor.node.watch.fan_out import WatchHub
 from anchor.raft import Configuration
 from anchor.raft.entry import Entry

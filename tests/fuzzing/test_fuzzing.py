@@ -10,6 +10,7 @@ import pytest
 
 from tests.fuzzing.mutators.mutator import Mutator
 from tests.fuzzing.targets import load_target, member
+from tests.seeds import SEED
 
 # Inputs per target, enough for a few seconds each.
 INPUTS = {
@@ -35,7 +36,7 @@ INPUTS = {
 @pytest.mark.parametrize("name", INPUTS)
 def test_target_raises_only_declared_errors(name: str) -> None:
     with load_target(name) as target:
-        mutator, rng = Mutator(target), random.Random(name)
+        mutator, rng = Mutator(target), random.Random(f"{name} {SEED}")
         for _ in range(INPUTS[name]):
             changed = mutator.draw(rng)
             try:
@@ -60,6 +61,6 @@ def test_port_target_raises_only_declared_errors(name: str) -> None:
     """These need gevent's monkey patching, so they run in a separate process."""
     command = [sys.executable, "-m", "tests.fuzzing", name, "--alone", "--inputs", "600"]
     run = subprocess.run(
-        [*command, "--seed", "1"], capture_output=True, text=True, timeout=240, check=False
+        [*command, "--seed", str(SEED)], capture_output=True, text=True, timeout=240, check=False
     )
     assert run.returncode == 0, run.stdout + run.stderr

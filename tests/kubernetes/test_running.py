@@ -1,4 +1,4 @@
-"""Runs the short scenario, and one kind of witness. ``python3 -m tests.kubernetes`` runs any."""
+"""Runs the short scenario, and each kind of witness. ``python3 -m tests.kubernetes`` runs any."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import pytest
 
 from tests.debian import NotFoundError
 from tests.kubernetes import running, witnesses
-from tests.rotation import share_of_this_commit
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -17,7 +16,7 @@ WITNESSES = list(witnesses.BY_KIND)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", ["short", *share_of_this_commit(WITNESSES, len(WITNESSES))])
+@pytest.mark.parametrize("name", ["short", *WITNESSES])
 def test_clients_stay_consistent_while_pods_are_replaced(name: str, pyz: Path) -> None:
     try:
         reason = running.why_unavailable()

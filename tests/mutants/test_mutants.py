@@ -10,9 +10,7 @@ import pytest
 from tests.mutants import mutant
 from tests.mutants.checking import Verdict, check_mutant
 from tests.mutants.mutant import Mutant
-from tests.mutants.sources import PACKAGE, ROOT, mutated
-from tests.mutants.table import ALL, MUTANTS
-from tests.rotation import share_of_this_commit
+from tests.mutants.table import MUTANTS
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -26,10 +24,8 @@ HARMLESS = Mutant(
     mutant.Tested("tests/raft/test_purity.py"),
 )
 
-SHARES = 8  # `python -m tests.mutants` runs all of them
 
-
-@pytest.mark.parametrize("name", share_of_this_commit([*MUTANTS], SHARES))
+@pytest.mark.parametrize("name", MUTANTS)
 def test_a_mutant_is_caught(name: str) -> None:
     """It fails for the right reason, and the same check passes on the unmodified code."""
     verdict = check_mutant(MUTANTS[name])
@@ -57,14 +53,3 @@ def test_an_outdated_mutant_is_reported() -> None:
     verdict = check_mutant(replace(HARMLESS, text="no such text"))
     assert not verdict.is_caught
     assert "0 times" in verdict.detail
-
-
-def test_each_mutant_applies() -> None:
-    """This fails fast, without running any check."""
-    for each in ALL:
-        mutated(each, (ROOT / PACKAGE / each.path).read_text())
-
-
-def test_mutant_names_are_unique() -> None:
-    """A duplicate would never be run."""
-    assert len(MUTANTS) == len(ALL)

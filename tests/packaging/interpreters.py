@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 from tests.conda import require_package
-from tests.rotation import share_of_this_commit
 
 SUPPORTED = ("3.11", "3.12", "3.13", "3.14")
 RUNNING = f"3.{sys.version_info.minor}"  # the other tests cover this one
 OTHERS = [each for each in SUPPORTED if each != RUNNING]
-BUILT = share_of_this_commit(OTHERS, len(OTHERS)) if "CI" in os.environ else OTHERS
 
 
 def find_python(version: str) -> Path:

@@ -12,7 +12,7 @@ import pytest
 
 import build_zipapp
 from tests.packaging.built_file import MAX_SIZE_BYTES, ROOT, back_up_to_s3, build, serve
-from tests.packaging.interpreters import BUILT, find_python
+from tests.packaging.interpreters import OTHERS, find_python
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -21,7 +21,7 @@ OLD = ("3.6", "3.7", "3.8", "3.9", "3.10")
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", BUILT)
+@pytest.mark.parametrize("version", OTHERS)
 def test_a_file_built_with_any_supported_python_serves(version: str, tmp_path: Path, s3) -> None:
     python = find_python(version)
     build(ROOT, tmp_path / "anchor.pyz", python)

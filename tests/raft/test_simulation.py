@@ -10,6 +10,7 @@ from collections import Counter
 import pytest
 
 from tests.raft.simulation import Simulation
+from tests.seeds import FIRST_SEED
 
 SEEDS_PER_TEST = 10
 # Seeds that once exposed a bug, with that bug.
@@ -31,7 +32,7 @@ REGRESSION_SEEDS = {
 )
 def test_invariants_hold_and_the_cluster_converges(first: int) -> None:
     for seed in range(first, first + SEEDS_PER_TEST):
-        Simulation(seed).run()
+        Simulation(FIRST_SEED + seed).run()
 
 
 @pytest.mark.system

@@ -9,6 +9,7 @@ from collections import Counter
 
 import pytest
 
+from tests.seeds import FIRST_SEED
 from tests.simulation.plan import generate_plan
 from tests.simulation.report.explain import explain
 from tests.simulation.report.shrinking import failure_of
@@ -57,8 +58,9 @@ EXPECTED_EVENTS = [
 ]
 
 
-def check_seed(seed: int) -> Counter[str]:
+def check_seed(offset: int) -> Counter[str]:
     """Run a seed, fail the test on any violation, and return the event counts."""
+    seed = FIRST_SEED + offset
     simulation = Simulation(generate_plan(seed))
     failure = failure_of(simulation)
     if failure is not None:

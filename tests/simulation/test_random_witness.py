@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from tests.seeds import FIRST_SEED
 from tests.simulation.report.explain import explain
 from tests.simulation.report.shrinking import failure_of
 from tests.simulation.simulation import Simulation
@@ -33,8 +34,8 @@ EXPECTED_EVENTS = [
 ]
 
 
-def check_seed(seed):
-    plan = generate_witness_plan(seed)
+def check_seed(offset):
+    plan = generate_witness_plan(FIRST_SEED + offset)
     simulation = Simulation(plan)
     failure = failure_of(simulation)
     if failure is not None:

@@ -10,6 +10,7 @@ import pytest
 
 from tests.cluster.harness.loop_disk import unavailable_reason as no_disks
 from tests.cluster.harness.network import unavailable_reason as no_rules
+from tests.seeds import SEED
 from tests.soak.checks.restores import RestoreCheck, archive_flags
 from tests.soak.faults.catalog import BY_NAME, Fault, Kind, possible_lanes
 from tests.soak.faults.holder import current_holder, paused
@@ -98,12 +99,12 @@ def test_no_lost_write_or_stale_read_with_one_fault_at_a_time(
 
 
 def test_no_lost_write_or_stale_read_with_concurrent_faults(hosts: Hosts, pace: Pace) -> None:
-    schedule = FaultSchedule(None, MIXED_SECONDS, "mixed")
+    schedule = FaultSchedule(None, MIXED_SECONDS, f"mixed {SEED}")
     lanes = [
         map(pace.with_bursts, schedule.draw_faults(lane, MIXED_SECONDS))
         for lane in possible_lanes()
     ]
-    finished, restores = Round(hosts, "mixed", lanes), RestoreCheck(hosts, 3, "mixed")
+    finished, restores = Round(hosts, "mixed", lanes), RestoreCheck(hosts, 3, f"mixed {SEED}")
     with restores.sampling():
         finished.run()
     assert_passed(finished, hosts)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from tests.rotation import share_of_this_commit
 from tests.tla.models import CONTROLS, MODELS, check, check_without
 
 pytestmark = pytest.mark.system
@@ -19,7 +18,7 @@ def test_the_model_violates_no_invariant(name):
     assert result.states > 1000
 
 
-@pytest.mark.parametrize("name", share_of_this_commit(list(BY_NAME), 3))
+@pytest.mark.parametrize("name", BY_NAME)
 def test_an_invariant_is_violated_without_the_rule(name):
     rule, invariant, model = BY_NAME[name]
     assert check_without(rule, invariant, model).violated == invariant

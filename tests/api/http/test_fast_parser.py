@@ -30,6 +30,7 @@ from anchor.security.tokens import parse_authorization
 from anchor.settings import decode_message
 from tests.api.http.samples import FIELDS, IN_SESSION, LINES, SESSION
 from tests.scale import scaled
+from tests.seeds import SEED
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -394,7 +395,7 @@ def random_request(rng: random.Random) -> bytes:
 
 def test_gunicorn_reads_every_accepted_request_alike() -> None:
     """A difference would allow request smuggling."""
-    rng = random.Random()
+    rng = random.Random(SEED)
     for _ in range(scaled(5000)):
         check_gunicorn_agrees(random_request(rng))
 

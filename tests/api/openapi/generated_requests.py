@@ -11,6 +11,7 @@ from schemathesis.engine import events, from_schema
 
 from tests.api.openapi.confinement import confined_to
 from tests.cluster.processes import RESPONSE_SECONDS
+from tests.seeds import SEED
 
 NDJSON = "application/x-ndjson"
 PHASES = ("examples", "coverage", "fuzzing", "stateful")
@@ -80,14 +81,14 @@ def run_schemathesis(node, document, phases, examples, findings):
         "request-timeout": RESPONSE_SECONDS,
         "max-redirects": 0,
         "continue-on-failure": True,
-        "seed": 0,
+        "seed": SEED,
         "cache": {"enabled": False},
         "suppress-health-check": ["all"],
         "analysis": {"constants": {"enabled": False}},
         "generation": {
             "mode": "all",
             "max-examples": examples,
-            "deterministic": True,
+            "deterministic": not SEED,
             "no-shrink": True,
         },
         "phases": {name: {"enabled": name in phases} for name in PHASES},

@@ -13,11 +13,11 @@ from gevent.event import AsyncResult
 
 from anchor.fsm import CloseSession, KeepAlive, OpenSession, SessionResult, encode_command
 from anchor.node.requests.completions import PendingRequest
-from tests.node.requests.callbacks import completion_queue
 from anchor.node.requests.forwarding import Forwarding
 from anchor.node.requests.request import Write
 from anchor.replica.errors import CommitUnknown
 from anchor.transport import ForwardRequest, TransportError
+from tests.node.requests.callbacks import completion_queue
 from tests.replica.replicas import World, submit
 
 if TYPE_CHECKING:

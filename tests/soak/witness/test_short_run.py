@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests.rotation import share_of_this_commit
 from tests.soak.pacing import Pace
 from tests.soak.rounds import Round
 from tests.soak.support import assert_passed
@@ -14,7 +13,7 @@ from tests.soak.witness.storages import STORAGES
 NAMES = {"link cut, alone", "return of the stale node, alone", "reset of the witness, alone"}
 
 
-@pytest.mark.parametrize("kind", share_of_this_commit(list(STORAGES), len(STORAGES)))
+@pytest.mark.parametrize("kind", STORAGES)
 def test_pair_serves_after_a_failure_and_loses_no_write(kind, tmp_path, monkeypatch):
     pace = Pace(monkeypatch)
     with Pair(tmp_path, kind) as pair:
