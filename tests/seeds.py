@@ -20,9 +20,14 @@ FIRST_SEED = 1000 * SEED  # no test walks through more than 1,000 seeds
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure() -> None:
     from hypothesis import core  # noqa: PLC0415 - importers of the constants do not need it
+    from hypothesis.internal import entropy  # noqa: PLC0415
     from hypothesis.internal.conjecture import providers  # noqa: PLC0415
 
     core.global_force_seed = SEED
+    # On first use, Hypothesis looks for references to its generator. After conftest.py has frozen
+    # the garbage collector, Python 3.14 finds none, and Hypothesis warns.
+    with entropy.deterministic_PRNG():
+        pass
     if not SEED:
         # Hypothesis also draws the literals of all imported modules, so any edit would change the
         # examples. Parsing those modules also takes each worker several seconds.

@@ -41,7 +41,7 @@ UNNEEDED = {
     "bcrypt",
     "cryptography",
     "http.server",
-    "multiprocessing",
+    "multiprocessing.pool",  # on Python 3.14, gevent imports the package itself
     "obstore",
     "pyrage",
     "unittest",

@@ -8,20 +8,35 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.system
+
 ROOT = Path(__file__).parent.parent
 FILES = {
-    "pytest.ini": "[pytest]\nmarkers = system",
+    "pytest.ini": "[pytest]\nmarkers = system\n  extended",
     "tests/test_mixed.py": """
-import pytest
+import subprocess, pytest
 from tests import tiers
 def test_plain(): pass
 @pytest.mark.system
 def test_marked(): tiers.require_system_tier("a compiler")
+@pytest.mark.system
+@pytest.mark.extended
+def test_marked_twice(): pass
 def test_unmarked(): tiers.require_system_tier("a compiler")
+def test_process(): subprocess.run("true")
 def test_missing_tool(): pytest.skip("needs jq")
 def test_no_ipv6(): pytest.skip(tiers.UNSUPPORTED + "IPv6")
 """,
-    "tests/soak/test_long.py": "def test_in_directory(): pass",
+    "tests/test_module.py": """
+import os, pytest
+assert "SMALL_ENVIRONMENT" not in os.environ
+pytestmark = [
+    pytest.mark.system,
+]
+def test_in_module(): pass
+""",
+    "tests/soak/test_short.py": "def test_in_directory(): pass",
+    "tests/soak/heavy/test_long.py": "def test_in_subdirectory(): pass",
 }
 
 
@@ -44,19 +59,32 @@ def run_suite(tmp_path):
     return run
 
 
-def test_the_default_tier_may_not_use_system_tools(run_suite):
-    assert run_suite("--tier=default") == {
+def test_the_default_tier_neither_uses_system_tools_nor_imports_later_tiers(run_suite):
+    assert run_suite("--tier=default", SMALL_ENVIRONMENT="1") == {
         "plain": "PASSED",
         "unmarked": "FAILED",
+        "process": "PASSED",
         "missing_tool": "SKIPPED",
         "no_ipv6": "SKIPPED",
     }
 
 
-def test_the_system_tier_has_the_remaining_tests(run_suite):
-    assert run_suite("--tier=system") == {"marked": "PASSED", "in_directory": "PASSED"}
+@pytest.mark.parametrize(
+    ("tier", "names"),
+    [
+        ("system", ["marked", "in_module", "in_directory"]),
+        ("extended", ["marked_twice", "in_subdirectory"]),
+    ],
+)
+def test_the_later_tiers_have_the_remaining_tests(run_suite, tier, names):
+    assert run_suite(f"--tier={tier}") == dict.fromkeys(names, "PASSED")
 
 
-def test_ci_fails_a_test_that_is_skipped_for_a_missing_tool(run_suite):
-    outcomes = run_suite(CI="true")
-    assert (outcomes["missing_tool"], outcomes["no_ipv6"]) == ("FAILED", "SKIPPED")
+def test_ci_fails_a_skipped_test_and_a_default_test_that_starts_a_process(run_suite):
+    assert run_suite("--tier=default", CI="true") == {
+        "plain": "PASSED",
+        "unmarked": "FAILED",
+        "process": "FAILED",
+        "missing_tool": "FAILED",
+        "no_ipv6": "SKIPPED",
+    }

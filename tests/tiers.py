@@ -62,7 +62,7 @@ def require_system_tier(what: str) -> None:
         pytest.fail(f"this test needs {what}; give it the marker `system`")
 
 
-def record_process_start(event: str, _arguments: object = ()) -> None:
+def _record_process_start(event: str, _arguments: object) -> None:
     """Note an audit event if it starts a process. Raising here could be caught by the test."""
     if event in _PROCESS_EVENTS:
         _process_starts.append(event)
@@ -74,7 +74,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     if "CI" in os.environ and config.getoption("tier") == DEFAULT:
-        sys.addaudithook(record_process_start)
+        sys.addaudithook(_record_process_start)
 
 
 def _rank_of_path(path: Path, config: pytest.Config) -> int:
@@ -101,9 +101,8 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     source = collection_path.read_text(encoding="utf-8")
     markers = "".join(_MODULE_MARKERS.findall(source))
     rank = max([*ranks, *(TIERS.index(name) for name in TIERS if f"mark.{name}" in markers)])
-    return (
-        not (TIERS[rank] == tier or (rank < TIERS.index(tier) and f"mark.{tier}" in source)) or None
-    )
+    has_marked_tests = rank < TIERS.index(tier) and f"mark.{tier}" in source
+    return None if TIERS[rank] == tier or has_marked_tests else True
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

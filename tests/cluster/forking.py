@@ -92,6 +92,7 @@ class ForkedProcess(subprocess.Popen[bytes]):
 
     def _execute_child(self, *_: Any) -> None:
         """Replace the step in which ``Popen`` creates the process."""
+        sys.audit("subprocess.Popen", None, self.args, None, None)
         self.pid, self._child_created = self._forked_id, True
 
 

@@ -56,6 +56,9 @@ def pair(contexts: TlsContexts, request: pytest.FixtureRequest) -> Iterator[Pair
     client = gevent.get_hub().threadpool.apply(context.wrap_socket, (native,))
     assert client.version() == request.param
     stream = serving.get()
+    # Python 3.14 leaves a socket's EPIPE in OpenSSL's error queue of the thread, and raises it for
+    # the next connection. Creating a connection clears the queue, but these were created elsewhere.
+    context.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO())
     yield stream, client
     stream.close()
     client.close()

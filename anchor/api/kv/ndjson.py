@@ -79,8 +79,13 @@ class NdjsonReader:
             if objects is None:
                 yield from self._read_each(block)
                 return
-            for pairs in objects:
-                command = self._to_command(pairs)
+            for index, pairs in enumerate(objects):
+                try:
+                    command = self._to_command(pairs)
+                except Problem:
+                    # A line that exceeds a JSON limit is never valid. Report the limit first.
+                    _parse(block.split(b"\n")[index])
+                    raise
                 self.count += 1
                 yield command
         except Problem as problem:

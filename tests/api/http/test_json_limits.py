@@ -54,6 +54,23 @@ def test_json_over_a_limit_is_rejected_cheaply(parser: str, body: str) -> None:
         tracemalloc.stop()
 
 
+@pytest.mark.parametrize(
+    ("value", "limit"),
+    [
+        (b"[" * 64 + b"]" * 64, "64 levels"),
+        (b"[" * 900 + b"]" * 900, "64 levels"),
+        (b"[" + b"1," * 10_000 + b"1]", "10000"),
+    ],
+    ids=["65 levels", "901 levels", "many values"],
+)
+def test_a_line_that_the_interpreter_can_parse_gets_the_same_limits(
+    value: bytes, limit: str
+) -> None:
+    block = b'{"key":"a","value":"b"}\n{"key":"c","value":%b}\n' % value
+    with pytest.raises(Problem, match=f"line 2: .* the limit is {limit}"):
+        list(NdjsonReader(Limits()).read(block))
+
+
 def _shape(value: object) -> tuple[int, int]:
     """Return the depth of a value and the number of values in it."""
     if not isinstance(value, list | dict):

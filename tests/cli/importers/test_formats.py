@@ -84,7 +84,7 @@ def test_other_content_is_rejected_or_converted_to_whole_lines(content: bytes) -
 @pytest.mark.parametrize(
     ("content", "count", "message"),
     [
-        (b'[\n {"key": "a"},\n {"key": "b",}\n]', 1, "line 3, character 14: invalid JSON: "),
+        (b'[\n {"key": "a"},\n {"key": "b", x}\n]', 1, "line 3, character 15: invalid JSON: "),
         (b'[{"key": "a"}, {"key": "b"}', 2, "line 1, character 28: unexpected end of file"),
         (b'[{"key": "a"} {"key": "b"}]', 1, "line 1, character 15: expected , or ]"),
         (b'{\n"key": "a"}\n{\n"key": ', 1, "line 4, character 8: invalid JSON: "),
