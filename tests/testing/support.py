@@ -47,7 +47,7 @@ def supervisor_of(pid):
 
 
 def processes_of(pid):
-    """Return a node's supervisor, its main process and its workers."""
+    """Return a node's supervisor and its descendants."""
     return [supervisor_of(pid), pid, *children_of(pid)]
 
 

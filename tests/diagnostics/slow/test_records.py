@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.node.diagnostics.inspection import MAX_DOCUMENT_BYTES
-from anchor.node.diagnostics.slow.log import MAX_REQUESTS, SlowLog
-from anchor.node.diagnostics.slow.recorder import MAX_PER_SECOND, SlowRecorder, SlowRequest
+from anchor.node.diagnostics.slow.log import MAX_REQUESTS, SlowLog, SlowRequest
+from anchor.node.diagnostics.slow.recorder import MAX_PER_SECOND, SlowRecorder
 from anchor.node.diagnostics.slow.timeline import MAX_CHANGES, Timeline
 from anchor.settings import MAX_KEY_BYTES
 from anchor.system.request_trace import Queueing, Trace, current_trace, delivery

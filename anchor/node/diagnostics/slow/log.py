@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections import deque
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
@@ -15,7 +15,6 @@ from anchor.system.request_trace import Stages
 
 if TYPE_CHECKING:
     from anchor.node.diagnostics.inspection import Document
-    from anchor.node.diagnostics.slow.recorder import SlowRequest
 
 _log = logging.getLogger("anchor.slow")
 
@@ -24,6 +23,21 @@ MAX_REQUESTS = 500
 MAX_KEYS_BYTES = 256 << 10  # of all retained requests
 LOG_INTERVAL_SECONDS = 10.0
 _LOGGED_KEY_BYTES = 200
+
+
+class SlowRequest(NamedTuple):
+    """One slow request. ``stages`` has the seconds of each field of ``Stages``."""
+
+    ended_at: float  # Unix time
+    api: str
+    operation: str
+    key: bytes
+    range_end: bytes  # as in etcd's API; empty for a single key
+    status: str
+    failed: bool
+    client: str
+    user: str
+    stages: tuple[float, ...]
 
 
 class SlowLog:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.node.diagnostics.slow.log import SlowRequest
 from anchor.security.access_policy import current_caller
 from anchor.settings import MAX_KEY_BYTES
 
@@ -20,21 +21,6 @@ MAX_PER_SECOND = 50
 
 OUTLIER_FACTOR = 1.25
 """A request that is this much slower than all others of its second is recorded nevertheless."""
-
-
-class SlowRequest(NamedTuple):
-    """One slow request. ``stages`` has the seconds of each field of ``Stages``."""
-
-    ended_at: float  # Unix time
-    api: str
-    operation: str
-    key: bytes
-    range_end: bytes  # as in etcd's API; empty for a single key
-    status: str
-    failed: bool
-    client: str
-    user: str
-    stages: tuple[float, ...]
 
 
 class SlowRecorder:
