@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import gc
 import os
+import shutil
 import signal
 import sys
 import tempfile
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -48,6 +50,17 @@ sys.dont_write_bytecode = False
 # The tests must neither use nor overwrite the developer's own certificates and tokens.
 _configuration = tempfile.TemporaryDirectory(prefix="anchor-tests-")
 os.environ["XDG_CONFIG_HOME"] = _configuration.name
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _own_configuration() -> Generator[None]:
+    """Keep a module's variables and default certificates from the clients of later modules."""
+    before = dict(os.environ)
+    yield
+    for name in os.environ.keys() - before.keys():
+        if name.startswith("ANCHOR_"):
+            del os.environ[name]
+    shutil.rmtree(Path(_configuration.name, "anchor"), ignore_errors=True)
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

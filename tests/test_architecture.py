@@ -14,6 +14,8 @@ from typing import Any
 import grimp
 import pytest
 
+pytestmark = pytest.mark.system
+
 ROOT = Path(__file__).resolve().parent.parent
 
 # Modules that would give the pure packages access to a clock, disk, network, thread or log.
@@ -190,6 +192,7 @@ def test_no_test_imports_from_a_test_module() -> None:
     assert [line for source in sources for line in pattern.findall(source)] == []
 
 
+@pytest.mark.system
 def test_only_the_raft_package_has_an_import_cycle():
     """Deferred and TYPE_CHECKING imports count. Raft is one state machine in several files."""
     graph = grimp.build_graph("anchor", cache_dir=None)

@@ -7,7 +7,11 @@ import socket
 import subprocess
 import sys
 
+import pytest
+
 from tests.ports import HTTP_PORT_OFFSET, Ports, free_ports
+
+pytestmark = pytest.mark.system
 
 ALLOCATE_PORTS = """
 import json, sys

@@ -11,10 +11,14 @@ import subprocess
 import sys
 from typing import TYPE_CHECKING
 
+import pytest
+
 from tests.ports import free_ports
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+pytestmark = pytest.mark.system
 
 # Both processes call this hook after their imports: the parent after forking the worker, and the
 # worker when it is ready.

@@ -9,7 +9,11 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
+
 from tests.stopwatch import Stopwatch
+
+pytestmark = pytest.mark.system
 
 STOPPED = """
 import os, signal

@@ -29,20 +29,26 @@ if TYPE_CHECKING:
 TIERS = DEFAULT, SYSTEM, EXTENDED = "default", "system", "extended"
 PATHS = {  # the longest path that matches decides
     "tests": DEFAULT,
+    "tests/api/openapi/test_real_node.py": EXTENDED,
     "tests/benchmarks": EXTENDED,
     "tests/cluster": SYSTEM,
     "tests/console": EXTENDED,
-    "tests/etcd/control_plane": SYSTEM,
+    "tests/console/test_serving.py": SYSTEM,
+    "tests/etcd/control_plane": EXTENDED,
+    "tests/etcd/control_plane/test_checks.py": SYSTEM,
+    "tests/etcd/control_plane/test_faults.py": SYSTEM,
     "tests/etcd/patroni": EXTENDED,
     "tests/fuzzing": EXTENDED,
     "tests/kubernetes": EXTENDED,
     "tests/mutants/test_mutants.py": EXTENDED,
-    "tests/packaging": SYSTEM,
+    "tests/packaging": EXTENDED,
+    "tests/packaging/test_lock_files.py": SYSTEM,
     "tests/released": SYSTEM,
     "tests/soak": SYSTEM,
     "tests/soak/heavy": EXTENDED,
     "tests/soak/witness": EXTENDED,
     "tests/tla": EXTENDED,
+    "tests/transport/test_under_gevent.py": EXTENDED,
 }
 UNSUPPORTED = "unsupported on this machine: "
 

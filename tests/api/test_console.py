@@ -52,6 +52,7 @@ def test_an_unchanged_file_is_not_sent_again(node):
     assert node.simulate_get("/ui/main.js", headers={"If-None-Match": etag}).status_code == 200
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("path", ["missing.js", "lib", "../__init__.py", "%2e%2e/__init__.py", "/"])
 def test_nothing_else_is_served(client, path):
     response = client.exchange(f"GET /ui/{path} HTTP/1.1\r\nHost: h\r\n\r\n".encode())
@@ -87,6 +88,7 @@ def test_a_browser_may_not_run_any_other_response(node, path, accept):
     assert "sandbox" in headers["content-security-policy"].split("; ")
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("version", [b"HTTP/1.1", b"HTTP/1.0"], ids=["fast parser", "Falcon"])
 def test_a_raw_value_is_inert_even_if_the_browser_is_not_recognized(client, version):
     client.exchange(b"PUT /kv/a.js HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\nf()")

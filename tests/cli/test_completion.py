@@ -94,6 +94,7 @@ def press_tab(command, setup, environ):
             os.close(terminal)
 
 
+@pytest.mark.system
 def test_bash_completes(environ):
     setup = 'eval "$(cat bash.txt)"'
     assert press_tab(["bash", "--norc", "-i"], setup, environ) == CASES

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from types import TracebackType
 
+pytestmark = pytest.mark.system
+
 SUPERVISE = [sys.executable, "-m", "tests.cli.supervise"]
 SECONDS = 30.0
 

@@ -69,6 +69,7 @@ def test_priority_prefixes_are_added_to_every_line_only_for_journald(tmp_path: P
     assert not any(line.startswith("<") for line in written["elsewhere"])
 
 
+@pytest.mark.system
 def test_start_errors_and_warnings_have_journal_priorities(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "anchor", "--id", "a", "--port", "0"]
     with (tmp_path / "journal").open("w") as stream:

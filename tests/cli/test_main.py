@@ -17,6 +17,8 @@ from tests.cli.processes import ROOT, environment, run
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.system
+
 # Only a node needs these. Subcommands must start quickly and use little memory.
 HEAVY = {"gevent", "hpack", "rocksdict", "falcon", "gunicorn", "asciimatics", "google.protobuf"}
 

@@ -132,6 +132,7 @@ def on_a_terminal(*arguments: str, **environ: str) -> str:
     return output.decode()
 
 
+@pytest.mark.system
 def test_the_pager_is_used_only_on_a_terminal() -> None:
     shown = on_a_terminal("help", "guarantees", MANPAGER="", PAGER="sed s/^/paged:/")
     assert shown.startswith("paged:# Guarantees")
@@ -139,6 +140,7 @@ def test_the_pager_is_used_only_on_a_terminal() -> None:
     assert elsewhere == f"{manual.page('guarantees')}\n"
 
 
+@pytest.mark.system
 def test_a_missing_pager_is_skipped() -> None:
     shown = on_a_terminal("help", "guarantees", MANPAGER="no-such-pager", PAGER="sed s/^/paged:/")
     assert shown.startswith("paged:# Guarantees")

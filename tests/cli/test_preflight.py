@@ -41,6 +41,7 @@ def test_port_in_use_error_names_the_flag() -> None:
     )
 
 
+@pytest.mark.system
 def test_start_waits_for_the_port_of_an_exiting_predecessor(tmp_path: Path) -> None:
     script = (
         "import fcntl, socket, sys\n"

@@ -47,6 +47,7 @@ def test_failed_write_leaves_the_link_and_its_target_unchanged(tmp_path: Path) -
     assert file.read_bytes() == b"old"
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("subcommand", "sent"), [(("export",), LINES), (("snapshot", "save"), written(RECORDS))]
 )

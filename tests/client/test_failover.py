@@ -137,6 +137,7 @@ def test_name_resolution_respects_the_deadline(
     finished.set()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("subcommand", [["status"], ["get", "k"], ["members"], ["put", "k", "v"]])
 def test_ctrl_c_interrupts_a_waiting_subcommand(subcommand: list[str]) -> None:
     requested = threading.Event()
@@ -157,6 +158,7 @@ def test_ctrl_c_interrupts_a_waiting_subcommand(subcommand: list[str]) -> None:
             assert process.stderr.read() == b""
 
 
+@pytest.mark.system
 @pytest.mark.blocking
 def test_forked_child_is_not_blocked_by_locks_of_other_threads() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:

@@ -15,6 +15,8 @@ import pytest
 from anchor.client import Client, CommitUnknown, PreconditionFailed
 from tests.client.fakes import Act, FakeCluster, FakeNode, ReceivedRequest, Reply, problem
 
+pytestmark = pytest.mark.system
+
 ROOT = Path(__file__).resolve().parent.parent.parent
 
 

@@ -84,6 +84,7 @@ def responding(certificates: Path, response: bytes, *, close_notify: bool) -> It
             server.join()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("framing", TRUNCATED)
 def test_a_truncated_response_is_an_error(
     certificates: Path, framing: str, virtual_sleep: RecordedSleep
@@ -97,6 +98,7 @@ def test_a_truncated_response_is_an_error(
         client.get("k")
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("framing", TRUNCATED)
 def test_a_truncated_response_leaves_no_socket_open(
     certificates: Path, framing: str, virtual_sleep: RecordedSleep, monkeypatch: pytest.MonkeyPatch

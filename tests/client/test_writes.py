@@ -121,6 +121,7 @@ def test_malformed_entry_raises_refused(body: bytes) -> None:
 # --------------------------------------------------------------------- retries
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("sessions", [True, False])
 @pytest.mark.parametrize("lost", UNKNOWN_OUTCOMES)
 def test_write_with_an_unknown_outcome_is_retried_and_applied_once(
@@ -297,6 +298,7 @@ def test_write_without_effect_keeps_its_session_and_sequence_number(
         assert len(set(node.sequences)) == 1
 
 
+@pytest.mark.system
 def test_failure_to_open_a_session_is_never_commit_unknown(virtual_sleep: RecordedSleep) -> None:
 
     def script(seen: ReceivedRequest) -> Reply | Act:

@@ -25,6 +25,8 @@ from tests.etcd.grpc.http2_client import Http2Client
 from tests.etcd.locks.clients import GrpcClient, await_queue
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 STREAMS = 100
 MAX_OBJECTS_PER_STREAM = 3  # leaves room for the garbage of one connection and of the polling
 WATCH = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k"))

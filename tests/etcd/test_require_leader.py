@@ -61,6 +61,7 @@ def test_finished_stream_and_other_errors_are_not_interrupted() -> None:
         gevent.sleep(0)
 
 
+@pytest.mark.system
 def test_stream_that_requires_a_leader_fails_before_the_bootstrap(tmp_path) -> None:
     node = Cluster(tmp_path, 3, "--election-timeout=200ms", "--heartbeat=50ms").nodes[0]
     node.start()

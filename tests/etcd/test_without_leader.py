@@ -14,6 +14,8 @@ from tests.etcd.servers import Stubs
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.system
+
 
 def test_only_serializable_reads_work_without_a_leader(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 2, "--request-timeout", "1s") as cluster:

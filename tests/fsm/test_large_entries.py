@@ -49,6 +49,7 @@ def followed_by_a_put(command: Command) -> list[Entry]:
     return [entry_of(2, command), entry_of(3, Write(KEYS[0], b"again"))]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("command", "lifetime", "digest"),
     [
@@ -78,6 +79,7 @@ def test_a_large_deletion_is_invisible_until_its_last_call(
     assert machine.digest.hex() == digest
 
 
+@pytest.mark.system
 def test_a_revocation_finishes_although_each_pause_discards_its_work() -> None:
     """Reading a lease discards staged entries that change leases."""
     entries = [entry_of(2, REVOKE)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -61,6 +62,7 @@ def test_export_returns_the_keys_and_values_with_a_prefix_in_order() -> None:
     assert len(list(export_entries(store, b""))) == 3
 
 
+@pytest.mark.system
 @given(st.sets(KEYS, max_size=12), KEYS | st.just(b""), KEYS | st.just(b""))
 def test_a_delimiter_collapses_keys_into_common_prefixes(
     keys: set[bytes], prefix: bytes, after: bytes

@@ -16,6 +16,8 @@ from tests.fsm.stores import DictStore
 if TYPE_CHECKING:
     from anchor.raft.entry import Entry
 
+pytestmark = pytest.mark.system
+
 KEYS = st.sampled_from([b"", b"a", b"b", b"\x00", b"kk"])
 OPERATIONS: st.SearchStrategy[Operation] = st.tuples(KEYS, st.none() | st.binary(max_size=3))
 

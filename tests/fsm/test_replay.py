@@ -27,6 +27,7 @@ def from_backup(records, compacted, **options):
     return store, ReplayMachine(store, **options)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("keeps_history", [False, True])
 def test_backup_and_replay_give_the_original_state_and_digest(rng, keeps_history):
     original, backups = Original(), []
@@ -45,6 +46,7 @@ def test_backup_and_replay_give_the_original_state_and_digest(rng, keeps_history
         assert keeps_history or not [key for key in store.records if key[:1] in b"dgh"]
 
 
+@pytest.mark.system
 def test_replay_stops_at_every_revision(rng):
     original = Original()
     records, start, states = backup_records(original.store), len(original.log), {}

@@ -16,6 +16,7 @@ KEYS = st.binary(max_size=2)
 CHANGES = st.dictionaries(KEYS, st.none() | st.binary(max_size=2), max_size=6)
 
 
+@pytest.mark.system
 @given(CHANGES, CHANGES, KEYS, KEYS)
 def test_reads_equal_those_of_a_store_with_the_changes_written(
     written: dict[bytes, bytes | None],

@@ -321,6 +321,7 @@ FRAMES = st.builds(
 )
 
 
+@pytest.mark.system
 @settings(max_examples=300)
 @given(st.lists(FRAMES, max_size=12), st.binary(max_size=20))
 def test_random_frames_raise_only_protocol_errors(received: list[bytes], rest: bytes) -> None:

@@ -19,6 +19,7 @@ from anchor.transport.rpc import CallFailed, Status
 from tests.http2.messages import with_prefix
 
 
+@pytest.mark.system
 @given(st.lists(st.binary(max_size=300), max_size=6), st.lists(st.integers(0, 400), max_size=12))
 def test_messages_are_reassembled_from_any_split(messages: list[bytes], cuts: list[int]) -> None:
     stream = b"".join(map(with_prefix, messages))

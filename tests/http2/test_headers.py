@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import pytest
 from hpack import Decoder, Encoder
 from hpack.table import HeaderTable
 from hypothesis import given
@@ -19,6 +20,7 @@ VALUES = st.sampled_from([b"", b"a", b"x" * 126, b"x" * 127, b"x" * 255, b"x" * 
 HEADERS = st.lists(st.sampled_from(HeaderTable.STATIC_TABLE) | st.tuples(NAMES, VALUES), max_size=8)
 
 
+@pytest.mark.system
 @given(HEADERS)
 def test_encoded_headers_are_decoded_by_hpack_without_a_dynamic_table(headers: Headers) -> None:
     decoder = Decoder()
@@ -26,6 +28,7 @@ def test_encoded_headers_are_decoded_by_hpack_without_a_dynamic_table(headers: H
     assert not decoder.header_table.dynamic_entries
 
 
+@pytest.mark.system
 @given(st.lists(HEADERS, max_size=4))
 def test_cached_blocks_follow_changes_of_the_dynamic_table(requests: list[Headers]) -> None:
     encoder, decoder = Encoder(), HeaderDecoder(tuple)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import pytest
 from hypothesis import given, settings
 
 from tests.linearizability.brute_force import is_linearizable, observed_etags
@@ -18,6 +19,8 @@ from tests.linearizability.strategies import (
 
 if TYPE_CHECKING:
     from tests.linearizability.history import Operation
+
+pytestmark = pytest.mark.system
 
 
 @settings(max_examples=100)

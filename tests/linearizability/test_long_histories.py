@@ -15,6 +15,7 @@ from tests.linearizability.history import Kind, Operation
 from tests.linearizability.search import Search
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("clients", "lost"), [(8, 0.02), (8, 0.3), (30, 0.1)], ids=["usual", "lossy", "crowded"]
 )

@@ -145,6 +145,7 @@ def test_exhausted_search_is_reported_as_a_violation() -> None:
     assert violation.undecided
 
 
+@pytest.mark.system
 def test_many_unknown_writes_do_not_exhaust_the_search() -> None:
     """Ten writes have millions of orders, but these lead to only thousands of states."""
     unanswered = [at(None, "a", lost(put(0, str(number), 5))) for number in range(10)]

@@ -49,6 +49,7 @@ def stable_cluster() -> Cluster:
 # Conflict search --------------------------------------------------------------------------
 
 
+@pytest.mark.system
 @given(
     st.lists(st.integers(1, 9), min_size=1, max_size=40).map(sorted),
     st.integers(0, 40),

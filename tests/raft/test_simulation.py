@@ -12,6 +12,8 @@ import pytest
 from tests.raft.simulation import Simulation
 from tests.seeds import FIRST_SEED
 
+pytestmark = pytest.mark.system
+
 SEEDS_PER_TEST = 10
 # Seeds that once exposed a bug, with that bug.
 REGRESSION_SEEDS = {
@@ -35,13 +37,11 @@ def test_invariants_hold_and_the_cluster_converges(first: int) -> None:
         Simulation(FIRST_SEED + seed).run()
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("seed", REGRESSION_SEEDS, ids=str)
 def test_regression_seeds(seed: int) -> None:
     Simulation(seed).run()
 
 
-@pytest.mark.system
 def test_the_simulation_exercises_faults_and_makes_progress() -> None:
     """A simulation without faults or without commits would prove nothing."""
     seen: Counter[str] = Counter()
@@ -61,7 +61,6 @@ def test_the_simulation_exercises_faults_and_makes_progress() -> None:
     assert seen["lease"] > 200
 
 
-@pytest.mark.system
 def test_the_same_seed_is_the_same_run_in_any_process() -> None:
     """Nothing depends on set order, object addresses or the global random generator."""
     script = (

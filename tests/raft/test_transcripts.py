@@ -28,6 +28,7 @@ def test_transcript(path: Path) -> None:
         assert actual.splitlines() == expected.splitlines()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("hash_seed", ["1", "2"])
 def test_transcripts_are_the_same_in_every_process(hash_seed: str) -> None:
     """Set order differs between processes, and no message may depend on it."""

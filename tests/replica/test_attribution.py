@@ -57,9 +57,7 @@ def test_messages_count_against_the_queue_limit():
     with pytest.raises(Overloaded):
         queue.add(command, b"k", Client(9), author)
     with pytest.raises(Overloaded):
-        queue.add_batch([command], Client(9), [author])
-    with pytest.raises(ValueError, match="3 commands cannot have 2 authors"):
-        queue.add_batch([command] * 3, Client(9), [b"", b""])
+        queue.add_batch([command], Client(9), author)
 
 
 def test_the_log_has_no_time_or_author_until_protocol_5_is_enabled():

@@ -87,6 +87,7 @@ def test_the_leaders_clients_do_not_starve_those_of_a_follower() -> None:
     assert succeeded(own)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("fault", ["hung sync", "full backlog"])
 def test_a_follower_that_cannot_write_receives_one_window_and_then_catches_up(fault: str) -> None:
     """It keeps answering heartbeats, and the others go on without it."""

@@ -5,10 +5,13 @@ from __future__ import annotations
 import random
 import ssl
 
+import pytest
+
 from anchor.security.client_hello import prefers_x25519
 from tests.security.support import hello_of
 
 
+@pytest.mark.system
 def test_the_curve_of_the_key_share_is_chosen() -> None:
     """Another curve would force a retry. TLS 1.2 has no key share."""
     assert prefers_x25519(hello_of("X25519"))

@@ -91,6 +91,7 @@ def test_a_ca_with_the_same_name_and_another_key_is_not_called_missing(ca, tmp_p
     assert "was not issued by" in load_error(files(ca, Issued(tmp_path, "root").issue("cp1", BOTH)))
 
 
+@pytest.mark.system
 def test_every_file_is_reloaded(ca, tmp_path):
     given = files(ca, client_ca=Issued(tmp_path, "clients"))
     credentials = Credentials(given, "node1")

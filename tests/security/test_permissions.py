@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -40,6 +41,7 @@ def test_merged_ranges_contain_the_same_keys(
     assert list(merged) == sorted(merged, key=lambda key_range: key_range[0])
 
 
+@pytest.mark.system
 @given(st.lists(KEY_RANGES, max_size=4), KEY_RANGES)
 @example([(b"a", b"b"), (b"b", b"c")], (b"a", b"c"))
 def test_a_range_is_allowed_exactly_if_all_its_keys_are(
@@ -87,6 +89,7 @@ def test_a_prefix_range_contains_exactly_the_keys_with_that_prefix() -> None:
     assert prefix_range(b"") == ALL_KEYS
 
 
+@pytest.mark.system
 @given(st.lists(KEY_RANGES, max_size=4))
 @example([prefix_range(b""), single_key_range(b"a")])
 @example([prefix_range(b"a"), single_key_range(b"b"), prefix_range(b"\xff")])

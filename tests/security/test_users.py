@@ -24,6 +24,7 @@ KEY_RANGES = st.lists(
 PERMISSIONS = st.builds(Permissions, KEY_RANGES, KEY_RANGES, st.booleans(), st.booleans())
 
 
+@pytest.mark.system
 @given(PERMISSIONS, PERMISSIONS, st.lists(st.sampled_from(["r", "s"])).map(tuple))
 def test_records_round_trip_with_any_key_bytes(
     grants: Permissions, role: Permissions, roles: tuple[str, ...]

@@ -15,6 +15,8 @@ from tests.simulation.report.explain import explain
 from tests.simulation.report.shrinking import failure_of
 from tests.simulation.simulation import Simulation
 
+pytestmark = pytest.mark.system
+
 SEEDS = 150
 QUICK_SEEDS = 20  # for the default tier
 SEEDS_PER_TEST = 25
@@ -73,14 +75,12 @@ def test_first_random_runs_violate_no_invariant() -> None:
         check_seed(seed)
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("first", range(COVERAGE_SEEDS, SEEDS, SEEDS_PER_TEST))
 def test_random_runs_violate_no_invariant(first: int) -> None:
     for seed in range(first, first + SEEDS_PER_TEST):
         check_seed(seed)
 
 
-@pytest.mark.system
 @pytest.mark.long
 def test_random_runs_cover_all_expected_events_and_make_progress() -> None:
     counts: Counter[str] = Counter()
@@ -92,7 +92,6 @@ def test_random_runs_cover_all_expected_events_and_make_progress() -> None:
     assert counts["put done"] > 20 * (seed + 1)
 
 
-@pytest.mark.system
 def test_seed_gives_the_same_run_in_any_process() -> None:
     """No run depends on set order, object addresses or the global random generator."""
     script = (

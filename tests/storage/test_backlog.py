@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.fsm import encode_delete
 from anchor.node.diskspace.storage_load import DirectoryLoad
 from tests.cluster.shims import compile_shim
 from tests.storage import hung_syncs
@@ -37,10 +36,9 @@ def test_the_sizes_of_large_values_follow_the_writes(tmp_path: Path) -> None:
         load = DirectoryLoad(directory)
         keys = [b"a", b"b", b"c", b"d", b"e"]
         directory.state.write({b"k" + key: LARGE for key in keys})
-        assert load.is_too_costly([encode_delete(key) for key in keys])
+        assert [load.replaced_bytes(key) for key in keys] == [len(LARGE)] * len(keys)
         directory.state.write({b"ka": None, b"kb": b"small"})
         assert [load.replaced_bytes(key) for key in keys[:3]] == [0, 0, len(LARGE)]
-        assert not load.is_too_costly([encode_delete(key) for key in keys])
 
 
 def test_the_scrub_finds_the_large_values_after_a_restart(tmp_path: Path) -> None:

@@ -91,6 +91,7 @@ def files(target: Target, pattern: str) -> list[Path]:
     return matches
 
 
+@pytest.mark.system
 def test_undamaged_directory_survives(target: Target, tmp_path: Path) -> None:
     mark = files(target, "synced")[0]
     assert target.survives(tmp_path / "w", mark, (target.path / mark).read_bytes())
@@ -117,6 +118,7 @@ def test_missing_or_empty_file_prevents_the_start(
         assert not target.survives(tmp_path / "w", damaged, b"")
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("pattern", ["*.sst", "MANIFEST-*"])
 def test_truncated_file_is_rejected_or_harmless(
     target: Target, tmp_path: Path, pattern: str
@@ -141,6 +143,7 @@ def test_invalid_current_file_gives_a_one_line_error_without_its_content(
         DataDirectory.open(tmp_path / "w", NODE_ID)
 
 
+@pytest.mark.system
 def test_rocksdbs_options_and_identity_files_do_not_matter(target: Target, tmp_path: Path) -> None:
     for pattern in ("OPTIONS-*", "IDENTITY", "rocksdict-config.json"):
         for content in (None, b"", b"\xff" * 99):

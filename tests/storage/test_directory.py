@@ -131,6 +131,7 @@ def test_bootstrap_is_atomic(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         assert directory.log.last_index() == 1
 
 
+@pytest.mark.system
 def test_directory_is_locked_while_another_process_has_it_open(path: Path) -> None:
     program = (
         "import sys; from pathlib import Path; from anchor.storage import DataDirectory\n"

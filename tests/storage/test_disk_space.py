@@ -123,6 +123,7 @@ def test_slice_size_follows_the_free_space(tmp_path: Path, monkeypatch: pytest.M
         assert directory.slice_bytes()
 
 
+@pytest.mark.system
 def test_full_compaction_fits_after_deletions_when_no_slice_does(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -29,6 +29,7 @@ def test_each_protocol_from_5_on_has_a_format_of_its_own() -> None:
     assert list(FORMAT_OF_PROTOCOL.values()) == list(range(2, DIRECTORY_FORMAT + 1))
 
 
+@pytest.mark.system
 @each_protocol
 def test_bootstrap_and_recovery_store_the_format(
     tmp_path: Path, protocol: int, expected: int

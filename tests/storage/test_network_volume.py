@@ -43,6 +43,7 @@ def test_directory_in_use_on_another_host_is_locked_until_a_clean_stop(tmp_path:
         assert second.identity.cluster_id == "c"
 
 
+@pytest.mark.system
 def test_killed_holder_is_taken_over_after_its_heartbeats_stop(tmp_path: Path) -> None:
     script = "import sys, os, pathlib; from anchor.storage.network_volume import VolumeHeartbeat;"
     script += "VolumeHeartbeat(pathlib.Path(sys.argv[1])); os._exit(1)"

@@ -41,6 +41,7 @@ def steps_of_a_pass(directory: DataDirectory, seconds: float) -> int:
     return steps
 
 
+@pytest.mark.system
 def test_pass_over_intact_data_ends_and_restarts_with_any_step_length(path: Path) -> None:
     with opened(path) as directory:
         assert steps_of_a_pass(directory, 60) == 3

@@ -102,6 +102,7 @@ def assert_rejected_unchanged(path: Path, match: str) -> None:
     assert contents(path) == before
 
 
+@pytest.mark.system
 def test_a_hole_in_any_unsynced_page_is_discarded(crashed: Crashed, tmp_path: Path) -> None:
     """Intact records follow most holes, and one record spans three blocks."""
     for hole in crashed.unsynced_pages():
@@ -118,6 +119,7 @@ def test_several_holes_and_a_stale_mark(crashed: Crashed, tmp_path: Path, seed: 
     crashed.assert_opens_with_entries_before(path, min(holes)[0])
 
 
+@pytest.mark.system
 def test_the_tail_begins_at_the_record_with_the_unwritten_sector(
     crashed: Crashed, tmp_path: Path
 ) -> None:
@@ -133,6 +135,7 @@ def test_the_tail_begins_at_the_record_with_the_unwritten_sector(
         assert find_tails(log.parent) == [Tail(log, offset, len(intact) - offset)], start
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("stale_mark", [False, True], ids=["by the mark", "by a receipt"])
 def test_a_hole_in_any_synced_page_is_rejected(
     crashed: Crashed, tmp_path: Path, *, stale_mark: bool
@@ -280,6 +283,7 @@ def test_a_receipt_in_the_newer_log_protects_the_older_log(
     assert_rejected_unchanged(tmp_path / "d", "writes that were synced")
 
 
+@pytest.mark.system
 def test_an_interrupted_repair_is_repeated(crashed: Crashed, tmp_path: Path) -> None:
     """The process dies between the truncations of two files."""
     path = tmp_path / "d"

@@ -8,6 +8,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.system
+
 # Each block that stays allocated keeps the heap from shrinking past the freed blocks before it.
 SCRIPT = """
 import gevent

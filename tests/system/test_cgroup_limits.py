@@ -1,8 +1,7 @@
-"""CPU and memory limits from control groups."""
+"""Memory limits from control groups."""
 
 from __future__ import annotations
 
-import os
 from typing import TYPE_CHECKING
 
 import pytest
@@ -15,46 +14,33 @@ if TYPE_CHECKING:
 
 @pytest.fixture(autouse=True)
 def groups(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Put this process into a service's group, on a machine with 8 cores and 8 GiB."""
+    """Put this process into a service's group, on a machine with 8 GiB."""
     own = tmp_path / "own"
     own.write_text("1:cpu:/elsewhere\n0::/system.slice/anchor.service\n")
     (tmp_path / "system.slice" / "anchor.service").mkdir(parents=True)
     pages = {"SC_PAGE_SIZE": 4096, "SC_PHYS_PAGES": 2 << 20}
     monkeypatch.setattr("os.sysconf", pages.__getitem__)
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(8)), raising=False)
-    monkeypatch.setattr("sys.platform", "linux")
     monkeypatch.setattr(cgroup_limits, "_GROUPS", tmp_path)
     monkeypatch.setattr(cgroup_limits, "_OWN", own)
     return tmp_path
 
 
 def test_without_limits_the_whole_machine_is_available(groups: Path) -> None:
-    assert (cgroup_limits.core_count(), cgroup_limits.memory_bytes()) == (8, 8 << 30)
-    (groups / "cpu.max").write_text("max 100000\n")
+    assert cgroup_limits.memory_bytes() == 8 << 30
     (groups / "memory.max").write_text("max\n")
     cgroup_limits._OWN.unlink()
-    assert (cgroup_limits.core_count(), cgroup_limits.memory_bytes()) == (8, 8 << 30)
+    assert cgroup_limits.memory_bytes() == 8 << 30
 
 
 @pytest.mark.parametrize("where", ["", "system.slice", "system.slice/anchor.service"])
 def test_tightest_limit_of_any_ancestor_applies(groups: Path, where: str) -> None:
-    (groups / "cpu.max").write_text("700000 100000\n")
-    (groups / where / "cpu.max").write_text("350000 100000\n")
     (groups / where / "memory.max").write_text("1000000\n")
-    assert (cgroup_limits.core_count(), cgroup_limits.memory_bytes()) == (3, 1_000_000)
+    assert cgroup_limits.memory_bytes() == 1_000_000
 
 
-def test_core_count_is_at_least_one(groups: Path) -> None:
-    (groups / "cpu.max").write_text("50000 100000\n")
-    assert cgroup_limits.core_count() == 1
-
-
-def write_v1_limits(groups: Path, group: str, quota: int, memory: int) -> None:
-    """Set the CPU quota and the memory limit of a version 1 cgroup."""
-    for controller in ("cpu", "memory"):
-        (groups / controller / group).mkdir(parents=True, exist_ok=True)
-    (groups / "cpu" / group / "cpu.cfs_quota_us").write_text(f"{quota}\n")
-    (groups / "cpu" / group / "cpu.cfs_period_us").write_text("100000\n")
+def write_v1_limits(groups: Path, group: str, memory: int) -> None:
+    """Set the memory limit of a version 1 cgroup."""
+    (groups / "memory" / group).mkdir(parents=True, exist_ok=True)
     (groups / "memory" / group / "memory.limit_in_bytes").write_text(f"{memory}\n")
 
 
@@ -64,7 +50,7 @@ def test_cgroup_v1_limits_apply(groups: Path, where: str) -> None:
     cgroup_limits._OWN.write_text(
         "5:cpuset:/\n4:memory:/docker/1a2b\n3:cpu,cpuacct:/docker/1a2b\n0::/\n"
     )
-    write_v1_limits(groups, "", -1, 9223372036854771712)
-    assert (cgroup_limits.core_count(), cgroup_limits.memory_bytes()) == (8, 8 << 30)
-    write_v1_limits(groups, where, 250_000, 1_000_000)
-    assert (cgroup_limits.core_count(), cgroup_limits.memory_bytes()) == (2, 1_000_000)
+    write_v1_limits(groups, "", 9223372036854771712)
+    assert cgroup_limits.memory_bytes() == 8 << 30
+    write_v1_limits(groups, where, 1_000_000)
+    assert cgroup_limits.memory_bytes() == 1_000_000

@@ -26,6 +26,7 @@ def test_every_documented_failpoint_occurs_once_in_the_source() -> None:
     assert sorted(passed) == sorted(failpoints.POINTS)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("value", "passes"), [("sync.after", 0), ("sync.after:3", 2)])
 def test_process_is_killed_the_nth_time_it_reaches_the_failpoint(value: str, passes: int) -> None:
     program = (

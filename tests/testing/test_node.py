@@ -18,6 +18,8 @@ from tests.cluster.processes import is_running, wait_until_gone
 from tests.testing.support import output_of, processes_of, python, script, supervisor_of
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 APPLICATION = """
 import os, signal, sys, threading
 from anchor.testing import Node, ServerError

@@ -7,8 +7,12 @@ import re
 import signal
 from pathlib import Path
 
+import pytest
+
 from tests.cluster.processes import wait_until_gone
 from tests.testing.support import PYTEST, output_of, processes_of, python, script
+
+pytestmark = pytest.mark.system
 
 
 def test_each_test_is_isolated_from_earlier_ones_and_from_the_environment(tmp_path):

@@ -53,6 +53,7 @@ def appends(draw: st.DrawFn) -> AppendEntries:
     )
 
 
+@pytest.mark.system
 @given(appends())
 def test_append_round_trips(message: AppendEntries) -> None:
     header, decoded = codec.decode_append(codec.encode_append(HEADER, message))
@@ -150,6 +151,7 @@ DECODERS: list[Callable[[bytes], object]] = [
 ]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("decode", DECODERS, ids=lambda decode: decode.__name__)
 @given(st.binary(max_size=80))
 def test_decoders_raise_only_malformed_for_random_bytes(

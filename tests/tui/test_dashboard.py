@@ -177,6 +177,7 @@ CHECKS: dict[str, Callable[[], None]] = {
 }
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("key", [key for key, action in KEYS if action])
 def test_key_does_what_the_help_page_says(key: str) -> None:
     CHECKS[key]()
@@ -209,6 +210,7 @@ def test_command_does_what_the_help_page_says(name: str) -> None:
     assert dashboard.has_ended == (name == "quit")
 
 
+@pytest.mark.system
 def test_shortcuts_are_disabled_in_the_prompt_a_filter_and_the_editor() -> None:
     text = "q12:?/jkpr"
     assert FakeDashboard().type(f":{text}").text().endswith(f":{text}")
@@ -217,6 +219,7 @@ def test_shortcuts_are_disabled_in_the_prompt_a_filter_and_the_editor() -> None:
     assert dashboard.store.entries[b"motto"].value == f"{text}lose a node".encode()
 
 
+@pytest.mark.system
 def test_removing_a_member_shows_the_quorum_and_requires_typing_its_id() -> None:
     dashboard = FakeDashboard().type(":member remove node1", "enter")
     assert "After: 2 of 2 voters up, 2 needed, so that no more node may fail" in dashboard.text()
@@ -227,6 +230,7 @@ def test_removing_a_member_shows_the_quorum_and_requires_typing_its_id() -> None
     assert "Remove" not in FakeDashboard().type(":member remove node1", "enter", "esc").text()
 
 
+@pytest.mark.system
 def test_read_only_blocks_every_changing_key_and_command() -> None:
     store = FakeClient(motto="lose a node")
     dashboard = FakeDashboard(store=store, is_read_only=True)
@@ -277,6 +281,7 @@ def test_keys_are_loaded_a_page_at_a_time_as_the_cursor_moves() -> None:
     assert seen == ["key199", "key399", "key449"]
 
 
+@pytest.mark.system
 def test_tab_completes_commands_members_and_keys() -> None:
     """If there are several completions, they are listed."""
     assert FakeDashboard().type(":me", "tab").text().endswith(":member")

@@ -7,6 +7,8 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
+import pytest
+
 from anchor.client import Client
 from anchor.tui.live import LiveDashboard
 from anchor.tui.model.client import DashboardClient
@@ -16,6 +18,8 @@ from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+pytestmark = pytest.mark.system
 
 
 def test_key_changes_and_history_are_shown(tmp_path: Path) -> None:

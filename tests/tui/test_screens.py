@@ -103,6 +103,7 @@ SCENES: dict[str, Callable[[], FakeDashboard]] = {
 }
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", SCENES)
 def test_screen_matches_the_stored_copy(name: str) -> None:
     dashboard = SCENES[name]()
@@ -116,6 +117,7 @@ def test_screen_matches_the_stored_copy(name: str) -> None:
     assert drawn.splitlines() == file.read_text().splitlines()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", SCENES)
 def test_every_drawn_character_has_an_ascii_replacement(name: str) -> None:
     text = SCENES[name]().text()
@@ -123,6 +125,7 @@ def test_every_drawn_character_has_an_ascii_replacement(name: str) -> None:
     assert "?" not in {to_ascii(character) for character in ours}
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", SCENES)
 def test_any_size_can_be_drawn(name: str) -> None:
     dashboard = SCENES[name]()

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
     from tests.client.replies import ReceivedRequest
 
+pytestmark = pytest.mark.system
+
 REFRESH_SECONDS = 1.0
 BUSY_SECONDS = 1.0  # slack for a loaded machine
 

@@ -5,10 +5,14 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 
+import pytest
+
 from tests.api.admin.support import open_backups
 from tests.api.fakes import CHUNK_BYTES
 from tests.api.serving import Client, Server, serving
 from tests.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 HEAD = b"%s /snapshot%s HTTP/1.1\r\nHost: h\r\n%s\r\n"
 

@@ -14,6 +14,8 @@ from tests.waiting import eventually
 if TYPE_CHECKING:
     from tests.api.serving import Client, Server
 
+pytestmark = pytest.mark.system
+
 
 def test_gauges_counters_and_cumulative_histograms_are_exported(client: Client) -> None:
     samples = scrape(client)
@@ -62,7 +64,6 @@ def test_open_connections_and_event_subscribers_are_counted(server: Server, clie
         )
 
 
-@pytest.mark.system
 def test_promtool_accepts_the_metrics(client: Client) -> None:
     text = client.exchange(GET % b"/metrics").body
     result = subprocess.run(

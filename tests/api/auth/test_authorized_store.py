@@ -204,6 +204,7 @@ def test_an_applied_transaction_is_not_reported_as_denied_after_a_revocation(
         assert revoking_app.store.values[KEY].value == b"new"
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("method", "path"), [("PUT", "/kv/app/k"), ("DELETE", "/kv?prefix=app/")])
 def test_a_write_times_out_if_permissions_keep_changing(
     app: SecuredApp, method: str, path: str

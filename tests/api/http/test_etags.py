@@ -49,6 +49,7 @@ def test_any_header_parses_or_raises_a_problem(value: bytes) -> None:
     assert set(rejected) <= {(400, "bad_etag")}
 
 
+@pytest.mark.system
 @given(st.lists(st.tuples(st.booleans(), tags), min_size=1, max_size=MAX_TAGS), st.data())
 def test_a_list_yields_its_tags_whatever_the_separators_and_weakness(
     listed: list[tuple[bool, bytes]], data: st.DataObject

@@ -79,6 +79,7 @@ def _shape(value: object) -> tuple[int, int]:
     return 1 + max(depth for depth, _ in shapes), sum(1 + count for _, count in shapes)
 
 
+@pytest.mark.system
 @given(_JSON, st.integers(1, 9))
 def test_only_structure_outside_of_strings_counts(value: object, window_bytes: int) -> None:
     """Escapes may be split between the windows of the check."""

@@ -184,6 +184,7 @@ def test_programs_get_no_cors_headers(store: FakeStore) -> None:
     assert not {name for name in names if name.startswith(("access-control", "cross-origin"))}
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "line",
     [
@@ -222,6 +223,7 @@ def test_no_request_path_bypasses_the_origin_check(
     assert response.problem["code"] == "foreign_page"
 
 
+@pytest.mark.system
 def test_node_js_is_treated_as_a_program(client: Client) -> None:
     """Its ``fetch`` sends some browser headers, but still takes the fast path."""
     fields = "".join(f"{name}: {value}\r\n" for name, value in NODE_JS.items()).encode()

@@ -221,6 +221,7 @@ BAD_CONDITIONS: list[tuple[dict[str, str], str]] = [
 ]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("method", WRITES)
 @pytest.mark.parametrize(("conditions", "code"), BAD_CONDITIONS)
 def test_malformed_conditions_are_rejected_before_the_store_is_called(

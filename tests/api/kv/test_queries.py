@@ -105,6 +105,7 @@ def test_a_write_with_an_unescaped_question_mark_is_rejected(client: TestClient)
     assert client.simulate_get("/kv").json["entries"] == []
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("seen", "status"), [("{etag}", 304), ('"1"', 200), (None, 200)], ids=["same", "other", "none"]
 )

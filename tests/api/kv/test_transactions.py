@@ -161,6 +161,7 @@ def test_query_parameters_are_rejected(client: TestClient, store: FakeStore, pat
     assert not store.values
 
 
+@pytest.mark.system
 def test_a_prefix_is_deleted_in_batches(client: TestClient, store: FakeStore) -> None:
     """Each batch is one revision, and ``next`` shows that keys remain."""
     lines = "".join(f'{{"key": "old/{i:05}", "value": ""}}\n' for i in range(MAX_SCANNED_KEYS + 1))
@@ -191,6 +192,7 @@ def test_deleting_all_keys_requires_all_true(
     assert client.simulate_delete("/kv", query_string="all=true").json["deleted"] == 1
 
 
+@pytest.mark.system
 def test_a_transaction_that_deletes_too_many_keys_has_no_effect(
     client: TestClient, store: FakeStore
 ) -> None:

@@ -276,6 +276,7 @@ def test_expiry_is_rejected_until_all_members_are_upgraded(where: str) -> None:
     assert store.values == {}
 
 
+@pytest.mark.system
 def test_a_real_server_accepts_a_ttl_between_plain_writes(server: Server) -> None:
     with server.client() as client:
         for target, value in (("k?ttl=15s", b"ends"), ("stays", b"stays")):

@@ -36,6 +36,8 @@ if TYPE_CHECKING:
 
     from tests.api.serving import Client, Server
 
+pytestmark = pytest.mark.system
+
 
 _open: list[tuple[HTTPConnection, HTTPResponse]] = []
 

@@ -14,6 +14,8 @@ from tests.api.net.clients import get, put, request
 from tests.api.serving import Client, Server, serving
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 EXPORT = b"GET /kv HTTP/1.0\r\nHost: h\r\nAccept: application/x-ndjson\r\n\r\n"
 
 

@@ -13,6 +13,8 @@ from tests.api.net.clients import get, put, request
 from tests.api.serving import Server, serving
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 REQUESTS = {
     "fast path": get(),
     "falcon": request("GET", "/livez"),

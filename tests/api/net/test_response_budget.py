@@ -9,6 +9,8 @@ import pytest
 
 from tests.api.serving import START_SECONDS, serving
 
+pytestmark = pytest.mark.system
+
 VALUE = bytes(range(256)) * 4096
 PIPELINED = 32  # responses, which is more than the socket buffers take
 

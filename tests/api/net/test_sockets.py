@@ -15,6 +15,8 @@ from tests.api.serving import Client, Server, serving
 from tests.stopwatch import Stopwatch
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 MIB = 1 << 20
 
 

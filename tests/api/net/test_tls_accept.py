@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+pytestmark = pytest.mark.system
+
 GET = b"GET /kv/a HTTP/1.1\r\nHost: h\r\n\r\n"
 PUT = b"PUT /kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nx"
 
@@ -114,7 +116,6 @@ def test_old_versions_and_weak_ciphers_are_rejected(server: Server, directory: P
             pass
 
 
-@pytest.mark.system
 def test_sslscan_finds_no_weakness(server: Server) -> None:
     scanner = require_packages("bookworm", "sslscan") / "usr/bin/sslscan"
     report = subprocess.run(
@@ -132,7 +133,6 @@ def test_sslscan_finds_no_weakness(server: Server) -> None:
     assert {each.get("supported") for each in root.iter("renegotiation")} == {"0"}
 
 
-@pytest.mark.system
 def test_finite_field_groups_are_rejected(server: Server, directory: Path) -> None:
     """Such a handshake would cost 20 ms."""
     if shutil.which("openssl") is None:

@@ -43,6 +43,7 @@ def test_every_query_parameter_is_described():
     assert compared > 10
 
 
+@pytest.mark.system
 def test_anyone_can_read_the_document_and_it_is_valid():
     from openapi_spec_validator import OpenAPIV31SpecValidator  # noqa: PLC0415 - slow
 

@@ -27,6 +27,8 @@ from tests.scale import scaled
 if TYPE_CHECKING:
     from tests.api.serving import Client, Response, Server
 
+pytestmark = pytest.mark.system
+
 
 def unchanged(payload: bytes) -> bytes:
     """Leave the request to the fast parser."""

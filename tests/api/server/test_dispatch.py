@@ -8,6 +8,8 @@ from tests.api.auth.support import status_as
 from tests.api.net.clients import get, put, request
 from tests.api.serving import SLEEPS, Client, serving
 
+pytestmark = pytest.mark.system
+
 
 @pytest.mark.parametrize("size", [1, 20_000, 70_000, 500_000])
 def test_single_and_pipelined_reads_get_the_same_response(client: Client, size: int) -> None:

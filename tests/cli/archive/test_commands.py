@@ -12,6 +12,8 @@ from tests.cli.processes import COMMAND, environment, run
 from tests.storage.locations.keys import new_identity
 from tests.storage.replay.archives import Archived, alter
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture
 def old(tmp_path):

@@ -30,6 +30,8 @@ from tests.client.fakes import (
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.system
+
 STATUS = {
     "node_id": "n1", "role": "leader", "leader_id": "n1", "term": 3, "commit_index": 9,
     "applied_index": 9, "last_log_index": 9, "version": "0.1.0",

@@ -21,6 +21,8 @@ from tests.cli.processes import COMMAND, environment, run
 from tests.cluster.processes import is_running, running_cluster
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 PR_SET_CHILD_SUBREAPER = 36
 
 

@@ -85,6 +85,7 @@ def test_unicode_support_is_detected_from_the_environment(
     assert supports_unicode(environ) == expected
 
 
+@pytest.mark.system
 def test_background_node_serves_logs_to_a_file_and_stops_with_the_dashboard(tmp_path: Path) -> None:
     port, http_port = free_ports(2)
     flags = (f"--port={port}", f"--http-port={http_port}", f"--dir={tmp_path / 'n1'}")
@@ -104,6 +105,7 @@ def test_background_node_serves_logs_to_a_file_and_stops_with_the_dashboard(tmp_
         assert probe.connect_ex(("127.0.0.1", http_port)) != 0
 
 
+@pytest.mark.system
 def test_start_failure_of_background_node_is_shown_on_the_terminal(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]

@@ -88,6 +88,7 @@ def test_rejected_array_element_is_reported_with_its_position(
     assert message.endswith(": 4 elements are done; to resume, import the whole file again")
 
 
+@pytest.mark.system
 def test_truncated_file_reports_the_position_and_sends_nothing(tmp_path: Path) -> None:
     file = tmp_path / "array"
     file.write_text('[{"key": "a", "value": "1"},\n {"key": "b", "val')
@@ -130,6 +131,7 @@ def test_block_with_an_unknown_outcome_is_not_resent(
     assert "3 lines are done, and possibly some of the next 3;" in capsys.readouterr().err
 
 
+@pytest.mark.system
 def test_interrupted_import_reports_its_progress(tmp_path: Path) -> None:
     file = tmp_path / "lines"
     file.write_bytes(LINES * 10_000)
@@ -150,6 +152,7 @@ def test_interrupted_import_reports_its_progress(tmp_path: Path) -> None:
     assert importing.returncode == 130
 
 
+@pytest.mark.system
 def test_export_file_appears_only_when_complete(tmp_path: Path) -> None:
     file = tmp_path / "lines"
     with FakeNode(Reply(200, LINES)) as node:
@@ -170,6 +173,7 @@ def test_export_file_appears_only_when_complete(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [file]
 
 
+@pytest.mark.system
 def test_export_can_write_to_standard_output() -> None:
     for arguments in ((), ("-",), ("/dev/stdout",)):
         with FakeNode(Reply(200, LINES)) as node:
@@ -177,6 +181,7 @@ def test_export_can_write_to_standard_output() -> None:
         assert (result.returncode, result.stdout) == (0, LINES)
 
 
+@pytest.mark.system
 def test_missing_import_file_is_reported_in_one_line() -> None:
     result = run("import", "/nowhere/lines")
     assert (result.returncode, result.stderr) == (

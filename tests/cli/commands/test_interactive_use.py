@@ -20,6 +20,8 @@ from tests.cli.processes import COMMAND, environment
 from tests.cluster.forking import ForkedProcess, can_fork
 from tests.cluster.processes import running_cluster
 
+pytestmark = pytest.mark.system
+
 HOSTILE = "a\x1b]0;title\x07\x9b2J\u202e\u200f\r".encode() + b"\x9b"
 ESCAPED = rb"a\x1b]0;title\x07\x9b2J\u202e\u200f\r\x9b"
 

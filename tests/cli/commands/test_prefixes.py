@@ -14,6 +14,8 @@ from tests.cli.processes import on_terminal, run
 from tests.client.fakes import FakeNode, json_reply
 from tests.cluster.processes import running_cluster
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(scope="module")
 def endpoint(tmp_path_factory):

@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 
     from anchor.client import Watch
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:

@@ -108,6 +108,7 @@ def test_exposed_node_without_authentication_warns(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.system
 def test_running_node_logs_the_loopback_warning_first(tmp_path: Path) -> None:
     port, http_port = free_ports(2)
     flags = ("--id=a", f"--dir={tmp_path}", f"--port={port}", f"--http-port={http_port}")

@@ -16,6 +16,8 @@ from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.security.pki import create_pki
 from tests.tui.pty_terminal import shows
 
+pytestmark = pytest.mark.system
+
 TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{3}[+-]\d\d:\d\d"
 
 

@@ -277,6 +277,7 @@ def test_invalid_csv_row_is_rejected(row: bytes) -> None:
         convert(b"key,value\na,1\n" + row + b"\n")
 
 
+@pytest.mark.system
 def test_import_reads_a_consul_export_from_stdin() -> None:
     with FakeNode(lambda _: json_reply({"lines_done": 3, "deleted": 0})) as node:
         content = FILES["Consul"].encode()

@@ -85,6 +85,7 @@ choices = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.system
 @given(flags=choices, environment=choices, file=choices)
 def test_flags_override_the_environment_which_overrides_the_file(
     flags: dict[str, str], environment: dict[str, str], file: dict[str, str]
@@ -376,6 +377,7 @@ def test_unknown_variable_is_ignored_with_a_warning() -> None:
     )
 
 
+@pytest.mark.system
 @given(st.lists(st.text(max_size=12) | st.sampled_from(["--port", "--id=a", "get", "--", "-h"])))
 def test_parsing_never_raises(arguments: list[str]) -> None:
     assert parse_command_line(arguments, {}, "anchor") is not None

@@ -28,7 +28,10 @@ from tests.waiting import eventually
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="PID namespaces require Linux")
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.skipif(sys.platform != "linux", reason="PID namespaces require Linux"),
+]
 
 # The program becomes PID 1 with an inherited child and an orphan.
 CONTAINER = (*NAMESPACE, "sh", "-c", '(sleep 0.2 &); sleep 0.3 & exec "$@"', "sh", *COMMAND)
@@ -40,7 +43,6 @@ def flags(directory: Path) -> Sequence[str]:
     return f"--port={port}", f"--http-port={port + 3}", f"--dir={directory}"
 
 
-@pytest.mark.system
 @pytest.mark.parametrize(
     ("arguments", "ready"),
     [(("--id=a",), "became leader"), (("--cluster=2",), "2 nodes are ready")],
@@ -68,7 +70,6 @@ def test_pid_1_reaps_orphans_and_stops_cleanly_on_sigterm(
         namespace.wait()
 
 
-@pytest.mark.system
 def test_dashboard_works_as_pid_1(tmp_path: Path) -> None:
     require_namespaces()
     arguments = ("--id=n1", *flags(tmp_path / "n1"), "--tui")

@@ -18,6 +18,8 @@ from tests.waiting import eventually
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.system
+
 # Each of these variables would break a node or change its behavior.
 LIBRARY_VARIABLES = {
     "WEB_CONCURRENCY": "auto",

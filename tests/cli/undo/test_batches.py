@@ -15,6 +15,8 @@ from tests.cli.undo.keys import at_batch, interrupt, load, newest, state
 from tests.cluster.processes import running_cluster
 from tests.scale import scaled
 
+pytestmark = pytest.mark.system
+
 
 def deleted(client, prefix, count):
     """Write keys and delete them. Returns the revisions of the deletion."""
@@ -170,7 +172,6 @@ def test_unusable_temporary_directory_is_reported(anchor, client, app, monkeypat
     assert (result.code, "set TMPDIR" in result.err, state(client, app)) == (1, True, {})
 
 
-@pytest.mark.system
 def test_value_above_a_lowered_limit_is_found_before_the_first_batch(anchor, tmp_path):
     with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster.nodes
@@ -186,7 +187,6 @@ def test_value_above_a_lowered_limit_is_found_before_the_first_batch(anchor, tmp
             assert (result.code, "app/last" in result.err, state(client, "app/")) == (1, True, {})
 
 
-@pytest.mark.system
 def test_undo_continues_through_a_failover(anchor, tmp_path):
     with running_cluster(tmp_path, 3) as cluster:
         leader = cluster.leader()

@@ -11,6 +11,8 @@ from anchor.client import Key
 from tests.cli.undo.keys import agreeing_after, at_batch, load, newest, state
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 BEFORE = {b"changed": b"on", b"deleted": b"1", b"same": b"1"}
 
 

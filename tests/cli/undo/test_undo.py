@@ -14,6 +14,8 @@ from anchor.client import Key
 from tests.cli.processes import COMMAND, environment, run
 from tests.cli.undo.keys import agreeing_after, at_batch, newest, state
 
+pytestmark = pytest.mark.system
+
 BEFORE = {b"changed": b"on", b"deleted": b"", b"\xff\n": b"\0\xfe"}
 
 

@@ -105,6 +105,7 @@ def test_canceled_call_does_not_affect_the_next_one(
     gc.collect()  # a leaked socket would raise ResourceWarning
 
 
+@pytest.mark.system
 def test_call_can_be_canceled_during_the_liveness_check(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -125,6 +126,7 @@ def test_call_can_be_canceled_during_the_liveness_check(
     gc.collect()
 
 
+@pytest.mark.system
 def test_canceled_watch_still_delivers_each_change_once() -> None:
     changes = [*range(2, 7), *range(8, 12)]
 

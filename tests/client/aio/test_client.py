@@ -58,6 +58,7 @@ def test_both_clients_have_the_same_methods_and_signatures() -> None:
             assert inspect.iscoroutinefunction(same) == (name not in not_coroutines)
 
 
+@pytest.mark.system
 def test_hundreds_of_concurrent_calls_use_bounded_connections_and_sessions() -> None:
 
     async def call(node: FakeNode) -> None:

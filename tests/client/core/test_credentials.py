@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(scope="module", name="directory")
 def certificate_directory(tmp_path_factory: pytest.TempPathFactory) -> Path:

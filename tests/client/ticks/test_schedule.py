@@ -114,6 +114,7 @@ def offset_at(instant, zone):
     return datetime.fromtimestamp(instant / 1000, zone).utcoffset()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("name", "day"), TRANSITIONS)
 def test_times_of_day_match_the_model_across_a_clock_change(name, day):
     zone, rng = zoneinfo.ZoneInfo(name), random.Random(name + day)
@@ -131,6 +132,7 @@ def test_times_of_day_match_the_model_across_a_clock_change(name, day):
         assert check_against_model(fields + any_date, zone, clock, rng)
 
 
+@pytest.mark.system
 def test_dates_match_the_model():
     rng = random.Random(1)
     clock = read_clock(UTC, datetime(2027, 6, 1, tzinfo=UTC), timedelta(days=1), 800)

@@ -17,6 +17,8 @@ from tests.cluster.processes import running_cluster
 from tests.security.pki import create_pki
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 SHORT = {"duration_seconds": 0.1, "clients": 2}
 LONG = {"duration_seconds": 60, "clients": 1, "max_bytes": 1 << 30}
 
@@ -246,14 +248,12 @@ def test_a_command_that_waits_for_its_session_ends_at_the_first_signal():
     assert b"Traceback" not in errors
 
 
-@pytest.mark.system
 def test_the_keys_of_a_killed_command_expire(node, options):
     with writing(node, "--duration=60", *options, ANCHOR_TOKEN=node.token) as process:
         process.kill()
     eventually("the keys expire", lambda: is_clean(node), 60)
 
 
-@pytest.mark.system
 def test_a_failover_counts_as_errors_and_the_keys_are_still_deleted(tmp_path):
     with running_cluster(tmp_path, 3) as cluster:
         leader = cluster.leader()

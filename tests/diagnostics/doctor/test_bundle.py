@@ -134,6 +134,7 @@ def plant_secrets(node, certificates):
     return [*keys, *map(str.encode, texts), base64.b64encode(value[:12])]
 
 
+@pytest.mark.system
 def test_a_bundle_is_written_even_if_no_node_responds(tmp_path):
     endpoint = f"127.0.0.1:{free_ports(1)[0]}"
     arguments = ("doctor", "--timeout", "200ms", "--endpoints", endpoint, "--bundle")

@@ -71,6 +71,7 @@ PROBLEMS = [
 ]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("deployment", ["process", "local_cluster", "systemd", "kubernetes"])
 def test_each_problem_is_found_and_has_a_valid_command(deployment):
     assert problems({}, launches(deployment)) == []
@@ -130,6 +131,7 @@ def test_a_passing_state_is_checked_again(monkeypatch):
     assert examination.examine(inspection, "node1", with_reports=False)["result"] == "pass"
 
 
+@pytest.mark.system
 def test_a_restart_command_repeats_all_settings_from_any_source(tmp_path):
     (config := tmp_path / "node.toml").write_text('history = "90m"\nlearner = true\n')
     arguments = [
@@ -144,6 +146,7 @@ def test_a_restart_command_repeats_all_settings_from_any_source(tmp_path):
     assert plans_of(command)[0].settings == replace(original, replace=False)
 
 
+@pytest.mark.system
 def test_any_node_of_a_local_cluster_gives_the_command_for_the_whole_cluster():
     cluster = Cluster("node1", reports_with({}, launches("local_cluster")))
     [command] = {deployment_of(cluster, member_id).restart() for member_id in IDS}
@@ -152,6 +155,7 @@ def test_any_node_of_a_local_cluster_gives_the_command_for_the_whole_cluster():
     ] == [(7001 + number, 8001 + number, f"/data/{name}") for number, name in enumerate(IDS)]
 
 
+@pytest.mark.system
 def test_a_lost_node_of_a_local_cluster_returns_with_the_whole_cluster():
     found = problems({"node2": "unreachable", "node3": "unreachable"}, launches("local_cluster"))
     fixes = [finding.fix for name, finding in found if name != "tls"]
@@ -161,6 +165,7 @@ def test_a_lost_node_of_a_local_cluster_returns_with_the_whole_cluster():
     assert len(plans_of(command)[0].nodes) == 3
 
 
+@pytest.mark.system
 def test_another_host_is_started_with_its_own_names_and_only_on_its_data():
     cluster = Cluster("node1", reports_with({"node3": "unreachable"}, launches("process")))
     command = deployment_of(cluster).start("node3")

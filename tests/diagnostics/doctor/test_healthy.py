@@ -22,6 +22,8 @@ from tests.ports import free_ports
 from tests.scale import scaled
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
@@ -69,7 +71,6 @@ def test_no_response_is_a_failure_with_a_command():
     assert plans_of(finding["command"])[0].subcommand == "doctor"
 
 
-@pytest.mark.system
 def test_following_the_commands_leaves_no_warning(tmp_path):
     """Each command is one step of a rolling change, and no later finding undoes it."""
     (backups := tmp_path / "backups").mkdir()

@@ -76,6 +76,7 @@ def test_two_voters_are_advised_to_add_a_witness():
     assert MOVE in found({"*.status.witness": None})["spare_members"].fix.command
 
 
+@pytest.mark.system
 def test_a_service_is_advised_to_install_the_witness_first():
     fix = found({"*.status.witness": None}, launches("systemd"))["spare_members"].fix
     install, change = commands_in(fix.command)
@@ -83,6 +84,7 @@ def test_a_service_is_advised_to_install_the_witness_first():
     assert change[1:4] == ["witness", "set", "/nas/other"]
 
 
+@pytest.mark.system
 def test_a_service_moves_its_witness_without_a_restart():
     fix = found({"node2.is_witness_local": True}, launches("systemd"))["witness"].fix
     assert [words[1:4] for words in commands_in(fix.command)] == [["witness", "set", "/nas/other"]]

@@ -16,6 +16,8 @@ from tests.client.fakes import FakeNode, problem
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.security.pki import create_pki
 
+pytestmark = pytest.mark.system
+
 REGISTRY = {
     "/registry/pods/default/web": "x" * 3000,
     "/registry/pods/default/db": "x" * 1000,

@@ -85,6 +85,7 @@ def test_random_queries_agree_with_a_model(directory):
         assert usage.largest_keys == [Child(key, False, 1, sizes[key]) for key in largest]
 
 
+@pytest.mark.system
 def test_memory_does_not_grow_with_the_number_of_sub_prefixes(directory):
     store(directory, MANY)
     measure = measurer(directory)

@@ -11,6 +11,8 @@ from tests.cluster.processes import RESPONSE_SECONDS, Cluster, bootstrap_single_
 from tests.diagnostics.slow.support import THRESHOLD_MS, blames, slow_apply, slow_document, start
 from tests.security.pki import create_pki
 
+pytestmark = pytest.mark.system
+
 VALUE = "a-value-that-must-not-appear"
 
 

@@ -49,6 +49,7 @@ class Member:
         return {row.get("key", row.get("prefix")): row[order] for row in rows}
 
 
+@pytest.mark.system
 def test_a_busy_process_takes_a_fixed_number_of_samples_and_estimates_without_bias():
     member, count, seconds = Member(), 300_000, 24
     for number in range(count):  # a strict pattern, which sampling every nth request would miss
@@ -98,6 +99,7 @@ def test_requests_leave_the_window_after_a_minute():
     assert 60 <= member.load().seconds <= 65
 
 
+@pytest.mark.system
 def test_memory_is_fixed_whatever_the_keys_and_clients():
     member, per_slot = Member(), scaled(400)
     tracemalloc.start()

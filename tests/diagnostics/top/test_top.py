@@ -19,6 +19,8 @@ from tests.security.pki import create_pki
 from tests.tui.pty_terminal import Terminal
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 NDJSON = "application/x-ndjson"
 BROWSER = {"Sec-Fetch-Site": "same-origin"}  # Such a request does not take the fast path.
 

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
+pytestmark = pytest.mark.system
+
 MIB = 1 << 20
 
 
@@ -86,7 +88,6 @@ def _fill(stubs: Stubs) -> None:
         stubs.call(pb.PutRequest(key=b"%d" % number, value=bytes(MIB // 4)))
 
 
-@pytest.mark.system
 def test_errors_match_etcd_exactly(tmp_path: Path) -> None:
     with running_etcd(tmp_path / "etcd") as etcd, running_anchor(tmp_path / "anchor") as (anchor,):
         for stubs in (etcd, anchor):

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
+pytestmark = pytest.mark.system
+
 Fields: TypeAlias = "dict[str, Any]"
 Post: TypeAlias = "Callable[..., Fields]"
 

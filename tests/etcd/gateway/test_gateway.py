@@ -347,6 +347,7 @@ def create(key: bytes) -> str:
     return json.dumps({"create_request": {"key": b64encode(key).decode()}})
 
 
+@pytest.mark.system
 def test_each_stream_response_is_one_chunk_and_the_connection_is_reusable(server: Server) -> None:
     with server.client() as client:
         for _ in range(2):
@@ -361,12 +362,14 @@ def test_each_stream_response_is_one_chunk_and_the_connection_is_reusable(server
             )
 
 
+@pytest.mark.system
 def test_empty_keepalive_body_gets_an_empty_stream(server: Server) -> None:
     with server.client() as client:
         client.send(http_post("/v3/lease/keepalive", ""))
         assert read_until(client, b"\r\n0\r\n\r\n").startswith(b"HTTP/1.1 200 OK\r\n")
 
 
+@pytest.mark.system
 def test_error_after_the_status_line_is_the_last_chunk(server: Server) -> None:
     with server.client() as client:
         client.send(http_post("/v3/lease/keepalive", '{"ID":5}{"ID":0}{"ID":5}'))
@@ -379,6 +382,7 @@ def test_error_after_the_status_line_is_the_last_chunk(server: Server) -> None:
     ) in body
 
 
+@pytest.mark.system
 def test_watch_outlives_its_request_body_and_ends_on_disconnect(server: Server) -> None:
     client = server.client()
     client.send(http_post("/v3/watch", create(b"a") + create(b"b")))
@@ -396,6 +400,7 @@ def test_watch_outlives_its_request_body_and_ends_on_disconnect(server: Server) 
     eventually("the watch has ended", lambda: server.log.count(ended) == 1)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("key", "last"),
     [(b"end", b""), (b"bug", b'{"error":{"grpc_code":13,"http_code":500,"message":"internal')],
@@ -413,6 +418,7 @@ def test_watch_ended_by_the_node_reveals_no_internal_details(
         assert client.exchange(http_post("/v3/kv/put", "")).status == 200
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "request_bytes",
     [
@@ -428,6 +434,7 @@ def test_connection_closes_after_a_watch(server: Server, request_bytes: bytes) -
         assert client.at_end()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("body", "status"), [(create(b"fail"), 503), ('{"create_request": 5}', 400), ("x", 400)]
 )
@@ -439,6 +446,7 @@ def test_watch_that_fails_immediately_has_an_error_status(
     assert json.loads(response.body)["error"]["http_code"] == status
 
 
+@pytest.mark.system
 def test_watcher_that_does_not_read_is_disconnected(server: Server) -> None:
     with server.client() as client:
         client.send(http_post("/v3/watch", create(b"flood")))
@@ -448,6 +456,7 @@ def test_watcher_that_does_not_read_is_disconnected(server: Server) -> None:
         )
 
 
+@pytest.mark.system
 def test_response_without_memory_is_an_unknown_outcome() -> None:
     """The request may have been a write that was applied."""
 
@@ -465,6 +474,7 @@ def test_response_without_memory_is_an_unknown_outcome() -> None:
     assert rejected.problem == {"error": text, "message": text, "code": 14}
 
 
+@pytest.mark.system
 def test_large_request_is_accepted(server: Server) -> None:
     value = "QUFB" * 690_000
     assert server.exchange(http_post("/v3/kv/put", json.dumps({"value": value}))).status == 200
@@ -473,6 +483,7 @@ def test_large_request_is_accepted(server: Server) -> None:
 # --- The fast path ---
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("detour", REWRITES)
 @pytest.mark.parametrize(
     "body", ["", "{}", '{"key":"YQ=="}', '{"key":5}', "x", '{"key":"YQ=="} and more']
@@ -489,6 +500,7 @@ def test_kv_methods_get_the_same_response_on_the_fast_path(
         assert comparable(fast) == comparable(general)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "request_bytes",
     [

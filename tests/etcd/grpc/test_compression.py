@@ -22,6 +22,8 @@ from tests.etcd.grpc.raw_client import (
     frame,
 )
 
+pytestmark = pytest.mark.system
+
 PUT, GZIP = "/etcdserverpb.KV/Put", grpc.Compression.Gzip
 REQUEST = gzip.compress(pb.RangeRequest(key=b"k").SerializeToString())
 MAX_VALUE_BYTES = MAX_REQUEST_BYTES - 4

@@ -35,6 +35,8 @@ from tests.waiting import run_until
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+pytestmark = pytest.mark.system
+
 FRAME = 16 << 10
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, NamedTuple
 
+import pytest
+
 from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.processes import running_cluster
 from tests.etcd.grpc.raw_client import (
@@ -20,6 +22,8 @@ from tests.etcd.servers import Stubs
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+pytestmark = pytest.mark.system
 
 MIB = 1 << 20
 

@@ -45,6 +45,8 @@ from tests.etcd.grpc.raw_client import (
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+pytestmark = pytest.mark.system
+
 Reaction = list[tuple[int, int]]
 
 # The possible reactions: no error, a stream error, or a connection error.

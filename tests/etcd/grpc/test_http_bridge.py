@@ -17,6 +17,8 @@ from tests.etcd.grpc.raw_client import RANGE, message
 from tests.security.pki import create_pki
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(scope="module")
 def server():

@@ -20,6 +20,8 @@ from tests.stopwatch import Stopwatch
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+pytestmark = pytest.mark.system
+
 
 def get_error(channel: grpc.Channel, key: str) -> tuple[grpc.StatusCode, str | None]:
     """Call Range for a key that fails, and return the status and its message."""

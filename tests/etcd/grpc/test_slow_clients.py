@@ -25,6 +25,8 @@ from tests.waiting import run_until
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture
 def server() -> Iterator[Server]:

@@ -12,6 +12,8 @@ from tests.cluster.processes import running_cluster
 from tests.etcd.locks.clients import GrpcClient, JsonClient, await_queue, enqueue
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 MAX_SESSIONS = 40
 
 
@@ -68,7 +70,6 @@ def test_waiter_fails_as_soon_as_its_lease_is_revoked(client, name, method):
         waiting.result()
 
 
-@pytest.mark.system
 def test_expiry_ends_a_waiter_and_releases_a_holder(other, name):
     held = other.call("lock", name=name)
     expiring = other.start("lock", name=name, lease=other.lease(1))
@@ -180,7 +181,6 @@ def test_waiting_calls_are_limited_in_number_and_bytes(cluster, name, size, limi
         assert client.call("campaign", name=name + b"2", value=bytes(size)).leader.rev
 
 
-@pytest.mark.system
 def test_calls_outlast_a_failover_and_the_loss_of_the_quorum(cluster, name):
     leader = cluster.leader()
     survivor, third = (node for node in cluster.nodes if node is not leader)

@@ -90,6 +90,7 @@ def test_large_range_is_read_at_one_revision_despite_concurrent_writes(
     assert {each.value for each in response.kvs} == {b"value"}
 
 
+@pytest.mark.system
 def test_large_delete_is_split_and_reports_the_last_revision(
     service: BufferingService, node: Node
 ) -> None:
@@ -103,6 +104,7 @@ def test_large_delete_is_split_and_reports_the_last_revision(
     ]
 
 
+@pytest.mark.system
 def test_concurrent_transactions_each_read_at_their_own_revision(service: BufferingService) -> None:
 
     def add(number: int) -> tuple[int, int, int]:
@@ -170,6 +172,7 @@ def test_unknown_sort_target_is_ignored(service: BufferingService) -> None:
     assert [each.key for each in service.range(range_request).kvs] == [b"a", b"b"]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("keys", [3, 600], ids=["at once", "from a snapshot"])
 def test_keys_only_and_counts_do_not_read_large_values(service, node, monkeypatch, keys):
     values = {b"%06d" % each: b"%06d" % -each * 1500 for each in range(keys)}

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import NodeProcess
 
+pytestmark = pytest.mark.system
+
 TTL_SECONDS = 5  # a busy machine may delay renewals
 
 

@@ -10,6 +10,7 @@ from anchor.etcd.errors import EtcdError
 from anchor.node.diskspace.reclaim import SpaceReclaimer
 
 
+@pytest.mark.system
 def test_hash_of_a_revision_survives_writes_and_compaction(service):
     lease = service.lease_grant(pb.LeaseGrantRequest(TTL=900)).ID
     for start in range(0, 1500, 100):  # enough keys to need a scan
@@ -49,6 +50,7 @@ def test_hash_differs_if_one_byte_differs_on_disk(node, service):
     assert after.hash != before.hash
 
 
+@pytest.mark.system
 def test_defragment_frees_the_space_of_compacted_values(node, service, monkeypatch):
     monkeypatch.setattr(SpaceReclaimer, "is_due", lambda _: False)
     state = node._directory.state

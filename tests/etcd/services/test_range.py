@@ -57,6 +57,7 @@ def changed(state, operation, revision):
         )
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("needs_scans", [False, True])
 def test_ranges_agree_with_a_model_at_every_revision(node, monkeypatch, needs_scans):
     if needs_scans:

@@ -99,6 +99,7 @@ class Model:
         assert response == expected, request
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", range(2))
 def test_cached_ranges_and_queues_agree_with_a_model(node, service, monkeypatch, seed):
     monkeypatch.setattr(batches, "BATCH_BYTES", 3000)

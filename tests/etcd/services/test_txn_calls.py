@@ -127,6 +127,7 @@ def outcome_of(call, request):
     return response
 
 
+@pytest.mark.system
 def test_random_writes_get_the_responses_of_the_ordinary_handler(tmp_path):
     generator, without_greenlet = RequestGenerator(random.Random(39)), 0
     with running_node(tmp_path / "1") as first, running_node(tmp_path / "2") as second:

@@ -104,6 +104,7 @@ def test_older_protocol_is_refused(restore):
         restore(SMALL, stay_at_protocol=4)
 
 
+@pytest.mark.system
 def test_command_line_refuses_a_pipe_and_takes_a_database_on_request(tmp_path):
     piped = run("snapshot", "restore", "-", "--id=n1", f"--dir={tmp_path / 'new'}", stdin=SMALL)
     assert piped.returncode == 1

@@ -82,6 +82,7 @@ def opened(tmp_path):
         yield write
 
 
+@pytest.mark.system
 @pytest.mark.usefixtures("tiny_runs")
 def test_snapshot_has_the_keys_of_its_start_in_revision_order(service, opened):
     before = service.range(EVERYTHING)

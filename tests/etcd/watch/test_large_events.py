@@ -44,6 +44,7 @@ class _Address(NamedTuple):
     port: int
 
 
+@pytest.mark.system
 def test_watchers_that_stop_reading_share_one_copy_of_an_event(tmp_path: Path) -> None:
     """A hundred use gRPC and a hundred JSON. Afterwards a JSON client still gets every event."""
     request = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k")).SerializeToString()

@@ -19,6 +19,8 @@ from tests.etcd.watch.memory_node import MemoryNode
 if TYPE_CHECKING:
     from anchor.etcd import etcd_pb2 as pb
 
+pytestmark = pytest.mark.system
+
 KEYS = [b"a", b"a/1", b"a/2", b"a/20", b"a0", b"b", b"b\xff"]
 RANGES = [
     (b"a", b""), (b"a/2", b""), (b"a/", b"a0"), (b"a/1", b"b"), (b"a/2", b"\0"), (b"\0", b"\0"),

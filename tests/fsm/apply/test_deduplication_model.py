@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -30,6 +31,8 @@ from tests.fsm.stores import DictStore
 
 if TYPE_CHECKING:
     from anchor.raft.entry import Entry
+
+pytestmark = pytest.mark.system
 
 KEYS = st.sampled_from([b"a", b"b"])
 VALUES = st.none() | st.sampled_from([b"", b"x"])

@@ -36,6 +36,8 @@ from tests.fsm.stores import DictStore
 if TYPE_CHECKING:
     from anchor.raft.entry import Entry
 
+pytestmark = pytest.mark.system
+
 KEYS = (b"a", b"b", b"c", b"d")
 TOKEN = 5
 STEPS_MS = st.sampled_from([0, 0, 1, 400, 1000, 3000, 10_000])

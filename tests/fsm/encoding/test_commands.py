@@ -105,6 +105,7 @@ def read(encoded: bytes) -> tuple[int, int, int, list[AnyCommand]]:
     return origin, number, clock_ms, [*map(write_from_fields, writes), *others]
 
 
+@pytest.mark.system
 @given(NUMBERS, NUMBERS, OPERATIONS)
 def test_a_batch_round_trips(
     origin: int, number: int, operations: list[tuple[bytes, bytes | None]]
@@ -113,6 +114,7 @@ def test_a_batch_round_trips(
     assert read(encoded) == (origin, number, 0, [Write(*each) for each in operations])
 
 
+@pytest.mark.system
 @given(NUMBERS, NUMBERS, OPERATIONS)
 def test_a_hand_encoded_batch_equals_protobufs_encoding(
     origin: int, number: int, operations: list[tuple[bytes, bytes | None]]
@@ -154,6 +156,7 @@ def decode_and_check(encoded: bytes) -> tuple[object, ...]:
     return tuple(outcomes)
 
 
+@pytest.mark.system
 @given(
     st.lists(SHORT_WRITES | LONGER_WRITES | COMMANDS, max_size=4),
     st.integers(0, 200),
@@ -330,6 +333,7 @@ def test_takes_space_distinguishes_puts_from_deletes_for_any_key(key: bytes) -> 
     assert takes_space(encode_put(key, b"value"))
 
 
+@pytest.mark.system
 @given(st.lists(COMMANDS, max_size=5), NUMBERS, NUMBERS, st.integers(0, MAX_CLOCK_MS))
 def test_commands_of_all_types_round_trip(
     commands: list[AnyCommand], origin: int, number: int, clock_ms: int

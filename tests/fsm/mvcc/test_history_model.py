@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -50,6 +51,7 @@ COMMANDS: st.SearchStrategy[Command] = st.one_of(
 )
 
 
+@pytest.mark.system
 @given(st.data())
 def test_history_matches_the_model_however_the_log_is_split(data: st.DataObject) -> None:
     """Keys, listings and changes match at every uncompacted revision, and members agree."""

@@ -116,6 +116,7 @@ class World:
         return (start, self.rng.choice((end, end, None))), revision
 
 
+@pytest.mark.system
 @pytest.mark.usefixtures("tiny_limits")
 @pytest.mark.parametrize("seed", range(6))
 def test_counts_are_exact_at_every_revision(seed):

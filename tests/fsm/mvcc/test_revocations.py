@@ -72,6 +72,7 @@ def observe(machine, store, revision):
     }
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", range(12))
 def test_no_result_or_read_depends_on_the_progress_of_the_purge(seed, monkeypatch):
     monkeypatch.setattr(batch, "MIN_BULK_WRITES", 2)
@@ -166,6 +167,7 @@ def test_without_history_watchers_still_get_the_deletions_that_fit_in_memory():
     assert [change[1][1:] for change in changes_after(machine, before)] == KEYS
 
 
+@pytest.mark.system
 def test_without_history_the_keys_are_discarded_instead_of_moved():
     machine, store = with_large_lease(bytes(1_500_000))
     machine.apply([entry(2, CloseSession(1), suffix=no_history_suffix())])

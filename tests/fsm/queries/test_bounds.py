@@ -72,6 +72,7 @@ def test_a_short_range_skips_the_other_keys(busy):
     assert store.reads < ROUNDS / 2
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("descending", [False, True])
 def test_paging_through_a_hot_key_takes_linear_work(busy, descending):
     store, changes = busy.view(), ROUNDS // 4

@@ -36,6 +36,8 @@ from tests.fsm.queries.histories import ALL, History, read_all
 from tests.fsm.stores import stamp_of
 from tests.scale import scaled
 
+pytestmark = pytest.mark.system
+
 KEYS = [b"a", b"a\0", b"a/1", b"a/10", b"a/2", b"a\xff", b"a\xff\xff", b"b", b"b/1", b"k", b"\xff"]
 
 

@@ -29,6 +29,7 @@ def test_archive_waits_for_protocol_5_and_then_for_a_backup(tmp_path):
         assert node.warnings == []
 
 
+@pytest.mark.system
 def test_only_the_first_voter_uploads(three):
     first, *others = three.members
     assert three.run(20, writes=True) < 5
@@ -41,6 +42,7 @@ def test_only_the_first_voter_uploads(three):
     }
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("fault", ["is_running", "is_connected", "storage", "two storages"])
 def test_another_node_steps_in_within_the_promised_time(three, fault):
     first, second, third = three.members
@@ -61,6 +63,7 @@ def test_another_node_steps_in_within_the_promised_time(three, fault):
     assert len(first.warnings) == ("storage" in fault)  # although the archive advances
 
 
+@pytest.mark.system
 def test_first_voter_that_falls_behind_does_not_delay_the_archive(three):
     first, second, _ = three.members
     first.is_slow = True
@@ -125,6 +128,7 @@ def test_shutdown_uploads_the_rest_on_any_node(three):
     assert three.is_archived_after()
 
 
+@pytest.mark.system
 def test_listings_do_not_grow_with_the_archive(one):
     (node,) = one.members
 

@@ -20,6 +20,7 @@ def is_healthy(node):
     return (status["lag_seconds"], status["waiting_for"], status["failure"]) == (0, None, None)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("failing", [{"create"}, {"create", "list"}], ids=["full", "down"])
 def test_outage_is_reported_once_and_loses_nothing(three, failing):
     for node in three.members:

@@ -13,6 +13,8 @@ from anchor.storage.archive.segments import GapRecord
 from anchor.storage.archive.survey import Head, Survey
 from tests.node.archive.harness import CLUSTER
 
+pytestmark = pytest.mark.system
+
 
 def test_process_is_replaced_when_it_hangs_or_dies(tmp_path, monkeypatch):
     location = tmp_path / "archive"

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 
     from anchor.node.backups.directory import BackupListing
 
+pytestmark = pytest.mark.system
+
 
 class Harness:
     """A scheduler for a node that has applied 30 entries."""
@@ -146,7 +148,6 @@ def test_backup_during_a_rolling_upgrade_does_not_start_the_archive(make_harness
     assert harness.backups.newest.position is None
 
 
-@pytest.mark.system
 def test_s3_outage_is_logged_once_and_then_backups_resume(make_harness, s3, monkeypatch) -> None:
     monkeypatch.setattr(scheduler, "REMOTE_RETRY_SECONDS", 0.01)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")

@@ -14,6 +14,8 @@ from anchor.node.backups.subprocess_io import ChildProcess
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(autouse=True)
 def _ordinary_priority(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -141,6 +141,7 @@ def test_missing_directory_is_reported_with_its_path(task: Task) -> None:
     assert failed["output"].startswith("/gone/")
 
 
+@pytest.mark.system
 def test_retention_failure_is_reported_but_keeps_the_new_backup(task: Task) -> None:
     """Without the report, the directory would fill up unnoticed."""
     (task.path.parent / "folder").mkdir()
@@ -150,6 +151,7 @@ def test_retention_failure_is_reported_but_keeps_the_new_backup(task: Task) -> N
     assert names(task) == {NAME, "folder", "old", "other"}
 
 
+@pytest.mark.system
 def test_command_receives_the_path_and_runs_without_a_shell(task: Task) -> None:
     copy = "import shutil, sys; assert sys.argv[1] == '$HOME *'; shutil.copy(sys.argv[2], 'copy')"
     program = f"import os; os.chdir({task.location!r}); {copy}"
@@ -157,6 +159,7 @@ def test_command_receives_the_path_and_runs_without_a_shell(task: Task) -> None:
     assert names(task) == {NAME, "copy", "other"}
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("command", "reason", "output"),
     [
@@ -176,6 +179,7 @@ def test_failed_command_leaves_a_marker_until_it_succeeds(
     assert names(task) == {NAME, "other"}
 
 
+@pytest.mark.system
 def test_command_timeout_kills_its_children_too(task: Task) -> None:
     """Its output is complete only because no child still holds the pipe."""
     child = "import time; print('waits', flush=True); time.sleep(1000)"

@@ -187,6 +187,7 @@ class BootstrapSimulation:
             self.bootstrapped.append((machine.cluster, machine.name))
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("spare", [0, 1, 3])
 @pytest.mark.parametrize("wipes", [False, True])
 def test_exactly_one_cluster_is_bootstrapped(spare: int, *, wipes: bool) -> None:

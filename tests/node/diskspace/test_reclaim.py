@@ -118,6 +118,7 @@ def test_the_space_of_overwritten_values_returns_in_one_pass(node: Node) -> None
     assert (node.passes, node.taken) == (1, [])
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("on_request", [False, True])
 def test_a_pass_waits_for_the_purge_of_a_large_lease(node: Node, *, on_request: bool) -> None:
     """Its bytes leave the history with one command, but its records are deleted afterwards."""

@@ -123,6 +123,7 @@ def test_no_member_is_removed_while_a_voter_is_down(caplog: pytest.LogCaptureFix
     assert harness.advance(POLL_SECONDS) == set(IDS)
 
 
+@pytest.mark.system
 def test_one_member_per_hour_is_removed_longest_silent_first() -> None:
     harness = Harness("n4", "n5")
     harness.down = {"n5"}

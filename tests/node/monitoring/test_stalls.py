@@ -72,6 +72,7 @@ def test_short_iterations_are_timed_together() -> None:
     assert monitor.cpu.value == pytest.approx(1.2 * stalls.RESOLUTION_SECONDS)
 
 
+@pytest.mark.system
 def test_a_stall_is_logged_with_its_code(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -171,5 +172,6 @@ assert monitor._sample[1]
 """
 
 
+@pytest.mark.system
 def test_sampling_while_greenlets_come_and_go_does_not_crash() -> None:
     subprocess.run([sys.executable, "-c", SWITCHING_PROGRAM], check=True)

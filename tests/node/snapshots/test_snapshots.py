@@ -38,6 +38,7 @@ def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
         assert member.deaths == []
 
 
+@pytest.mark.system
 def test_log_is_truncated_automatically_except_for_a_tail(member: Member) -> None:
     for last_index in range(10, 400, 10):
         member.grow(last_index)
@@ -208,6 +209,7 @@ def test_small_disk_needs_less_free_space_for_a_snapshot(
     assert member.taken == [5]
 
 
+@pytest.mark.system
 def test_member_that_only_receives_snapshots_keeps_two(member: Member, tmp_path: Path) -> None:
     member.grow(5)
     with opened(tmp_path / "other") as other:

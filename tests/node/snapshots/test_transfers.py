@@ -440,6 +440,7 @@ def test_nothing_is_read_or_retained_for_a_disconnected_member(
     assert leader.await_reports(1) == [("node2", True)]
 
 
+@pytest.mark.system
 def test_slow_links_do_not_delay_other_transfers(
     leader: Leader, tmp_path: Path, follower: Follower
 ) -> None:
@@ -644,6 +645,7 @@ def test_old_snapshots_are_deleted_to_fit_an_incoming_one(
     assert leader.send() == [("node2", True)]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("damage", [lambda table: table[:-1], lambda table: table[:-1] + b"#"])
 def test_corrupt_table_copy_only_discards_the_snapshot(
     leader: Leader,
@@ -717,6 +719,7 @@ def test_invalid_manifest_is_rejected(
         follower.inbox.receive(leader.message(), change(source.manifest))
 
 
+@pytest.mark.system
 def test_snapshot_with_wrong_metadata_is_rejected_and_deleted(
     leader: Leader, follower: Follower
 ) -> None:
@@ -746,6 +749,7 @@ def test_snapshot_that_the_log_has_overtaken_is_deleted(leader: Leader, follower
         follower.inbox.take(leader.message().snapshot)
 
 
+@pytest.mark.system
 def test_crash_at_any_transfer_step_leaves_the_old_or_the_new_state(
     leader: Leader, follower: Follower, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -61,6 +61,7 @@ def plan() -> Plan:
     return Plan(3, clients=4, keys=3, drift=0.05, fault_phase_ms=2000.0, faults=faults)
 
 
+@pytest.mark.system
 def test_plan_shrinks_to_the_faults_that_cause_the_failure(plan: Plan) -> None:
     best = Shrinker(plan, "explosion").run()
     assert best.only == (1, 4)
@@ -83,6 +84,7 @@ def test_reduction_round_trips_through_command_line_options(reduction: Reduction
     assert reduction_of(parse_arguments(str(reduction).split())) == reduction
 
 
+@pytest.mark.system
 def test_report_has_violation_faults_replay_command_and_diagram(
     plan: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -70,6 +70,7 @@ def test_leader_that_removes_itself_leads_until_the_change_commits(seed: int) ->
         assert scenario.pre_votes_of("n1") == before
 
 
+@pytest.mark.system
 @SEEDS
 def test_member_unaware_of_its_removal_does_not_disrupt(seed: int) -> None:
     """Thesis §4.2.3. In Consul, it deposed one leader after another (hashicorp/raft #524)."""

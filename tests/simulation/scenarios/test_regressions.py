@@ -16,6 +16,7 @@ from tests.simulation.simulation import Simulation
 from tests.simulation.workloads.requests import Deduplication
 
 
+@pytest.mark.system
 def test_two_disks_are_replaced_in_sequence() -> None:
     """The second replacement used to reject its leader forever.
 
@@ -31,6 +32,7 @@ def test_two_disks_are_replaced_in_sequence() -> None:
     assert counts["disk replaced"] == 2
 
 
+@pytest.mark.system
 def test_disk_is_replaced_while_another_member_is_partitioned() -> None:
     """The returning member used to reject the leader, whose old incarnation it knew."""
     faults = (

@@ -276,6 +276,7 @@ def test_damaged_directory_is_not_recovered(tmp_path: Path) -> None:
         examine(tmp_path / "d")
 
 
+@pytest.mark.system
 def test_crash_during_recovery_leaves_the_old_or_the_new_configuration(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -106,6 +106,7 @@ def test_restore_reproduces_the_state_in_a_new_single_member_cluster(
         snapshot.verify()
 
 
+@pytest.mark.system
 def test_each_restore_gets_a_new_incarnation(tmp_path: Path, content: bytes) -> None:
     incarnations = set()
     for name in ("a", "b"):
@@ -217,6 +218,7 @@ def test_non_empty_directory_is_rejected_and_unchanged(tmp_path: Path, content: 
         restore(reader(content), tmp_path / "file", INITIAL)
 
 
+@pytest.mark.system
 def test_file_system_root_or_never_joined_directory_counts_as_empty(
     tmp_path: Path, content: bytes
 ) -> None:

@@ -60,6 +60,7 @@ def test_listing_selects_by_prefix_and_position(location):
             assert names(location, prefix, after) == expected, (prefix, after)
 
 
+@pytest.mark.system
 def test_more_objects_than_one_page_are_listed_and_deleted(location):
     stored = [f"s/{number // 400}/{number:04}" for number in range(1050)]
     with ThreadPoolExecutor(4) as pool:

@@ -36,6 +36,7 @@ def large_entry(index: int) -> Entry:
     return Entry(index, 1, EntryKind.COMMAND, b"<entry %d>" % index * 1000)
 
 
+@pytest.mark.system
 def test_entries_reported_durable_are_in_the_synced_file(tmp_path: Path) -> None:
     """RocksDB may start a new log between two writes that share a sync."""
     with opened(tmp_path / "d") as directory:

@@ -7,6 +7,7 @@ import shutil
 import tempfile
 from pathlib import Path
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import (
@@ -23,6 +24,8 @@ from anchor.storage.inspection import inspect_raft_database
 from anchor.storage.log.raft_database import RaftDatabase
 from anchor.storage.log.sync_mark import SyncMark
 from tests.storage.builders import NODE_ID, copy_at_rest, entry, snapshot
+
+pytestmark = pytest.mark.system
 
 ALL = 1 << 30
 

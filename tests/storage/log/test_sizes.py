@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -20,6 +21,7 @@ def filled(entries: list[int]) -> LogSizes:
     return log
 
 
+@pytest.mark.system
 @given(sizes, st.data())
 def test_bytes_after_overestimates_by_less_than_one_mark(
     entries: list[int], data: st.DataObject
@@ -32,6 +34,7 @@ def test_bytes_after_overestimates_by_less_than_one_mark(
         assert actual <= estimate < actual + MARK_BYTES
 
 
+@pytest.mark.system
 @given(sizes, st.integers(0, 1 << 20), st.data())
 def test_tail_is_within_its_limit_and_not_needlessly_short(
     entries: list[int], size_bytes: int, data: st.DataObject
@@ -46,6 +49,7 @@ def test_tail_is_within_its_limit_and_not_needlessly_short(
         assert tail_bytes + max(entries) + 2 * MARK_BYTES > size_bytes
 
 
+@pytest.mark.system
 @given(sizes, sizes, st.data())
 def test_overwritten_entries_do_not_count(
     old: list[int], new: list[int], data: st.DataObject

@@ -18,6 +18,7 @@ def content(state):
     return state.machine.revision, {**backup_records(state.store), APPLIED_KEY: None}
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", range(scaled(1)))
 def test_random_points_have_the_state_of_the_cluster(old, seed):
     rng, by_time, by_revision, cuts = random.Random(seed), {}, {}, [old.cut]
@@ -79,6 +80,7 @@ def test_a_revision_that_a_recovery_skipped_is_outside(old, path):
         value_at(path, Target(70))
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "jumps", [(10**8, -(10**8)), (-3600, 3600), (-12, 0), (-12, 12), (-1.5, 0)]
 )

@@ -96,6 +96,7 @@ def test_undamaged_log_is_complete(target: Target) -> None:
     assert target.last_index_with(target.content) == LAST
 
 
+@pytest.mark.system
 def test_flipped_byte_is_rejected_anywhere(target: Target) -> None:
     """Every 97th byte covers all parts of a record, and the first and last records."""
     for position in [*range(0, len(target.content), 97), len(target.content) - 1]:
@@ -110,6 +111,7 @@ def test_flipped_bit_in_a_header_is_rejected(target: Target, byte: int, mask: in
         assert target.rejects(flipped(target.content, position + byte, mask))
 
 
+@pytest.mark.system
 @settings(max_examples=150, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(data=st.data())
 def test_random_damage_never_loses_a_synced_record_silently(
@@ -131,6 +133,7 @@ def test_random_damage_never_loses_a_synced_record_silently(
         assert last >= LAST - (start > target.record_offsets()[-1])
 
 
+@pytest.mark.system
 def test_last_record_torn_at_any_byte_is_accepted(target: Target) -> None:
     start = target.record_offsets()[-1]
     for end in range(start, len(target.content)):
@@ -195,6 +198,7 @@ def test_torn_record_stays_dropped_after_the_next_crash(target: Target, tmp_path
         assert directory.log.entries(1, LAST + 1, 1 << 30)[1:] == entries(2, LAST + 1)
 
 
+@pytest.mark.system
 def test_records_larger_than_a_block_are_read_and_a_missing_fragment_is_detected(
     tmp_path: Path,
 ) -> None:

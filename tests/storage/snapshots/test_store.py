@@ -378,6 +378,7 @@ def watch_all_steps(recorder: CrashRecorder, *, log: object = None) -> None:
         recorder.watch(log, "sync")
 
 
+@pytest.mark.system
 def test_crash_while_creating_a_snapshot_leaves_a_complete_one_or_none(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -404,6 +405,7 @@ def test_crash_while_creating_a_snapshot_leaves_a_complete_one_or_none(
     assert seen == {(10,), (20, 10)}
 
 
+@pytest.mark.system
 def test_crash_while_installing_leaves_either_all_old_or_all_new_data(
     source: Snapshot, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -93,6 +93,7 @@ def test_checkpoint_holds_the_flushed_data_and_is_independent(
         state.checkpoint(tmp_path / "checkpoint", table_linker())
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("copying", [False, True], ids=["links", "copies"])
 def test_checkpoint_is_complete_despite_concurrent_flushes_and_compactions(
     state: RocksState,
@@ -233,6 +234,7 @@ def _cache_capacity(state: RocksState) -> int | None:
     return state.family().property_int_value("rocksdb.block-cache-capacity")
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("keys_at_once", [1, 100])
 @pytest.mark.parametrize("is_queue", [False, True])
 def test_tables_with_many_tombstones_are_compacted(

@@ -47,6 +47,7 @@ def random_changes(rng, model):
     return changes
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", range(3))
 def test_readers_see_whole_records_and_no_body_is_left_behind(tmp_path, seed):
     rng, model = random.Random(seed), with_protocol(5)

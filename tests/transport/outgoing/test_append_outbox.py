@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -19,8 +20,6 @@ from tests.transport.harness import acknowledge, append
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-    import pytest
 
     from anchor.raft.messages import AppendEntries
 
@@ -37,6 +36,7 @@ def entry_indexes(messages: list[AppendEntries]) -> list[int]:
     return [entry.index for message in messages for entry in message.entries]
 
 
+@pytest.mark.system
 @given(
     st.lists(st.integers(min_value=0, max_value=3), min_size=1, max_size=12),
     st.sampled_from([10, 20_000, 70_000]),

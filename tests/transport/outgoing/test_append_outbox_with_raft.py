@@ -15,6 +15,8 @@ from tests.replica.replicas import World, put
 if TYPE_CHECKING:
     from anchor.raft.messages import Message
 
+pytestmark = pytest.mark.system
+
 BREAK_PROBABILITY = 0.02  # per stream and tick
 OUT_OF_BAND_PROBABILITY = 0.5  # per heartbeat
 DELIVERY_PROBABILITY = 0.15  # per stream and tick

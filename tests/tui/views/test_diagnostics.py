@@ -22,6 +22,7 @@ def later(dashboard, seconds=60):
     return dashboard.text(80, 24)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", DIAGNOSTICS)
 @pytest.mark.parametrize(
     ("error", "message"),
@@ -40,6 +41,7 @@ def test_an_unavailable_diagnostic_says_why_and_recovers(name, error, message):
     assert message not in dashboard.type("r").text()
 
 
+@pytest.mark.system
 def test_only_the_visible_diagnostic_is_polled_and_du_never():
     for name, count in {"doctor": 2, "du": 1, "top": 2, "slow": 2, "bench": 1}.items():
         dashboard = showing(name)
@@ -73,6 +75,7 @@ def test_the_selected_slow_request_stays_selected_when_newer_ones_arrive():
     assert "Range /registry/* (grpc): status 200" in later(dashboard)
 
 
+@pytest.mark.system
 def test_a_load_test_needs_a_confirmation_and_is_disabled_when_read_only():
     asked = showing("bench").type("", "enter", "enter", "esc")
     read_only = showing("bench", is_read_only=True).type("", "enter")
@@ -90,6 +93,7 @@ def test_a_load_test_that_ends_early_says_why():
     assert ("Stopped early: the disk is full" in text, "not deleted yet" in text) == (True, True)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", DIAGNOSTICS)
 def test_a_field_of_another_type_never_ends_the_dashboard(name):
     dashboard = showing(name)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from anchor.tui.model.key_history import KEPT_BYTES, PAGE_VERSIONS
 from anchor.tui.widgets.text import UNKNOWN
 from tests.tui.fake_client import FakeClient
@@ -66,6 +68,7 @@ def test_a_save_does_not_overwrite_an_unseen_change() -> None:
     assert history_rows(dashboard.type("", "esc").keys_changed("other"))[:2] == ["4 three", "3 two"]
 
 
+@pytest.mark.system
 def test_many_large_values_are_loaded_in_pages_and_shown_in_full() -> None:
     store = FakeClient()
     for number in range(100):
@@ -91,6 +94,7 @@ def test_compacted_history_is_indicated() -> None:
     assert "Before that history is compacted" in dashboard.type("bbb").text()
 
 
+@pytest.mark.system
 def test_a_deleted_key_shows_its_history() -> None:
     store = FakeClient()
     dashboard = open_key(store, "long ago", None, "lost", None)

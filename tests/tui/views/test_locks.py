@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import pytest
+
 from anchor.tui.model.locks import LockEntry, LockPage, parse_locks
 from anchor.tui.views import locks
 from anchor.tui.widgets.text import UNKNOWN
 from tests.tui.views.support import NIGHTLY, advance, lock_entry, locks_screen
 
 if TYPE_CHECKING:
-    import pytest
-
     from tests.tui.fake_dashboard import FakeDashboard
 
 
@@ -78,6 +78,7 @@ def test_locks_are_polled_only_while_visible(
     assert dashboard.store.read_count == reads
 
 
+@pytest.mark.system
 def test_no_locks_and_an_unsupported_version_show_messages() -> None:
     assert "No locks are held" in locks_screen().text()
     dashboard = locks_screen()

@@ -21,11 +21,13 @@ def with_hosts_before(location, *origins):
     return location.replace("://", f"://{hosts}")
 
 
+@pytest.mark.system
 def test_the_location_names_an_ordinary_key(plain_hq, store):
     assert store(f"{plain_hq.origin}/witness/shop 17/é").create(b"record")
     assert plain_hq.node.request("GET", "/kv/witness/shop%2017/%C3%A9")[2] == b"record"
 
 
+@pytest.mark.system
 def test_a_key_in_the_same_cluster_is_refused(plain_hq, store):
     location = plain_hq.new_location()
     opened = store(location, None, plain_hq.node.status()["cluster_id"])
@@ -35,12 +37,14 @@ def test_a_key_in_the_same_cluster_is_refused(plain_hq, store):
     assert plain_hq.keys(location) == []
 
 
+@pytest.mark.system
 def test_hosts_of_different_clusters_are_refused(plain_hq, serve):
     other = serve(lambda _: (200, {}, json.dumps({"header": {"cluster_id": "1"}}).encode()))
     with pytest.raises(UnsafeStorageError, match="different clusters"):
         backend(with_hosts_before(plain_hq.new_location(), other.origin)).prepare()
 
 
+@pytest.mark.system
 def test_failed_hosts_are_skipped_and_then_avoided(plain_hq, serve):
     leaderless = serve(lambda _: (503, {}, b'{"code": "no_leader"}'))
     with socket.socket() as closed:

@@ -35,6 +35,7 @@ def storage(request, tmp_path):
     return location, credentials, lambda: hq.keys(location)
 
 
+@pytest.mark.system
 def test_a_record_is_probed_created_swapped_and_deleted(storage, store):
     location, credentials, contents = storage
     ours, theirs = store(location, credentials), backend(location, credentials)

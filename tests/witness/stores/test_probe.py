@@ -49,6 +49,7 @@ def test_a_faulty_server_is_refused_and_left_clean(use_s3, fault):
     assert server.objects == {}
 
 
+@pytest.mark.system
 def test_a_refusal_reaches_the_node_and_differs_from_an_outage(use_s3, store):
     server = FaultyS3("ignores If-Match")
     opened = store(use_s3(lambda request: server(request) if server else (403, {}, b"")))

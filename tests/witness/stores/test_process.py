@@ -15,6 +15,8 @@ from anchor.node.witness.stores.store import MAX_BLOCKED_PROCESSES
 from tests.cluster.processes import is_running
 from tests.waiting import run_until
 
+pytestmark = pytest.mark.system
+
 
 def wait_for_exit(pid):
     run_until(lambda: not is_running(pid), 60)
