@@ -82,7 +82,7 @@ def test_a_long_poll_does_not_delay_the_shutdown() -> None:
         listener.send(b"GET /events?wait=60 HTTP/1.1\r\nHost: h\r\n\r\n")
         busy = b"anchor_http_event_listeners 1.0"
         metrics = b"GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n"
-        assert eventually(lambda: busy in server.exchange(metrics).body)
+        eventually("the poll has arrived", lambda: busy in server.exchange(metrics).body)
         server.process.send_signal(signal.SIGTERM)
         response = listener.read()
         assert (response.status, response.headers["connection"]) == (200, "close")
@@ -153,7 +153,7 @@ def test_the_worker_exits_when_the_parent_is_killed() -> None:
         worker = server.worker_pid
         os.kill(server.process.pid, signal.SIGKILL)
         server.wait()
-        assert eventually(lambda: not is_running(worker), 1)
+        eventually("the worker exits", lambda: not is_running(worker), 1)
         assert port_is_free(server.port)
 
 
@@ -201,7 +201,7 @@ def test_no_response_is_truncated_by_a_shutdown_under_load() -> None:
         crowd = [threading.Thread(target=send_requests, args=(server,)) for _ in range(8)]
         for thread in crowd:
             thread.start()
-        assert eventually(lambda: len(responses) > 200)
+        eventually("the load has started", lambda: len(responses) > 200)
         assert server.stop() == 0
         for thread in crowd:
             thread.join()
@@ -230,7 +230,7 @@ def test_file_descriptors_do_not_leak() -> None:
         time.sleep(0.2)
         for client in crowd[::2]:
             client.sock.close()
-        assert eventually(lambda: len(list(open_files.iterdir())) <= before, 6)
+        eventually("the files are closed", lambda: len(list(open_files.iterdir())) <= before, 6)
         for client in crowd:
             client.sock.close()
 

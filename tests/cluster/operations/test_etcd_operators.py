@@ -24,10 +24,10 @@ from tests.ports import free_ports
 from tests.security.pki import create_pki
 from tests.waiting import eventually
 
-MODES = [("etcdctl", "tls", 2), ("json", "plain", 0)]
+MODES = [("etcdctl", "tls"), ("json", "plain")]
 if os.environ.get("TEST_ALL_MODES"):
-    MODES = list(product(("etcdctl", "json"), ("tls", "plain"), (0, 2)))
-in_each_mode = pytest.mark.parametrize("mode", MODES, ids=lambda mode: "-".join(map(str, mode)))
+    MODES = list(product(("etcdctl", "json"), ("tls", "plain")))
+in_each_mode = pytest.mark.parametrize("mode", MODES, ids="-".join)
 HEALTHY = 200, '{"health":"true","reason":""}'
 
 

@@ -163,6 +163,7 @@ def test_anchors_client_fails_over_and_keeps_its_lock(cluster: Cluster, role: st
         assert not lock.lost
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("role", "ttl_seconds"), [("follower", 4), ("leader", 8)])
 def test_the_go_client_fails_over_and_keeps_its_lease(
     cluster: Cluster, role: str, ttl_seconds: int
