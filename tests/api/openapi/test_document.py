@@ -65,6 +65,7 @@ def test_every_schema_is_used():
     assert used == {(kind, name) for kind in kinds for name in components[kind]}
 
 
+@pytest.mark.system
 def test_every_example_matches_its_schema():
     document = build_document()
     examples = [each for each in objects_in(document["paths"]) if "example" in each]
@@ -73,6 +74,7 @@ def test_every_example_matches_its_schema():
         validate(each["example"], each["schema"])
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("change", [{"surprise": 1}, {"term": "3"}])
 def test_the_tests_notice_a_field_that_is_not_described(change):
     leader = {"leader_id": "a", "http_address": "", "term": 3}

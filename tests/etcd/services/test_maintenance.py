@@ -8,6 +8,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from anchor.node.diskspace.reclaim import SpaceReclaimer
+from tests.waiting import run_until
 
 
 @pytest.mark.system
@@ -44,7 +45,8 @@ def test_hash_differs_if_one_byte_differs_on_disk(node, service):
     service.put(pb.PutRequest(key=b"damaged", value=b"a"))
     before = service.hash_kv(pb.HashKVRequest())
     state = node._directory.state
-    state.write({b"kdamaged": state.get(b"kdamaged")[:-1] + b"b"})
+    record = run_until(lambda: state.get(b"kdamaged"))  # the node flushes when it is idle
+    state.write({b"kdamaged": record[:-1] + b"b"})
     after = service.hash_kv(pb.HashKVRequest())
     assert after.hash_revision == before.hash_revision
     assert after.hash != before.hash

@@ -12,6 +12,8 @@ from anchor.storage.locations import open_location
 from tests.scale import scaled
 from tests.witness.stores.support import backend
 
+pytestmark = pytest.mark.system
+
 SYSTEM = ("s3", "secure cluster")
 WRITERS = 3
 
@@ -35,7 +37,6 @@ def storage(request, tmp_path):
     return location, credentials, lambda: hq.keys(location)
 
 
-@pytest.mark.system
 def test_a_record_is_probed_created_swapped_and_deleted(storage, store):
     location, credentials, contents = storage
     ours, theirs = store(location, credentials), backend(location, credentials)
