@@ -1,8 +1,12 @@
 """``python -m tests.diagnostics.slow.delayed_apply``: anchor, whose state machine can be slow.
 
 While the file named by ``APPLY_DELAY`` exists, each apply blocks for the seconds in it.
+
+The node never overlaps rounds. On a busy machine, slow pings could otherwise make its peers look
+distant, and a write that a test expects in the queue would be sent at once.
 """
 
+import math
 import os
 import sys
 import time
@@ -10,6 +14,7 @@ from pathlib import Path
 
 from anchor.__main__ import main
 from anchor.fsm import StateMachine
+from anchor.node.batching import wan_pipelining
 
 _apply, _sleep = StateMachine.apply, time.sleep  # gevent's replacement would not block
 
@@ -23,4 +28,5 @@ def _delayed_apply(machine, entries):
 
 if __name__ == "__main__":
     StateMachine.apply = _delayed_apply
+    wan_pipelining.FAR_SECONDS = math.inf
     sys.exit(main())
