@@ -92,7 +92,8 @@ def run_default_tier(*arguments: str) -> int:
 
 def run_tier(tier: str, *arguments: str) -> int:
     """Run a later tier with more workers than cores, because its tests wait for other processes."""
-    return run_in_parallel(environment(), _CORES + 3, f"--tier={tier}", *arguments)
+    selection = f"--tier={tier}", "-m", "not traced"  # ``--coverage`` runs those
+    return run_in_parallel(environment(), _CORES + 3, *selection, *arguments)
 
 
 def check_coverage(*arguments: str) -> int:

@@ -54,7 +54,11 @@ os.environ["XDG_CONFIG_HOME"] = _configuration.name
 
 @pytest.fixture(scope="module", autouse=True)
 def _own_configuration() -> Generator[None]:
-    """Keep a module's variables and default certificates from the clients of later modules."""
+    """Keep a module's variables and default certificates from the clients of later modules.
+
+    A command line that runs in this process exports its client settings, and ``secure new`` stores
+    default certificates.
+    """
     before = dict(os.environ)
     yield
     for name in os.environ.keys() - before.keys():

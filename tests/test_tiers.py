@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.tiers import TIERS
+
 pytestmark = pytest.mark.system
 
 ROOT = Path(__file__).parent.parent
@@ -88,3 +90,16 @@ def test_ci_fails_a_skipped_test_and_a_default_test_that_starts_a_process(run_su
         "missing_tool": "FAILED",
         "no_ipv6": "SKIPPED",
     }
+
+
+def collected(*arguments):
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", *arguments]
+    output = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    return [line for line in output.splitlines() if line.startswith("tests/") and "::" in line]
+
+
+@pytest.mark.extended
+def test_the_tiers_partition_the_real_tests():
+    by_tier = [collected(f"--tier={tier}") for tier in TIERS]
+    assert all(by_tier)
+    assert sorted(test for tests in by_tier for test in tests) == sorted(collected())

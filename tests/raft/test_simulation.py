@@ -30,7 +30,7 @@ REGRESSION_SEEDS = {
 
 @pytest.mark.parametrize(
     "first",
-    [0, *(pytest.param(first, marks=pytest.mark.system) for first in (10, 20, 30, 40))],
+    [0, *(pytest.param(first, marks=pytest.mark.extended) for first in (10, 20, 30, 40))],
 )
 def test_invariants_hold_and_the_cluster_converges(first: int) -> None:
     for seed in range(first, first + SEEDS_PER_TEST):

@@ -17,8 +17,7 @@ from tests.simulation.simulation import Simulation
 
 pytestmark = pytest.mark.system
 
-SEEDS = 150
-QUICK_SEEDS = 20  # for the default tier
+SEEDS = 300
 SEEDS_PER_TEST = 25
 COVERAGE_SEEDS = 50  # the first seeds are run by the coverage test
 
@@ -70,11 +69,7 @@ def check_seed(offset: int) -> Counter[str]:
     return simulation.counts
 
 
-def test_first_random_runs_violate_no_invariant() -> None:
-    for seed in range(QUICK_SEEDS):
-        check_seed(seed)
-
-
+@pytest.mark.extended
 @pytest.mark.parametrize("first", range(COVERAGE_SEEDS, SEEDS, SEEDS_PER_TEST))
 def test_random_runs_violate_no_invariant(first: int) -> None:
     for seed in range(first, first + SEEDS_PER_TEST):

@@ -122,6 +122,7 @@ def deposed(target: Target) -> Iterator[None]:
         yield
 
 
+@pytest.mark.extended
 def test_stale_reads_are_detected(hosts: Hosts, pace: Pace) -> None:
     """This shows that a passing run is meaningful."""
     kind = Kind("stale", 3.0, 3.0, no_rules)
@@ -142,6 +143,7 @@ def lying_disks(target: Target) -> Iterator[None]:
         stack.enter_context(without_power(target))
 
 
+@pytest.mark.extended
 def test_disks_that_skip_syncs_are_detected(tmp_path: Path, pace: Pace) -> None:
     """A node that never synced would be detected in the same way."""
     fault = Fault(Kind("lie", 1.0, 1.0, no_disks), "lying disks", all_nodes, lying_disks)
@@ -183,6 +185,7 @@ def overtaken(target: FaultContext[Holder]) -> Iterator[None]:
     yield
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("pace")
 def test_holder_that_trusts_its_lock_too_long_is_detected(
     hosts: Hosts, monkeypatch: pytest.MonkeyPatch

@@ -113,11 +113,7 @@ def test_the_openssl_recipe_works_and_its_ca_is_rotated_without_downtime(tmp_pat
 
     def start_node(node):
         line = with_ports_of(cluster, start.replace("$N", node.node_id[-1]))
-        script = f"exec {line} --http-port {node.http_port}"
-        with node.log_path.open("ab") as log:
-            node.process = subprocess.Popen(
-                ["sh", "-c", script], cwd=tmp_path, env=environ, stdout=log, stderr=log
-            )
+        node.start_in_shell(f"{line} --http-port {node.http_port}", environ, tmp_path)
 
     def wait_until_loaded(step, ca, user, *, is_accepted=True):
         def has_loaded(node):
