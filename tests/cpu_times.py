@@ -43,7 +43,8 @@ class CpuTimes:
         report = yield
         if report.when == "teardown":  # the test's own patches are undone
             before, self._counted_seconds = self._counted_seconds, _used_seconds()
-            report.cpu_seconds = self._counted_seconds - before
+            # The total falls when a descendant is orphaned, as Chromium's are at its exit.
+            report.cpu_seconds = max(0.0, self._counted_seconds - before)
         return report
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:

@@ -385,6 +385,10 @@ class FakeStore:
         keys = self._keys_as_of(revision, prefix)
         return FakeEntries(self, export_entries(keys, prefix), self._position(revision))
 
+    def pin_state(self) -> None:
+        """Reject an etcd snapshot as a busy node does. Its tests use real nodes."""
+        raise Overloaded("too many")
+
     def defragment(self) -> None:
         self._enter("defragment", b"")
 

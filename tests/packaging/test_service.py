@@ -155,6 +155,11 @@ def test_the_service_starts_while_shared_storage_is_down_and_follows_remounts(
         status = machine.run("curl", "--silent", "localhost:8001/status").stdout
         return bool(status) and json.loads(status)["witness"]["state"] == state
 
+    def are_backups_current() -> bool:
+        status = json.loads(run(machine, "curl", "--silent", "localhost:8001/status"))
+        failures = status["backup"]["failure"], status["archive"]["failure"]
+        return not any(failures) and status["archive"]["revision"] == status["revision"]
+
     run(machine, "install", "-d", "-m777", "/mnt/nas", "/srv/export/witness", "/srv/empty/witness")
     run(machine, "mount", "--bind", "/srv/export", "/mnt/nas")
     request.addfinalizer(lambda: machine.run("umount", "--lazy", "/mnt/nas"))
@@ -186,8 +191,7 @@ def test_the_service_starts_while_shared_storage_is_down_and_follows_remounts(
     eventually("the node reads the record again", lambda: witness_is("ok"), 60)
     run(machine, "systemctl", "kill", "--signal=KILL", "b")
     run(machine, "anchor.pyz", "put", "k", "without the peer", "--timeout=60")
-    usable = "the backup directory /mnt/nas/backups is usable again"
-    eventually("backups resume", lambda: usable in run(machine, "journalctl", "--unit=anchor"), 60)
+    eventually("backups resume", are_backups_current, 180)
 
     run(machine, "sh", "-c", f"umount --lazy /mnt/nas && {MOUNT_WITHOUT_SERVER}")
     assert "the files in /mnt/nas/backups keep the ID" in run(machine, "anchor.pyz", "uninstall")
