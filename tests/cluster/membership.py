@@ -61,6 +61,7 @@ class MembershipCampaign:
         self.voters: list[NodeProcess] = []
         self._confirmed: list[NodeProcess] = []  # confirmed voters
         self.change_counts: Counter[str] = Counter()
+        self._killer: threading.Thread | None = None
         self.gaps: list[tuple[float, str]] = []
         self.removal_notice_seconds: list[float] = []
 
@@ -165,12 +166,15 @@ class MembershipCampaign:
     def change(self, description: str) -> None:
         """Make one change."""
         kind = description.removesuffix(WITH_KILL)
-        killer = self._kill_soon() if kind != description else None
+        self._killer = self._kill_soon() if kind != description else None
         getattr(self, f"_{kind.replace(' ', '_')}")()
-        if killer is not None:
-            killer.join()
+        self._await_killer()
         self.await_voters()
         self.change_counts[description] += 1
+
+    def _await_killer(self) -> None:
+        if self._killer is not None:
+            self._killer.join()
 
     def _kill_soon(self) -> threading.Thread:
         victim = self.rng.choice([*self.voters, self.leader()])
@@ -246,6 +250,7 @@ class MembershipCampaign:
     def _await_removal(self, nodes: list[NodeProcess]) -> None:
         """Wait until the removed nodes report their removal, then kill them."""
         began = time.monotonic()
+        self._await_killer()  # its victim may be one of these nodes
         for node in nodes:
             if node.process is None:
                 continue  # killed during the change and not restarted
