@@ -68,6 +68,7 @@ class WorkLoop:
         self._after_work = after_work
         self._on_fatal = on_fatal
         self._is_working = False
+        self._has_read_log = False  # whether the last run read entries from the disk
         self._ticks_done = 0
         # Each heartbeat timer then fires in the middle of a tick, a constant number of ticks apart.
         self._started_at = clock() - aligned_timers.since(self.heartbeat_seconds) - tick_seconds / 2
@@ -80,8 +81,12 @@ class WorkLoop:
                 yield_to_loop()
 
     def step(self) -> None:
-        """Run the replica once now, for work that must not wait behind a thousand clients."""
-        if self._work():
+        """Run the replica once now, for work that must not wait behind a thousand clients.
+
+        A run may read a megabyte of the log for a follower that lags. A burst of its responses must
+        not cause one such read each, so those runs are left to ``run``, which yields between them.
+        """
+        if self._has_read_log or self._work():
             self.wake()
 
     def _work(self) -> bool:
@@ -90,6 +95,7 @@ class WorkLoop:
             return False
         self._is_working = True
         applied_index = self.replica.machine.applied_index
+        read_bytes = self.replica.raft.log.read_bytes
         self.timeline.resume()
         try:
             return self.replica.work()
@@ -97,6 +103,7 @@ class WorkLoop:
             self.timeline.update()
             if self.replica.machine.applied_index != applied_index:
                 contention.note_write()
+            self._has_read_log = self.replica.raft.log.read_bytes != read_bytes
             self._is_working = False
             self._after_work()
 
