@@ -132,7 +132,8 @@ class Terminal:
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while self.process.poll() is None and time.monotonic() < deadline:
             self.read(0.02)
-        self.read(0.02)
+        while select.select([self._ours], [], [], 0)[0]:  # on a busy machine, a lot may be left
+            self.read(0.02)
         return self.process.wait(0.1)
 
     @property

@@ -8,6 +8,7 @@ import pytest
 from anchor.client import Client, Compacted, Key
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.harness.programs import endpoints, restarted
+from tests.waiting import READY_SECONDS
 
 __all__ = ["client_kind", "pytest_generate_tests"]
 
@@ -63,7 +64,8 @@ def test_pages_continue_on_another_node_at_the_same_revisions(cluster):
     keys = [b"paged/%04d" % number for number in range(2100)]
     leader = cluster.leader()
     others = [node for node in cluster.nodes if node is not leader]
-    with Client([f"127.0.0.1:{node.http_port}" for node in (leader, *others)]) as client:
+    addresses = [f"127.0.0.1:{node.http_port}" for node in (leader, *others)]
+    with Client(addresses, timeout=READY_SECONDS) as client:  # a page has to outlast an election
         start = client.put("paged", "")
         value = str(start)
         client.load("".join(json.dumps({"key": k.decode(), "value": value}) + "\n" for k in keys))
