@@ -63,11 +63,28 @@ def create_user() -> bool:
     return False
 
 
+def is_owner(path: Path) -> bool:
+    """Return whether the service user exists and owns a file. Raises OSError."""
+    try:
+        return path.stat().st_uid == pwd.getpwnam(NAME).pw_uid
+    except KeyError:
+        return False
+
+
 def can_read(path: Path) -> bool:
     """Return whether the service user can read a file."""
+    return _passes_test("-r", path)
+
+
+def can_write(path: Path) -> bool:
+    """Return whether the service user can write to a directory."""
+    return _passes_test("-w", path)
+
+
+def _passes_test(option: str, path: Path) -> bool:
     group = pwd.getpwnam(NAME).pw_gid
     groups = os.getgrouplist(NAME, group)
-    command = ("test", "-r", str(path))
+    command = ("test", option, str(path))
     result = subprocess.run(  # noqa: S603 - a system program
         command, user=NAME, group=group, extra_groups=groups, check=False, env=_environment()
     )

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli import preflight
+from anchor.cli.errors import print_error
 from anchor.cli.parse.service import CERTIFICATE_DIRECTORY, DATA_DIRECTORY, SETTINGS_FILE
 from anchor.cli.preflight import StartError
 from anchor.cli.systemd import aws_file, host, settings_file
@@ -21,12 +22,13 @@ from anchor.cli.systemd.paths import (
     CACHE,
     NAME,
     PROGRAM,
+    REPLACE_FILE,
     STATE,
     UNIT,
     is_hidden,
     tree_without_links,
 )
-from anchor.cli.systemd.unit import quoted, unit
+from anchor.cli.systemd.unit import quoted_program, unit
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES
 from anchor.security.witness_location import WitnessCredentials
 from anchor.settings import LOCK_FILE, S3_SCHEME
@@ -44,6 +46,7 @@ _REPLACE_VARIABLE = "ANCHOR_REPLACE"
 def run(plan: RunInstall) -> int:
     """Install the service and print each change. Checks raise StartError before any change."""
     host.check("install")
+    os.umask(0o022)  # the service must be able to enter the directories that are created
     program, python = _program(), host.interpreter()
     state = host.state()
     is_unchanged = True
@@ -80,10 +83,7 @@ def _steps(plan: RunInstall, program: Path, python: str, *, is_active: bool) -> 
             )
     if plan.secure is not None and _copy_certificates(plan.secure):
         yield f"copied the certificates to {CERTIFICATE_DIRECTORY}"
-    # Other hosts use the witness's directory too, so unlike these it keeps its owner.
-    for directory in _external(plan.settings.directory.absolute(), plan.settings.backup_to):
-        if _chown_to_service(directory):
-            yield f"changed the owner of {directory} to {NAME}"
+    yield from _prepare_directories(plan.settings)
     has_changed = yield from _write_files(plan, program, python)
     host.systemctl("daemon-reload")
     host.systemctl("enable", "--quiet", NAME)
@@ -98,7 +98,7 @@ def _write_files(plan: RunInstall, program: Path, python: str) -> Generator[str,
     settings, installed = plan.settings, _read_text(SETTINGS_FILE)
     before = settings_file.HEADER if plan.file is None else _read_text(plan.file)
     after = settings_file.apply_changes(before, plan.changes)
-    command = f"{quoted(python)} {PROGRAM} --config {SETTINGS_FILE}"
+    command = f"{quoted_program(python)} {PROGRAM} --config {SETTINGS_FILE}"
     text = unit(
         command,
         _external(settings.directory.absolute()),
@@ -210,16 +210,36 @@ def _external(*locations: Path | str | None) -> list[Path]:
     return [path for path in locations if isinstance(path, Path) and not path.is_relative_to(STATE)]
 
 
-def _chown_to_service(directory: Path) -> bool:
-    """Create a directory and chown it to the service user; return whether the owner changed.
+def _prepare_directories(settings: Settings) -> Iterator[str]:
+    for directory in filter(Path.exists, (SETTINGS_FILE.parent, CERTIFICATE_DIRECTORY)):
+        if not host.can_read(directory):  # it was created under a strict umask
+            directory.chmod(0o755)
+            yield f"made {directory} readable"
+    for directory in _external(settings.directory.absolute()):
+        if _chown_to_service(directory):
+            yield f"changed the owner of {directory} to {NAME}"
+    for directory in _external(settings.backup_to):
+        yield from _prepare_backup_directory(directory)
 
-    A directory that holds other files than a node's data keeps its owner.
-    """
-    is_new = not directory.exists()
+
+def _prepare_backup_directory(directory: Path) -> Iterator[str]:
+    """Create the directory for the service. An existing one may be shared, and keeps its owner."""
+    if not directory.exists():
+        directory.mkdir(mode=0o700, parents=True)
+        shutil.chown(directory, NAME, NAME)
+        yield f"created {directory}"
+    elif not host.can_write(directory):
+        print_error(
+            f"warning: --backup-to {directory}: the user {NAME} cannot write to it, so backups "
+            f"will fail; if only this host uses it, run chown -R {NAME}: on it, and otherwise give "
+            f"it the mode 2770 and a group that {NAME} is in on every host"
+        )
+
+
+def _chown_to_service(directory: Path) -> bool:
+    """Create the data directory and chown it to the service user; return whether that changed."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    if directory.owner() == NAME or not (
-        is_new or (directory / LOCK_FILE).exists() or not any(_names_in(directory))
-    ):
+    if host.is_owner(directory):
         return False
     for path in tree_without_links(directory):
         shutil.chown(path, NAME, NAME)
@@ -260,12 +280,15 @@ def _write_if_changed(path: Path, content: bytes, mode: int, *, owner: str = "ro
 def _start(*, replaces: bool) -> None:
     """Start or restart the service. Raises StartError with the last logged error if it fails.
 
-    ``replaces`` sets ``--replace`` for this start only.
+    ``replaces`` sets ``--replace`` for this start only. The unit deletes that setting when the
+    service stops, so it does not remain if this process is killed.
     """
     since = f"--since=@{int(time.time())}"
     try:
+        host.systemctl("unset-environment", _REPLACE_VARIABLE)  # left by an earlier version
         if replaces:
-            host.systemctl("set-environment", f"{_REPLACE_VARIABLE}=yes")
+            host.systemctl("stop", NAME)
+            REPLACE_FILE.write_text(f"{_REPLACE_VARIABLE}=yes\n")
         host.systemctl("restart", NAME)
     except StartError:
         host.run("journalctl", "--sync")
@@ -276,8 +299,7 @@ def _start(*, replaces: bool) -> None:
             f"{reason or f'see journalctl -u {NAME}'}"
         ) from None
     finally:
-        if replaces:
-            host.systemctl("unset-environment", _REPLACE_VARIABLE)
+        REPLACE_FILE.unlink(missing_ok=True)
 
 
 def _remove_old_builds(program: Path) -> None:

@@ -10,6 +10,7 @@ NAME = "anchor"
 PROGRAM = Path("/usr/local/bin/anchor.pyz")
 UNIT = Path("/etc/systemd/system/anchor.service")
 AWS_FILE = Path("/etc/anchor/aws.env")
+REPLACE_FILE = Path("/run/anchor-replace.env")
 STATE = Path("/var/lib/anchor")
 CACHE = Path("/var/cache/anchor")
 """systemd creates STATE and CACHE for the service user."""

@@ -37,12 +37,17 @@ def run(_plan: RunUninstall) -> int:
     CACHE.unlink(missing_ok=True)  # a symbolic link if the unit used DynamicUser
     host.systemctl("daemon-reload")
     data_directories = [Path(str(settings.get("dir", DATA_DIRECTORY)))]
-    if not str(settings.get("backup-to", S3_SCHEME)).startswith(S3_SCHEME):
-        data_directories.append(Path(str(settings["backup-to"])))
     for directory in (STATE, *data_directories):
         _chown_to_root(directory)
-    host.remove_user()
-    print(f"removed {NAME}.service, its settings, its user and {PROGRAM}")
+    # Other hosts may use the backup directory, so all its files keep their owners.
+    if not str(settings.get("backup-to", S3_SCHEME)).startswith(S3_SCHEME):
+        data_directories.append(Path(str(settings["backup-to"])))
+    if any(map(_belongs_to_service, data_directories[1:])):
+        print(f"removed {NAME}.service, its settings and {PROGRAM}")
+        print(f"The user {NAME} remains, because it owns the backups; userdel {NAME} removes it")
+    else:
+        host.remove_user()
+        print(f"removed {NAME}.service, its settings, its user and {PROGRAM}")
     if existing := [str(path) for path in filter(os.path.exists, data_directories)]:
         print(f"The data remains in {' and '.join(existing)}; delete it if you do not need it")
     if settings.get("peers"):
@@ -52,6 +57,13 @@ def run(_plan: RunUninstall) -> int:
             f"another node: {PROGRAM.name} member remove {node_id}"
         )
     return 0
+
+
+def _belongs_to_service(directory: Path) -> bool:
+    try:
+        return host.is_owner(directory)
+    except OSError:  # network storage may be down
+        return False
 
 
 def _chown_to_root(directory: Path) -> None:

@@ -5,9 +5,10 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
-from anchor.cli.systemd.paths import is_system_path
+from anchor.cli.systemd.paths import REPLACE_FILE, is_system_path
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -18,6 +19,7 @@ _UNIT = """\
 Description=anchor, a key-value store on Raft
 Wants=network-online.target
 After=network-online.target
+{mounts}\
 # Retry forever: a missing disk, address or DNS name may become available at any time.
 StartLimitIntervalSec=0
 
@@ -34,10 +36,15 @@ KillMode=mixed
 TimeoutStopSec=15
 Restart=on-failure
 RestartSec=3
+# The backup processes volunteer for the OOM killer, so that the node survives.
+OOMPolicy=continue
 LimitNOFILE=65536
 SyslogIdentifier=anchor
 # The AWS_* variables for backups or a witness in S3. Only root should be able to read the file.
 EnvironmentFile=-/etc/anchor/aws.env
+# `install --replace` writes this file, which applies to one start.
+EnvironmentFile=-{replace_file}
+ExecStopPost=-+/bin/rm -f {replace_file}
 
 # The data is in /var/lib/anchor; anchor.pyz unpacks to /var/cache/anchor.
 User=anchor
@@ -104,11 +111,25 @@ def unit(
     if capabilities:
         more.append(f"AmbientCapabilities={capabilities}\n")
     return _UNIT.format(
-        command=command, more="".join(more), protection=protection, capabilities=capabilities
+        command=command,
+        mounts="".join(f"RequiresMountsFor={quoted(str(path))}\n" for path in writes_to),
+        replace_file=REPLACE_FILE,
+        more="".join(more),
+        protection=protection,
+        capabilities=capabilities,
     )
 
 
 def quoted(word: str) -> str:
-    """Quote a word for systemd, which expands '%' specifiers and '$' variables."""
-    escaped = word.replace("\\", r"\\").replace('"', r"\"").replace("%", "%%").replace("$", "$$")
-    return f'"{escaped}"' if escaped != word or " " in word else word
+    """Quote a path for a setting of systemd, which expands '%' specifiers."""
+    escaped = word.replace("\\", r"\\").replace('"', r"\"").replace("%", "%%")
+    return word if re.fullmatch(r"[\w/.+-]+", word) else f'"{escaped}"'
+
+
+def quoted_program(path: str) -> str:
+    """Quote the program of a command, in which systemd also expands '$' variables.
+
+    systemd rejects a program with a quote in its path, but not such an argument.
+    """
+    word = quoted(path).replace("$", "$$")
+    return path if word == path else f"/usr/bin/env {word}"

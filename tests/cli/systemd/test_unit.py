@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from anchor.cli.systemd.unit import quoted, unit
+from anchor.cli.systemd.unit import quoted, quoted_program, unit
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "anchor.service"
 
@@ -41,4 +41,11 @@ def test_a_service_with_a_witness_elsewhere_can_still_use_a_directory() -> None:
 
 def test_quoting_escapes_systemd_expansions() -> None:
     assert quoted("/usr/bin/python3.11") == "/usr/bin/python3.11"
-    assert quoted('/a b/%H/$X/"') == '"/a b/%%H/$$X/\\""'
+    assert quoted('/a b/%H/$X/"') == '"/a b/%%H/$X/\\""'
+    assert quoted("/it's") == '"/it\'s"'
+    assert quoted_program("/usr/bin/python3.11") == "/usr/bin/python3.11"
+    assert quoted_program("/it's/$X") == '/usr/bin/env "/it\'s/$$X"'
+
+
+def test_unit_waits_for_the_mount_of_the_data_directory() -> None:
+    assert 'RequiresMountsFor="/srv/a b"\n' in unit("x", [Path("/srv/a b")])
