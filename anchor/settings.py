@@ -152,6 +152,7 @@ class Settings:
     backup_recipients: tuple[str, ...] = ()
     backup_every_ms: int = 21_600_000
     backup_keep: int = 28
+    backup_verify_every_ms: int = 86_400_000  # 0: never
     backup_then: tuple[str, ...] = ()
     witness: str = ""  # the location that a cluster gets if it never had a witness
     witness_ca: Path | None = None

@@ -196,8 +196,8 @@ groups:
         annotations:
           summary: "Backups fail on {{ $labels.instance }}: {{ $labels.step }}."
           description: >-
-            The --backup-to directory is not writable, the backup itself fails, or the --backup-then
-            command fails. See "backup" in GET /status of the node.
+            The --backup-to directory is not writable or has lost its backups, or the backup, its
+            retention or the --backup-then command fails. See "backup" in GET /status of the node.
 
       - alert: AnchorArchiveLags
         expr: anchor_archive_lag_seconds > 60
@@ -210,6 +210,20 @@ groups:
           description: >-
             The changes of that period cannot be restored yet. See "archive" in GET /status of the
             node.
+
+      - alert: AnchorRestoreUnproven
+        expr: |
+          max by (job) (anchor_archive_restore_failing) == 1
+          or time() - max by (job) (anchor_archive_restore_timestamp_seconds)
+          > 2 * max by (job) (anchor_archive_restore_interval_seconds > 0) + 3600
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The archive of {{ $labels.job }} may not restore.
+          description: >-
+            The last restore check failed, or none has passed for twice --backup-verify-every. See
+            "archive" in GET /status of a node.
 
       - alert: AnchorMemberBehind
         expr: |

@@ -29,6 +29,7 @@ pytest_plugins = [
     "tests.memory_files",
     "tests.cluster.forking",
     "tests.seaweedfs",
+    "tests.mock_s3",
 ]
 
 # A busy machine must not fail a test. A failure prints the data that reproduces it.

@@ -90,6 +90,7 @@ The routes
 ``GET``, ``HEAD /witness``                 200, JSON: every member's view of the witness
 ``PUT``, ``DELETE /witness``               200 ``OK`` once the change has taken effect
 ``POST /witness/reset``                    200 ``OK`` once the change has taken effect
+``POST /backup/confirm``                   200, JSON: the members whose location had changed
 ``GET``, ``HEAD /status``                  200, JSON
 ``GET``, ``HEAD /cluster``                 200, JSON: the status of every member
 ``GET``, ``HEAD /doctor``                  200, JSON: the findings of all checks

@@ -12,7 +12,7 @@ from urllib.parse import unquote_to_bytes
 
 import falcon
 
-from anchor.api.admin.backup import BackupResource
+from anchor.api.admin.backup import BackupConfirmResource, BackupResource
 from anchor.api.admin.compaction import CompactResource
 from anchor.api.admin.events import EventsResource
 from anchor.api.admin.health import (
@@ -204,6 +204,7 @@ def _add_membership_routes(app: App, store: Store, limits: Limits) -> None:
     app.add_route("/members", MembersResource(store, limits))
     app.add_route("/members/{member_id}/promote", PromoteResource(store, limits))
     app.add_route("/leader", LeaderResource(store, limits))
+    app.add_route("/backup/confirm", BackupConfirmResource(store))
     app.add_route("/witness", WitnessResource(store, limits))
     app.add_route("/witness/reset", WitnessResetResource(store, limits))
 

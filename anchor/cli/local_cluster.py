@@ -109,6 +109,7 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
         }
     if node.backup_continuous:
         flags["backup-continuous"] = "yes"
+        flags["backup-verify-every"] = f"{node.backup_verify_every_ms}ms"
     if node.backup_recipients:
         flags["backup-recipient"] = ",".join(node.backup_recipients)
     if node.backup_then:

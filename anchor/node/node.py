@@ -27,11 +27,12 @@ import logging
 import time
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import gevent
 
 from anchor.node.archive.archiver import Archiver
+from anchor.node.archive.timeline import Peers
 from anchor.node.backups.scheduler import BackupScheduler
 from anchor.node.batching.idle_flush import IdleFlushPolicy
 from anchor.node.batching.policy import QUIET_SECONDS, GroupCommitPolicy
@@ -68,13 +69,13 @@ from anchor.node.requests.forwarding import Forwarding
 from anchor.node.requests.pipeline import RequestPipeline
 from anchor.node.snapshots.sending import SnapshotSender
 from anchor.node.snapshots.snapshots import SnapshotManager
-from anchor.node.sync import Timer
+from anchor.node.sync import Timer, Waiter
 from anchor.node.watch.fan_out import WatchHub
 from anchor.node.watch.leader_loss import LeaderLossGuard
 from anchor.node.work_loop import WorkLoop
 from anchor.raft import InstallSnapshot, InvalidMessage
 from anchor.replica.batch_policy import ImmediatePolicy
-from anchor.replica.errors import Stopping
+from anchor.replica.errors import NodeError, Stopping
 from anchor.replica.leader_clock import SESSIONS_PROTOCOL
 from anchor.replica.replica import Replica
 from anchor.settings import COMPACTION_PERMISSION_PROTOCOL, HISTORY_PROTOCOL
@@ -97,6 +98,7 @@ _log = logging.getLogger("anchor.node")
 TICKS_PER_HEARTBEAT = 5
 SWEEP_SECONDS = 0.2  # the interval of the deadline checks
 FINAL_UPLOAD_SECONDS = 1.0  # how long a shutdown waits for the backup location
+ARCHIVE_REPORT_SECONDS = 0.5  # then a node lists the location itself
 SCRUB_SECONDS = 0.2  # the interval between two slices
 SCRUB_PAUSE_SECONDS = 10.0  # after a full pass, so that a small store is not read constantly
 
@@ -226,11 +228,17 @@ class Node(Queries):
         self.backup_scheduler = BackupScheduler(
             deps, self.snapshots, self.space, lambda: is_up_to_date(self.health())
         )
-        self._archiver = Archiver(
-            deps, self.backup_scheduler.require_backup, lambda: is_caught_up(self.health())
+        peers = Peers(
+            self.raft.id, lambda: is_caught_up(self.health()), self._catch_up_now, self._archive_of
         )
+        self._archiver = Archiver(deps, self.backup_scheduler, peers)
         self.snapshots.archived_index = self._archiver.held_index
-        self.backup_scheduler.is_outage_logged = lambda: bool(self._archiver.failure)
+        self.backup_scheduler.archive = self._archiver if self._archiver.is_enabled else None
+        self.inspection.register("archive", lambda _parameters: self._archiver.timeline.report())
+        self.inspection.register(
+            "confirm backup location",
+            lambda _parameters: {"confirmed": self.backup_scheduler.confirm_location()},
+        )
         self._view = NodeView(
             self.raft,
             self.replica,
@@ -253,6 +261,23 @@ class Node(Queries):
     def submit(self, request: Request, on_done: OnDone) -> None:
         """Start a client request: see :mod:`anchor.node.requests`."""
         self._pipeline.submit(request, on_done)
+
+    # ----------------------------------------------------------------- for continuous backup
+
+    def _catch_up_now(self) -> bool:
+        """Wait as for a linearizable read, which is not counted as a client's."""
+        barrier = Waiter(time.monotonic() + 2 * self.election_timeout_seconds)
+        self.replica.read(barrier, lease=False)
+        self.loop.wake()
+        try:
+            barrier.wait()
+        except NodeError:
+            return False
+        return True
+
+    def _archive_of(self, member_id: str) -> dict[str, Any]:
+        reports = self.inspection.collect("archive", None, ARCHIVE_REPORT_SECONDS, only=member_id)
+        return (reports[0].document if reports else None) or {}
 
     # ----------------------------------------------------------------- the witness
 

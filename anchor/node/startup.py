@@ -46,7 +46,7 @@ LEASE_SHARE = 0.8
 MAX_APPLIED_BYTES = 128 << 10
 # This many applied entries share one write to the state database.
 ENTRIES_PER_STATE_WRITE = 32
-WITNESS_TIMEOUT_MS = 2000
+WITNESS_TIMEOUT_MS = 4000  # a swap in S3 takes two requests
 WITNESS_CHECK_MS = 5000  # the interval at which each member reads the record
 
 
@@ -175,6 +175,7 @@ def _build(  # noqa: PLR0913, PLR0917 - has a single caller
     node.membership.single_node.check_peers(identifications)
     if raft.configuration.witness is not None:
         node.witness.learn_from(identifications)
+        node.witness.check_own_writes()
     handler.attach(node)
     transport.start()
     node.start()

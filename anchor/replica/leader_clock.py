@@ -110,11 +110,15 @@ class LeaderClock:
         """Return whether the leader should propose an entry just to advance the time.
 
         That is the case if a key, session or idempotency key may have expired since the last entry,
-        if that entry left expired items behind, or if a checkpoint of the time is due.
+        if that entry left expired items behind, or if a checkpoint of the time is due. The state
+        also enters protocol 5 only through such an entry, and continuous backup waits for that.
         """
         now_ms, machine = self.now_ms(), self._machine
         if now_ms is None:
             return False
+        is_outdated = machine.revision > 0 and not machine.limits_grace
+        if is_outdated and self._raft.cluster_supports(LIMITED_GRACE_PROTOCOL):
+            return True
         second_ms = now_ms - now_ms % EXPIRY_INTERVAL_MS
         if second_ms <= machine.clock_ms or machine.has_more_to_expire:
             return machine.has_more_to_expire

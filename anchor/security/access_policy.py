@@ -92,6 +92,7 @@ ROUTE_REQUIREMENTS: Mapping[str, Mapping[str, Requirement]] = {
         "PUT": Requirement.ADMINISTRATION,
         "DELETE": Requirement.ADMINISTRATION,
     },
+    "/backup/confirm": {"POST": Requirement.ADMINISTRATION},
     "/witness/reset": {"POST": Requirement.ADMINISTRATION},
     "/snapshot": {"GET": Requirement.ADMINISTRATION},
     "/sessions": dict.fromkeys(("GET", "POST"), Requirement.AUTHENTICATED),

@@ -53,6 +53,8 @@ RAFT_DATABASE = "raft.db"
 STATE = "state"
 SNAPSHOTS = "snapshots"
 WITNESS_FILE = "witness-seen"  # see anchor.node.witness.memory
+BACKUP_LOCATION_FILE = "backup-location"  # see anchor.node.backups.location_memory
+RESTORE_CHECK_DIRECTORY = "restore-check"  # see anchor.node.archive.restore_check
 
 _OWN_FILES = {LOCK_FILE, MARK_FILE, RAFT_DATABASE, STATE, SNAPSHOTS, BALLAST_FILE, HOLDER_FILE}
 

@@ -28,6 +28,9 @@ _PROBLEMS = {
     "fenced": "the witness was fenced by 'recover'",
 }
 
+FAILOVER_REQUESTS = 7  # three reads, and two swaps that each read first
+MAX_WITNESS_LATENCY_SECONDS = 0.5  # for a failover within 5 s
+
 _RESET = "check the storage, then run 'witness reset' while all voters are up"
 
 WITNESS_ADVICE = {
@@ -55,6 +58,7 @@ class WitnessStatus(NamedTuple):
     holders: tuple[str, ...] = ()
     waiting_for: tuple[str, ...] = ()
     version: int = 0
+    latency_seconds: float = 0.0
 
     @property
     def problem(self) -> str:
@@ -70,6 +74,16 @@ class WitnessStatus(NamedTuple):
             return f"{self.problem} ({self.location})"
         failure = "has not been added yet" if self.state == PENDING else "cannot be used"
         return f"the witness at {self.location} {failure}: {self.error}"
+
+    @property
+    def slowness(self) -> str:
+        """A clause about a latency that delays or prevents a failover, or ""."""
+        if (seconds := self.latency_seconds) <= MAX_WITNESS_LATENCY_SECONDS:
+            return ""
+        return (
+            f"the witness takes {seconds:.1f} s for a request, so a failover takes more than "
+            f"{FAILOVER_REQUESTS * seconds:.0f} s, and from about 1.5 s on it fails"
+        )
 
     @property
     def matters(self) -> bool:
@@ -132,7 +146,10 @@ def combine_witness(
     worst = min(failing, key=lambda view: view.state == UNKNOWN, default=reference)
     awaited = set() if leader_id else {i for view in same.values() for i in view.waiting_for}
     return reference._replace(
-        state=worst.state, error=worst.error, waiting_for=tuple(sorted(awaited))
+        latency_seconds=max(view.latency_seconds for view in same.values()),
+        state=worst.state,
+        error=worst.error,
+        waiting_for=tuple(sorted(awaited)),
     )
 
 

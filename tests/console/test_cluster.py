@@ -10,6 +10,7 @@ from urllib.parse import quote
 from playwright.sync_api import expect
 
 from tests.cluster.harness.secure import new_token, request_as
+from tests.cluster.processes import running_cluster
 from tests.console.tabs import MARKUP, origin
 from tests.diagnostics.doctor.reports import witness_field
 from tests.waiting import eventually
@@ -160,3 +161,12 @@ def test_a_load_test_runs_only_after_confirmation(tabs, cluster):
     for phase in ("Writes", "Reads"):
         expect(region(page, phase)).to_contain_text(re.compile(rf"{phase} per second[1-9].*≤"))
     assert json.loads(node.request("GET", "/kv?prefix=anchor-bench")[2])["entries"] == []
+
+
+def test_it_shows_when_a_restore_last_succeeded(tabs, tmp_path):
+    (location := tmp_path / "archive").mkdir()
+    with running_cluster(tmp_path, 1, f"--backup-to={location}", "--backup-continuous") as cluster:
+        page = tabs.open(cluster.nodes[0], "cluster")
+        figure = region(page, "Health").locator(".stat").filter(has_text="Restore check")
+        expect(figure).to_contain_text(re.compile("just now|ago"))
+        page.close()

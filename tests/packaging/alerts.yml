@@ -170,8 +170,9 @@ tests:
             exp_annotations:
               summary: "Backups fail on b: backup."
               description: >-
-                The --backup-to directory is not writable, the backup itself fails, or the
-                --backup-then command fails. See "backup" in GET /status of the node.
+                The --backup-to directory is not writable or has lost its backups, or the backup,
+                its retention or the --backup-then command fails.
+                See "backup" in GET /status of the node.
   - name: a lasting archive lag raises an alert, and a short outage does not
     interval: 1m
     input_series:
@@ -189,6 +190,28 @@ tests:
               description: >-
                 The changes of that period cannot be restored yet. See "archive" in GET /status of
                 the node.
+  - name: a restore check that fails or is overdue raises an alert, unless it is off
+    interval: 1m
+    input_series:
+      - {series: 'anchor_archive_restore_failing{job="failing"}', values: "1x130"}
+      - {series: 'anchor_archive_restore_timestamp_seconds{job="overdue"}', values: "0x130"}
+      - {series: 'anchor_archive_restore_interval_seconds{job="overdue"}', values: "60x130"}
+      - {series: 'anchor_archive_restore_timestamp_seconds{job="off"}', values: "0x130"}
+      - {series: 'anchor_archive_restore_interval_seconds{job="off"}', values: "0x130"}
+    alert_rule_test:
+      - eval_time: 120m
+        alertname: AnchorRestoreUnproven
+        exp_alerts:
+          - exp_labels: {severity: warning, job: failing}
+            exp_annotations:
+              summary: The archive of failing may not restore.
+              description: &unproven >-
+                The last restore check failed, or none has passed for twice --backup-verify-every.
+                See "archive" in GET /status of a node.
+          - exp_labels: {severity: warning, job: overdue}
+            exp_annotations:
+              summary: The archive of overdue may not restore.
+              description: *unproven
   - name: repeated event-loop stalls raise an alert, and a single one does not
     interval: 15s
     input_series:

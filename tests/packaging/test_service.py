@@ -194,7 +194,62 @@ def test_the_service_starts_while_shared_storage_is_down_and_follows_remounts(
     eventually("backups resume", are_backups_current, 180)
 
     run(machine, "sh", "-c", f"umount --lazy /mnt/nas && {MOUNT_WITHOUT_SERVER}")
-    assert "the files in /mnt/nas/backups keep the ID" in run(machine, "anchor.pyz", "uninstall")
+    assert "removed anchor.service" in run(machine, "anchor.pyz", "uninstall")
+
+
+def test_hosts_with_different_uids_share_the_witness_and_the_backups(
+    machine: Machine, pyz: Path, request: pytest.FixtureRequest
+) -> None:
+    """The peer is another user without a sandbox. The paths and the umask are unusual."""
+    run(machine, "groupadd", "shared")
+    run(machine, "useradd", "--system", "--user-group", "--groups=shared", "anchor")
+    request.addfinalizer(lambda: machine.run("sh", "-c", "pkill -9 -u anchor; userdel -f anchor"))
+    run(machine, "install", "-d", "-m2770", "-o4711", "-gshared", "/srv/witness", "/srv/backups")
+    run(machine, "install", "-d", "-o4711", "/srv/b")
+    data = "/srv/it's $HOME %h/data"
+    flags = (
+        "--bootstrap-expect=2",
+        "--peers=localhost:7001,localhost:7002",
+        "--witness=/srv/witness",
+    )
+    flags += ("--backup-to=/srv/backups", "--backup-continuous")
+    strictly = ("sh", "-c", 'umask 077 && exec "$@"', "sh", PYTHON, pyz)
+    run(machine, *strictly, "install", "--id=a", f"--dir={data}", *flags)
+    assert data in unit_value(machine, "RequiresMountsFor").replace("\\", "")
+    peer = ("anchor.pyz", "--id=b", "--dir=/srv/b/data", "--port=7002", "--http-port=8002", *flags)
+    as_peer = ("setpriv", "--reuid=4711", "--regid=4711", "--groups=shared", "env", "HOME=/srv/b")
+    run(machine, "systemd-run", "--unit=c", *as_peer, *peer)
+    request.addfinalizer(lambda: machine.run("systemctl", "stop", "c"))
+    eventually(
+        "both use the witness",
+        lambda: not machine.run("anchor.pyz", "witness", "status").returncode,
+        120,
+    )
+
+    def is_archived(port: int) -> bool:
+        run(machine, "anchor.pyz", "put", "k", "v", f"--endpoints=localhost:{port}", "--timeout=60")
+        status = json.loads(run(machine, "curl", "--silent", f"localhost:{port}/status"))
+        archive = status["archive"]
+        is_usable = not (archive["waiting_for"] or archive["failure"])
+        return is_usable and archive["revision"] > revision
+
+    revision = 0
+    eventually("the service archives", lambda: is_archived(8001), 120)
+    run(machine, "systemctl", "stop", "c")
+    run(machine, "anchor.pyz", "put", "k", "alone", "--timeout=60")  # the service writes the record
+    run(machine, "systemd-run", "--unit=c", *as_peer, *peer)
+    eventually(
+        "both read it", lambda: not machine.run("anchor.pyz", "witness", "status").returncode, 120
+    )
+    revision = json.loads(run(machine, "curl", "--silent", "localhost:8001/status"))["revision"]
+    assert unit_value(machine, "OOMPolicy") == "continue"
+
+    owners = ("find", "/srv/backups", "-maxdepth", "1", "-name", "[!.]*", "-printf", "%U %p\n")
+    before = set(run(machine, *owners).splitlines())
+    run(machine, "anchor.pyz", "uninstall")
+    assert before <= set(run(machine, *owners).splitlines())
+    assert "4711 /srv/backups" in before
+    eventually("the peer continues the archive", lambda: is_archived(8002), 120)
 
 
 def test_install_ignores_ports_held_by_its_own_starting_service(
@@ -280,7 +335,9 @@ def test_install_migrates_a_dynamic_user_service(machine: Machine, pyz: Path) ->
     run(machine, "anchor.pyz", "install", "--replace", "--peers=localhost:1")
     environment = run(machine, "cat", f"/proc/{unit_value(machine, 'MainPID')}/environ")
     assert "\0ANCHOR_REPLACE=yes\0" in environment
-    run(machine, "systemctl", "restart", "anchor")  # as after a reboot
+    assert "ANCHOR_REPLACE" not in run(machine, "systemctl", "show-environment")
+    run(machine, "sh", "-c", "echo ANCHOR_REPLACE=yes >/run/anchor-replace.env")  # as after a kill
+    run(machine, "systemctl", "restart", "anchor")
     assert "ANCHOR_REPLACE" not in run(
         machine, "cat", f"/proc/{unit_value(machine, 'MainPID')}/environ"
     )

@@ -10,7 +10,10 @@ from anchor.fsm import (
     KeepAlive,
     OpenSession,
     Status,
+    encode_batch,
+    revisions_suffix,
 )
+from anchor.fsm.encoding.batches import wall_suffix
 from anchor.raft import Options, Role
 from anchor.replica.leader_clock import LeaderClock
 from tests.replica.replicas import (
@@ -134,6 +137,7 @@ def leader_with(**overrides: object) -> Leader:
         "applied_index": 7,
         "last_log_index": 7,
         "limits_grace": True,
+        "revision": 1,
         "leader_id": "n1",
     }
     return Leader(**{**defaults, **overrides})
@@ -187,3 +191,17 @@ def test_follower_estimates_the_time_from_the_last_entry() -> None:
     clock = leader.clock()
     clock.tick(2)
     assert clock.estimated_ms() == 500 + 2 * TICK_MS
+
+
+def test_state_enters_protocol_5_even_if_its_first_write_had_no_time() -> None:
+    """A write that waits for the first leader is proposed before that leader's clock runs."""
+    world, leader = elected()
+    first_write = encode_batch(0, 0, []) + revisions_suffix(1) + wall_suffix(1000.0)
+    leader.raft.propose([first_write])
+    world.run()
+    world.tick(10)
+    assert (leader.machine.revision, leader.machine.limits_grace) == (1, False)
+    leader.propose_expiry()
+    world.run()
+    world.tick(10)
+    assert all(replica.machine.limits_grace for replica in world.replicas.values())

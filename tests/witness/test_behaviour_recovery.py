@@ -6,7 +6,8 @@ import shutil
 import pytest
 
 from anchor.raft import WitnessRecord
-from tests.cluster.backups.support import run_cli
+from tests.cluster.backups.support import await_archived, run_cli
+from tests.diagnostics.doctor.fixing import wait_for
 from tests.waiting import eventually
 from tests.witness.pair import SHORT_TIMEOUTS, Pair, running_pair
 
@@ -95,3 +96,59 @@ def test_restored_cluster_never_uses_the_record_of_the_original(tmp_path):
             print(restored.logs())
             restored.kill_all()
         assert original.stored_record() == record
+
+
+def test_a_survivor_that_was_rolled_back_stops_and_leaves_the_decision_to_recover(tmp_path):
+    with running_pair(tmp_path, *SHORT_TIMEOUTS) as pair:
+        stale = pair.nodes[0]
+        survivor = pair.degrade(stale)
+        survivor.kill()
+        copy = shutil.copytree(survivor.directory, tmp_path / "copy")
+        survivor.start()
+        survivor.write("lost")
+        survivor.kill()
+        shutil.rmtree(survivor.directory)
+        copy.rename(survivor.directory)
+        stale.start()
+
+        def start_and_stop(count):
+            survivor.start()
+            eventually("the survivor stops", lambda: survivor.has_exited)
+            assert survivor.log_path.read_text().count("acknowledged writes are lost") == count
+            survivor.kill()
+
+        start_and_stop(1)
+        with pair.witness_outage():
+            start_and_stop(2)
+        assert not stale.put("never")
+        assert "its disk was rolled back" in recover_alone(survivor)
+        survivor.start()
+        assert survivor.lacks(["degraded", "lost"]) == ["lost"]
+
+
+def test_the_archive_is_offered_before_a_recovery(tmp_path):
+    (location := tmp_path / "archive").mkdir()
+    flags = f"--backup-to={location}", "--backup-continuous", "--backup-verify-every=0"
+    with running_pair(tmp_path, *SHORT_TIMEOUTS, *flags) as pair:
+        stale = pair.nodes[0]
+        await_archived(stale)
+        survivor = pair.degrade(stale)
+        await_archived(survivor)
+        survivor.kill()
+        stale.start()
+        offer = f"snapshot restore {location}"
+        eventually("the log offers it", lambda: offer in stale.log_path.read_text())
+        assert "snapshot restore" in wait_for(stale, "quorum", "fail")["advice"]
+        stale.kill()
+        assert offer in recover(stale.directory, "--show")
+        assert '"degraded"' in run_cli("export", "--archive", location).stdout
+
+
+def test_a_slow_witness_is_reported_and_still_allows_a_failover(tmp_path, mock_s3):
+    with running_pair(tmp_path, *SHORT_TIMEOUTS, location="s3://bucket/witness") as pair:
+        mock_s3.delay_seconds = 1.05
+        leader, follower = pair.leader_first()
+        pair.degrade(leader)
+        wait_for(follower, "witness", "warn", "for a request, so a failover takes more than")
+        status = run_cli("witness", "status", f"--endpoints=127.0.0.1:{follower.http_port}")
+        assert "move it to faster storage" in status.stdout

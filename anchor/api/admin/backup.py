@@ -1,4 +1,6 @@
-"""``GET /snapshot``: streams a full backup while it is being created.
+"""The routes for backups.
+
+``GET /snapshot`` streams a full backup while it is being created.
 
 The backup reflects the log entry named by ``X-Applied-Index``, at the consistency level given in
 ``X-Consistency``. By default it contains every write acknowledged before the request. Its length is
@@ -13,7 +15,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.api.http.responses import json_response, send
 from anchor.api.kv.collection import request_consistency
+from anchor.node.diagnostics.inspection import missing_members
 
 if TYPE_CHECKING:
     import falcon
@@ -46,3 +50,15 @@ class BackupResource:
         if req.method == "HEAD":
             stream.close()
             resp.stream = iter(())  # no stream at all would send Content-Length: 0
+
+
+class BackupConfirmResource:
+    """``/backup/confirm``: all members accept a location that has lost its earlier backups."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    def on_post(self, _req: falcon.Request, resp: falcon.Response) -> None:
+        reports = self._store.inspection.collect("confirm backup location")
+        confirmed = [each.member_id for each in reports if (each.document or {}).get("confirmed")]
+        send(json_response({"confirmed": confirmed, "missing": missing_members(reports)}), resp)

@@ -98,6 +98,18 @@ PATHS = {
             request_body=body(content(strict({"id?": _ID}), {"id": "node1"}), required=False),
         ),
     },
+    "/backup/confirm": {
+        "post": operation(
+            "confirmBackupLocation",
+            "Accept, on all members, that the backup location no longer has the earlier backups.",
+            {
+                200: response(
+                    "The members that had found the location changed.",
+                    content(record({"confirmed": array(text()), "missing": common.MISSING})),
+                )
+            },
+        )
+    },
     "/snapshot": {
         "get": operation(
             "downloadBackup",

@@ -64,12 +64,22 @@ _BACKUP = {
     "size_bytes": nullable(count()),
     "failure": nullable(text("The error of the last attempt.")),
 }
+_RESTORE_CHECK = {
+    "time": nullable(timestamp("When a check last passed.")),
+    "age_seconds": nullable(number()),
+    "method": nullable(text("`restore`, or `checksums` if nothing could be restored.")),
+    "note": nullable(text("Why only the checksums were checked.")),
+    "failure": nullable(text("Why the last check failed.")),
+    "interval_seconds": number(),
+}
 _ARCHIVE = {
     "lag_seconds": number(),
     "index": nullable(count("The last archived log entry.")),
     "revision": nullable(count("The last archived revision.")),
     "waiting_for": nullable(text()),
     "failure": nullable(text()),
+    "timeline?": nullable(count("Increases when the history was recovered or rolled back.")),
+    "restore_check?": nullable(record(_RESTORE_CHECK, "The last test restore, if they are on.")),
 }
 _STATUS = {
     "node_id": text(),

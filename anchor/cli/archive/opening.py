@@ -8,9 +8,11 @@ import time
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
-from anchor.cli.errors import print_error
+from anchor.cli.errors import print_error, print_note
+from anchor.cli.output import table
 from anchor.storage.locations import age, open_location
 from anchor.storage.replay import Archive, Target
+from anchor.storage.replay.choice import AmbiguousError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -21,7 +23,7 @@ if TYPE_CHECKING:
 
 @contextmanager
 def open_archive(
-    options: ArchiveOptions, on_read: Callable[[int], object] = int
+    options: ArchiveOptions, on_read: Callable[[int], object] = int, own_cluster: str = ""
 ) -> Iterator[Archive]:
     """Yield the archive, and print its warnings afterwards. Raises StorageError.
 
@@ -29,14 +31,25 @@ def open_archive(
     """
     identities = () if options.identity is None else age.load_identities(options.identity)
     location = open_location(options.location)
-    archive = Archive(location, identities, cluster_id=options.cluster_id, on_read=on_read)
+    archive = Archive(
+        location,
+        identities,
+        cluster_id=options.cluster_id,
+        own_cluster=own_cluster,
+        on_read=on_read,
+        on_wait=print_error,
+    )
     with ExitStack() as resources:
         resources.callback(print_warnings, archive)
         for number in (signal.SIGTERM, signal.SIGHUP):
             if signal.getsignal(number) == signal.SIG_DFL:
                 signal.signal(number, lambda received, _: sys.exit(128 + received))
                 resources.callback(signal.signal, number, signal.SIG_DFL)
-        yield archive
+        try:
+            yield archive
+        except AmbiguousError as error:
+            print_note(table(error.HEADINGS, error.rows))
+            raise
 
 
 def print_warnings(archive: Archive) -> None:

@@ -11,6 +11,7 @@ from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_note
 from anchor.cli.output import ERROR, OK, table, write_json
 from anchor.cli.progress import Progress
+from anchor.storage.archive.timelines import timeline_id
 from anchor.storage.backup.restore import InitialMember
 from anchor.storage.replay import restore_archive
 from anchor.storage.replay.catalog import format_ms
@@ -74,6 +75,7 @@ def _describe(options: ArchiveOptions, *, as_json: bool) -> int:
 def _fields(report: Report) -> dict[str, object]:
     return {
         "cluster_id": report.cluster_id,
+        "timeline": report.timeline,
         "verified": not report.problems and not report.unverified,
         "backups": report.backups,
         "segments": report.segments,
@@ -95,7 +97,8 @@ def _period_fields(period: Period) -> dict[str, object]:
 
 def _text(report: Report) -> str:
     objects = f"{counted(report.backups, 'full backup')}, {counted(report.segments, 'segment')}"
-    lines = [f"Cluster {printable(report.cluster_id)}: {objects}"]
+    name = timeline_id(report.cluster_id, report.timeline)
+    lines = [f"Cluster {printable(name)}: {objects}"]
     if rows := [[*_period_fields(each).values()] for each in report.periods]:
         lines.append(table(("RESTORABLE FROM", "TO", "FROM REVISION", "TO REVISION"), rows)[:-1])
     lines += [

@@ -87,10 +87,12 @@ class ArchiveSource:
 
 
 @contextmanager
-def open_archive_source(options: ArchiveOptions, subcommand: str) -> Iterator[ArchiveSource]:
+def open_archive_source(
+    options: ArchiveOptions, subcommand: str, own_cluster: str = ""
+) -> Iterator[ArchiveSource]:
     """Yield the source, and delete its temporary data afterwards. Raises StartError."""
     try:
-        with open_archive(options) as archive, ExitStack() as resources:
+        with open_archive(options, own_cluster=own_cluster) as archive, ExitStack() as resources:
             yield ArchiveSource(archive, resources)
     except StorageError as error:
         raise StartError(f"{subcommand}: {error}") from None

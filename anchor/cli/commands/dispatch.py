@@ -35,6 +35,7 @@ HANDLERS = {
     "leader": "leader.leader", "leader transfer": "leader.transfer",
     "witness status": "witness.status", "witness set": "witness.set_location",
     "witness reset": "witness.reset", "witness remove": "witness.remove",
+    "backup confirm": "backup.confirm",
     "token new": "users.new_token", "token list": "users.tokens",
     "token revoke": "users.revoke_token",
     "user list": "users.users", "user show": "users.show", "user remove": "users.remove",

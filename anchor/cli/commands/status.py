@@ -38,7 +38,7 @@ def status(client: Client, plan: RunSubcommand) -> int:
     for endpoint, result in results.items():
         if isinstance(result, dict) and (reason := result.get("wrong_cluster")):
             fail("status", f"{endpoint}: {reason}", ERROR)
-        if problem := _archive_problem(_archive_of(result)):
+        for problem in _backup_problems(result):
             fail("status", f"{endpoint}: {problem}", ERROR)
     responses = [result for result in results.values() if isinstance(result, dict)]
     warn_about_witness("status", responses)
@@ -57,11 +57,12 @@ _STATUS_HEADINGS = ("ENDPOINT", "NODE", "ROLE", "LEADER", "TERM", "COMMIT", "APP
 
 
 def _status_table(results: dict[str, dict[str, Any] | ClientError]) -> str:
-    """Format the statuses, with the witness and the archive lag if any node has them."""
+    """Format the statuses, with the witness and the archive if any node has them."""
     headings = [*_STATUS_HEADINGS]
     rows = [_status_row(endpoint, result) for endpoint, result in results.items()]
     statuses = [result if isinstance(result, dict) else {} for result in results.values()]
-    for heading, cell_of in (("WITNESS", _witness_cell), ("ARCHIVE LAG", _archive_cell)):
+    optional = {"WITNESS": _witness_cell, "ARCHIVE LAG": _archive_cell, "RESTORED": _restore_cell}
+    for heading, cell_of in optional.items():
         cells = [cell_of(each) for each in statuses]
         if any(cells):
             rows = [  # the row of an error is short
@@ -83,6 +84,15 @@ def _archive_cell(status: dict[str, Any]) -> str | None:
     return None if lag is None else f"{lag} s"
 
 
+def _restore_cell(status: dict[str, Any]) -> str | None:
+    """Return when the restore check last passed."""
+    if not (check := _field_of(_archive_of(status), "restore_check")):
+        return None
+    notes = [" (checksums only)"] * (check.get("method") == "checksums")
+    notes += [", failing"] * bool(check.get("failure"))
+    return f"{check.get('time') or 'not yet'}{''.join(notes)}"
+
+
 def warn_about_witness(subcommand: str, statuses: Sequence[dict[str, Any]]) -> WitnessStatus | None:
     """Print what is wrong with the witness or the redundancy, and return the witness."""
     views = {str(each.get("node_id")): parse_witness(each.get("witness")) for each in statuses}
@@ -100,13 +110,26 @@ def warn_about_witness(subcommand: str, statuses: Sequence[dict[str, Any]]) -> W
 
 
 def _archive_of(result: dict[str, Any] | ClientError) -> dict[str, Any]:
-    archive = result.get("archive") if isinstance(result, dict) else None
-    return archive if isinstance(archive, dict) else {}
+    return _field_of(result, "archive")
 
 
-def _archive_problem(archive: dict[str, Any]) -> str | None:
-    awaited = archive.get("waiting_for")
-    return archive.get("failure") or (awaited and f"continuous backup waits for {awaited}")
+def _field_of(document: object, name: str) -> dict[str, Any]:
+    field = document.get(name) if isinstance(document, dict) else None
+    return field if isinstance(field, dict) else {}
+
+
+def _backup_problems(result: dict[str, Any] | ClientError) -> list[str]:
+    archive = _archive_of(result)
+    awaited, failure = (
+        archive.get("waiting_for"),
+        _field_of(archive, "restore_check").get("failure"),
+    )
+    problems = (
+        archive.get("failure") or _field_of(result, "backup").get("failure"),
+        awaited and not archive.get("failure") and f"continuous backup waits for {awaited}",
+        failure and f"the restore check failed: {failure}",
+    )
+    return [str(each) for each in problems if each]
 
 
 def _status_row(endpoint: str, result: dict[str, Any] | ClientError) -> Row:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.cli.config.value_types import printable
 from anchor.cli.diagnostics.routes import fetch, reading
 from anchor.cli.output import ERROR, NOT_FOUND, OK, print_ok, table, write, write_json
-from anchor.system.quorum import WITNESS_ADVICE
+from anchor.system.quorum import WITNESS_ADVICE, WitnessStatus, parse_witness
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -23,12 +23,17 @@ def status(client: Client, plan: RunSubcommand) -> int:
         views = {each["id"]: each["witness"] for each in document["members"] if each["witness"]}
         text = _describe(document, views) if views else "The cluster has no witness.\n"
         is_ok = all(view["state"] == "ok" and not view["degraded"] for view in views.values())
+        is_ok &= not any(map(_slowness, views.values()))
         code = OK if is_ok and not document["missing"] else ERROR
     if plan.as_json:
         write_json(document)
     else:
         write(text.encode(errors="backslashreplace"))
     return code if views else NOT_FOUND
+
+
+def _slowness(view: object) -> str:
+    return (parse_witness(view) or WitnessStatus()).slowness
 
 
 def _describe(document: Mapping[str, Any], views: Mapping[str, Any]) -> str:
@@ -42,6 +47,8 @@ def _describe(document: Mapping[str, Any], views: Mapping[str, Any]) -> str:
         if view["error"]:
             advice = WITNESS_ADVICE.get(view["state"])
             notes.append(f"{name}: {view['error']}" + (f"; {advice}" if advice else ""))
+        elif slowness := _slowness(view):
+            notes.append(f"{name}: {slowness}; move it to faster storage")
     for name, view in views.items():
         if view["degraded"]:
             notes.append(f"Degraded: writes are only on {' and '.join(view['holders'])}.")

@@ -250,8 +250,8 @@ SUBCOMMANDS = {
     ),
     "witness status": Subcommand(
         "witness status", (0, 0), "show each member's view of the witness",
-        "Needs no leader. Exits with 1 if a member is down or cannot use the witness, or if the "
-        "cluster is degraded, and with 3 if there is no witness (see 'help witness').",
+        "Needs no leader. Exits with 1 if a member is down, the witness fails or is too slow, or "
+        "the cluster is degraded, and with 3 if there is no witness (see 'help witness').",
     ),
     "witness set": Subcommand(
         "witness set LOCATION", (1, 1), "add or replace the witness",
@@ -270,6 +270,11 @@ SUBCOMMANDS = {
         "witness remove", (0, 0), "remove the witness",
         "Fails unless a majority of the voters is up. Deletes the record, and cancels a pending "
         "witness. Afterwards the nodes ignore --witness. Safe to retry.",
+    ),
+    "backup confirm": Subcommand(
+        "backup confirm", (0, 0), "accept an emptied or replaced backup location",
+        "A node warns when its --backup-to location no longer has the earlier backups, and pauses "
+        "its backups if that looks like a missing mount. This ends both, on all running members.",
     ),
     "token new": Subcommand(
         "token new NAME", (1, 1), "create an authentication token for a user",

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from anchor.cli.config.loader import Flags
     from anchor.cli.parse.actions import RunSnapshot
 
-_FILE_SUFFIXES = (".backup", ".age", ".db")
+_FILE_SUFFIXES = (".backup", ".age", ".db", ".gz", ".zip")
 
 
 def archive_in(sources: Sources, location: Path | str | None) -> ArchiveOptions | None:

@@ -48,6 +48,7 @@ COMMON_SETTINGS = {
     "backup-every": "backup_every_ms",
     "backup-keep": "backup_keep",
     "backup-then": "backup_then",
+    "backup-verify-every": "backup_verify_every_ms",
     "witness": "witness",
     "witness-ca": "witness_ca",
     "witness-token-file": "witness_token_file",
@@ -74,6 +75,7 @@ def _common_settings(sources: Sources) -> dict[str, Any]:
         "backup-then",
         "backup-continuous",
         "backup-recipient",
+        "backup-verify-every",
     ):
         is_used = name in sources.given and sources.get(name) is not False
         if is_used and sources.is_unset("backup-to") and sources.all_read:

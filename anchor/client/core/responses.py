@@ -40,7 +40,7 @@ A deduplicated write retries on it, because the client has already seen the clus
 _UNSUPPORTED_BY_OLD_NODE = frozenset(
     {(path, "not_found") for path in ("/watch", "/txn", "/history", "/diff", "/revision")}
     | {(path, "not_found") for path in ("/du", "/top", "/slow", "/doctor", "/bench", "/cluster")}
-    | {(path, "not_found") for path in ("/witness", "/witness/reset")}
+    | {(path, "not_found") for path in ("/witness", "/witness/reset", "/backup/confirm")}
     | {("/kv", "method_not_allowed")}
 )
 """The paths and error codes with which an older node responds to an unsupported feature."""

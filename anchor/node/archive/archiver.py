@@ -5,33 +5,41 @@ from __future__ import annotations
 import logging
 import math
 import time
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from gevent.event import Event
+from gevent.lock import Semaphore
 
 from anchor.node.archive.backlog import Backlog
+from anchor.node.archive.continuity import FINGERPRINT_ENTRIES, is_dated
+from anchor.node.archive.restore_check import RestoreCheck
+from anchor.node.archive.timeline import Timeline
 from anchor.node.archive.turns import CHANGE_SECONDS, QUIET_SECONDS, Turns
 from anchor.node.archive.uploader import Uploader, UploadError
+from anchor.node.backups.launcher import BackupError
 from anchor.node.snapshots.compaction import max_log_bytes
 from anchor.storage.archive.segments import GapRecord
-from anchor.storage.archive.survey import Head, Survey
+from anchor.storage.archive.survey import NO_HEAD, Head
+from anchor.storage.archive.timelines import MARKER_SECONDS, number_of
 from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from anchor.node.archive.timeline import Peers
+    from anchor.node.backups.scheduler import BackupScheduler
     from anchor.node.dependencies import NodeDependencies
 
 CHECK_SECONDS = 0.2
-SURVEY_SECONDS = 1.0  # between surveys while this node waits for something
-IDLE_SURVEY_SECONDS = 30.0  # notices an emptied location even without writes
+STEP_SECONDS = 1.0  # between steps while this node waits for something
+# Surveys notice deleted objects. Only the node that uploads repeats them.
+SURVEY_SECONDS, REMOTE_SURVEY_SECONDS = 10.0, 300.0
 MAX_RETRY_SECONDS = 4.0
 TARGET_SECONDS = 10.0  # a failure is over once the lag is below this
 SLOW_SECONDS = 30.0  # a lag that counts as a failure even without an error
 HELD_THRESHOLDS = 16  # the log is held up to this multiple of --snapshot-bytes
-
-_NOTHING = Head(0, 0)
 
 
 class Archiver:
@@ -40,29 +48,33 @@ class Archiver:
     def __init__(
         self,
         deps: NodeDependencies,
-        require_backup: Callable[[int], None],
-        is_caught_up: Callable[[], bool],
+        backups: BackupScheduler,
+        peers: Peers,
         clock: Callable[[], float] = time.monotonic,
+        uploader: Uploader | None = None,
     ) -> None:
-        """``require_backup`` asks for a full backup of at least this index; 0 withdraws that."""
         self.is_enabled = deps.backups.continuous
         self.failure = ""
         self.uploaded_bytes = self.recorded_gaps = 0
         self._deps = deps
-        self._require_backup = require_backup
-        self._is_caught_up = is_caught_up
+        self._backups = backups
+        self._peers = peers
         self._clock = clock
-        self._backlog = Backlog(deps.machine, deps.directory.log, clock)
-        self._turns = Turns(deps.raft, deps.transport, is_caught_up, clock)
-        self._uploader: Uploader | None = None
-        self._survey: Survey | None = None  # None if the location has no archive, or is unknown
-        self._surveyed_at = self._resume_at = -math.inf
+        directory = deps.directory
+        self._backlog = Backlog(deps.machine, directory.log, clock)
+        self._turns = Turns(deps.raft, deps.transport, peers.is_caught_up, clock)
+        self._uploader = uploader or Uploader(deps.backups, directory.path)
+        self.timeline = Timeline(
+            directory, self._backlog, self._uploader, peers, backups.location_memory, clock
+        )
+        self.restore_check = RestoreCheck(deps, backups.take_soon)
+        self._busy = Semaphore()  # the uploader serves one request at a time
+        self._resume_at = -math.inf
         self._was_started = False  # whether this process has ever seen the archive
         self._incomplete_since: float | None = clock()  # None while a backup precedes the head
-        self._obsolete_index = 0  # the archive reaches this entry of a history before a recovery
         self._retry_seconds = 0.0  # not 0 from an error until the next successful write
         self._is_unreachable = True  # until the first survey
-        self._initial_index = deps.directory.log.last_index()
+        self._initial_index = directory.log.last_index()
         self._final_index = 0  # the last applied entry when the shutdown began
         self._finishing, self._finished = Event(), Event()
 
@@ -71,14 +83,19 @@ class Archiver:
     @property
     def head(self) -> Head:
         """The last entry that is known to be archived."""
-        return _NOTHING if self._survey is None else self._survey.head
+        return self.timeline.head
+
+    @property
+    def timeline_id(self) -> str:
+        """The timeline that full backups belong to; "" until this node knows it."""
+        return self.timeline.id
 
     @property
     def lag_seconds(self) -> float:
         """How long the oldest change that cannot be restored yet has waited."""
         since = self._incomplete_since
         incomplete_seconds = 0.0 if since is None else self._clock() - since
-        return max(incomplete_seconds, self._backlog.change_age_seconds(self.head))
+        return max(incomplete_seconds, self._change_age_seconds)
 
     def status(self) -> dict[str, object] | None:
         """Return the field ``archive`` of ``GET /status``."""
@@ -86,10 +103,12 @@ class Archiver:
             return None
         return {
             "lag_seconds": round(self.lag_seconds, 1),
+            "timeline": number_of(self.timeline.id) if self.timeline.id else None,
             "index": self.head.log_index or None,
             "revision": self.head.revision or None,
             "waiting_for": self._waiting_for(),
             "failure": self.failure or None,
+            "restore_check": self.restore_check.status(self.timeline.marker),
         }
 
     def _waiting_for(self) -> str | None:
@@ -97,45 +116,70 @@ class Archiver:
             return "this node to join a cluster"
         if not self._can_archive:
             return "protocol 5, which is enabled once all members support it"
-        if self._surveyed_at == -math.inf:
+        if self.timeline.surveyed_at == -math.inf:
             return "a response from the location"
+        if self._backups.location_memory.is_paused:
+            return "the earlier backups to return to the location, or for 'backup confirm'"
+        if not self.timeline.id:
+            return "a quorum, because the archive has entries that this node lacks"
         return None if self._incomplete_since is None else "a full backup"
 
     def held_index(self) -> int:
         """Return the last entry that the log may drop."""
-        directory, backlog = self._deps.directory, self._backlog
+        directory, dropped_index = self._deps.directory, self._backlog.dropped_index
         if self.is_enabled and self._can_archive:
-            index = backlog.dropped_index if self._surveyed_at == -math.inf else self.head.log_index
+            index = self.head.log_index if self.timeline.id else dropped_index
             max_bytes = HELD_THRESHOLDS * self._deps.thresholds.size_bytes
             max_bytes = min(max_bytes, max_log_bytes(directory.spare_bytes()))
-            if (
-                index >= backlog.dropped_index
-                and directory.log.sizes.bytes_after(index) <= max_bytes
-            ):
-                return index
+            for held in (max(dropped_index, index - FINGERPRINT_ENTRIES), index - 1, index):
+                is_in_log = dropped_index <= held <= index
+                if is_in_log and directory.log.sizes.bytes_after(held) <= max_bytes:
+                    return held
         return directory.log.last_index()
+
+    def prepare_backup(self, index: int) -> str:
+        """Return the timeline of a full backup up to this entry. Raises BackupError.
+
+        The marker then shows whose history the backup is from.
+        """
+        with self._busy:
+            try:
+                self._learn(must_survey=True)
+                marker = self.timeline.marker
+                is_ready = self.timeline.is_verified and self.head != NO_HEAD
+                if is_ready and ((marker and marker.log_index >= index) or self._write_marker()):
+                    return self.timeline.id
+            except UploadError as error:
+                raise BackupError("backup", str(error)) from None
+        raise BackupError(
+            "backup", f"continuous backup waits for {self._waiting_for() or 'a quorum'}"
+        )
 
     def poll(self) -> None:
         """Date the newly applied entries. Non-blocking; call it a few times a second."""
         if self.is_enabled:
             self._backlog.mark()
             is_waiting = self._can_continue and self._change_age_seconds > SLOW_SECONDS
-            if is_waiting and not self.failure:
+            if is_waiting and not self.failure and self.timeline.is_verified:
                 self._fail("the uploads do not keep up with the writes")
 
     def run(self) -> None:
         """Archive until ``finish`` is called. Returns at once if continuous backup is off."""
         try:
+            self.restore_check.remove_scratch()
             while self.is_enabled and not self._finishing.is_set():
                 if not self.step():
                     self._finishing.wait(aligned_timers.until(CHECK_SECONDS))
             self._resume_at = -math.inf
             while self.head.log_index < self._final_index and self.step():
                 pass
+            if self.timeline.has_uploaded and self._deps.backups.recipients:
+                with self._busy, suppress(UploadError):
+                    self._write_marker()  # with the last checksums
         finally:
             self._finished.set()
-            if self._uploader is not None:
-                self._uploader.close()
+            self.restore_check.cancel()
+            self._uploader.close()
 
     def finish(self, timeout_seconds: float) -> None:
         """Upload the entries applied so far, whatever this node's turn. Blocks this greenlet."""
@@ -151,35 +195,7 @@ class Archiver:
                 )
                 self._emit(message, logging.WARNING)
 
-    # ----------------------------------------------------------------- one step
-
-    def step(self) -> bool:
-        """Survey the archive and write to it, if that is due; return whether more may be."""
-        if not self._can_archive or self._clock() < self._resume_at or not self._is_survey_due():
-            return False
-        if self._uploader is None:
-            directory = self._deps.directory
-            self._uploader = Uploader(
-                self._deps.backups, directory.identity.cluster_id, directory.path
-            )
-        try:
-            self._refresh(self._uploader)
-            has_written = self._write(self._uploader)
-        except UploadError as error:
-            self._retry_seconds = min(
-                max(SURVEY_SECONDS, 2 * self._retry_seconds), MAX_RETRY_SECONDS
-            )
-            self._resume_at = self._clock() + self._retry_seconds
-            self._fail(str(error))
-            return False
-        if has_written:
-            self._retry_seconds = 0.0
-        else:
-            self._resume_at = self._clock() + SURVEY_SECONDS
-        has_caught_up = self._can_continue and self._change_age_seconds < TARGET_SECONDS
-        if self.failure and has_caught_up and not self._retry_seconds:
-            self._recover()
-        return has_written
+    # ----------------------------------------------------------------- what is due
 
     @property
     def _can_archive(self) -> bool:
@@ -187,13 +203,8 @@ class Archiver:
         return self._deps.machine.limits_grace and not self._deps.raft.is_removed
 
     @property
-    def _dropped_index(self) -> int:
-        """The earliest head from which this node can continue."""
-        return max(self._backlog.dropped_index, self._obsolete_index + 1)
-
-    @property
     def _can_continue(self) -> bool:
-        return self.head.log_index >= self._dropped_index
+        return self.head.log_index >= self.timeline.dropped_index
 
     @property
     def _change_age_seconds(self) -> float:
@@ -203,94 +214,203 @@ class Archiver:
     def _overdue_seconds(self) -> float:
         """How long an upload has been due; negative if none is."""
         entry_age_seconds = self._backlog.entry_age_seconds(self.head)
-        if entry_age_seconds >= 0 and self._finishing.is_set():
+        if self.timeline.is_doubtful or (entry_age_seconds >= 0 and self._finishing.is_set()):
             return math.inf
-        # Changes from before a restart have waited already, for an unknown time.
-        wait_seconds = CHANGE_SECONDS if self.head.log_index >= self._initial_index else 0.0
-        return max(self._change_age_seconds - wait_seconds, entry_age_seconds - QUIET_SECONDS)
+        # Entries from before a restart may be changes, and have waited for an unknown time.
+        planned = self.restore_check.planned
+        if self.head.log_index < max(self._initial_index, planned.log_index if planned else 0):
+            return entry_age_seconds
+        return max(self._change_age_seconds - CHANGE_SECONDS, entry_age_seconds - QUIET_SECONDS)
+
+    def _is_upload_near(self) -> bool:
+        return self._overdue_seconds >= min(self._turns.delay_seconds, STEP_SECONDS)
+
+    def _is_marker_due(self) -> bool:
+        """Return whether it is this node's turn to rewrite the marker, as far as it knows."""
+        timeline, check = self.timeline, self.restore_check
+        if check.result or (check.planned and check.planned.log_index <= self.head.log_index):
+            return True
+        overdue_seconds = self._clock() - timeline.marker_seen_at - MARKER_SECONDS
+        return overdue_seconds >= (0.0 if timeline.owns_marker else self._turns.delay_seconds)
+
+    def _is_waiting(self) -> bool:
+        return self._incomplete_since is not None or not self.timeline.is_verified
 
     def _is_survey_due(self) -> bool:
-        if self._overdue_seconds >= min(self._turns.delay_seconds, SURVEY_SECONDS):
-            return True
-        is_waiting = bool(self.failure) or self._incomplete_since is not None
-        is_stale = self._clock() - self._surveyed_at >= IDLE_SURVEY_SECONDS
-        return (is_waiting or is_stale) and not self._finishing.is_set()
+        is_remote = isinstance(self._deps.backups.location, str)
+        interval_seconds = REMOTE_SURVEY_SECONDS if is_remote else SURVEY_SECONDS
+        return self._is_waiting() or self._clock() - self.timeline.surveyed_at >= interval_seconds
 
-    def _refresh(self, uploader: Uploader) -> None:
-        """Survey the archive, and ask for a full backup if this node has to close a gap."""
-        earlier, behind_since = self.head, self._clock() - self.lag_seconds
-        was_unreachable, self._is_unreachable = self._is_unreachable, True
-        self._survey = survey = uploader.survey(earlier.log_index, self._dropped_index)
-        self._surveyed_at, self._is_unreachable = self._clock(), False
-        if was_unreachable or self.head.log_index != earlier.log_index:
-            self._turns.wait_again()
-        self._was_started |= survey is not None
-        if survey is not None and self._backlog.contradicts(self.head):
-            self._obsolete_index = max(self._obsolete_index, self.head.log_index)
-        if survey is None or survey.needs_backup or self.head.log_index <= self._obsolete_index:
-            self._incomplete_since = behind_since
+    def _is_step_due(self) -> bool:
+        if self._finishing.is_set():
+            return self._is_upload_near()
+        marker = self.timeline.marker if self.timeline.owns_marker else None
+        if marker and self._incomplete_since is None and self.restore_check.is_due(marker):
+            self.restore_check.planned = self._backlog.mark()
+        is_due = self._is_upload_near() or self._is_marker_due() or self._is_survey_due()
+        return is_due or bool(self.failure)
+
+    # ----------------------------------------------------------------- one step
+
+    def step(self) -> bool:
+        """Look at the archive and write to it, if that is due; return whether more may be."""
+        if not self._can_archive or self._clock() < self._resume_at or not self._is_step_due():
+            return False
+        try:
+            with self._busy:
+                self._learn(must_survey=self._retry_seconds > 0)
+                has_written = self.timeline.is_verified and self._write()
+        except UploadError as error:
+            self._retry_seconds = min(max(STEP_SECONDS, 2 * self._retry_seconds), MAX_RETRY_SECONDS)
+            self._resume_at = self._clock() + self._retry_seconds
+            self._fail(str(error))
+            return False
+        if has_written:
+            self._retry_seconds = 0.0
         else:
-            self._incomplete_since = None
-        self._backlog.release(self.head)
-        self._require_backup(self._turns.required_backup(survey))
+            self._resume_at = self._clock() + STEP_SECONDS
+        has_caught_up = self._can_continue and self._change_age_seconds < TARGET_SECONDS
+        if self.failure and has_caught_up and not self._retry_seconds:
+            self._recover()
+        return has_written
 
-    def _write(self, uploader: Uploader) -> bool:
-        """Write a segment or a gap record if it is this node's turn; return whether it did."""
+    def _learn(self, *, must_survey: bool) -> None:
+        """Find out how far the archive reaches, and ask for a full backup if it needs one."""
+        timeline, behind_since = self.timeline, self._clock() - self.lag_seconds
+        earlier_id, earlier_index = timeline.id, self.head.log_index
+        was_unreachable, self._is_unreachable = self._is_unreachable, True
+        if must_survey or not self._learn_without_survey():
+            timeline.refresh()
+        self._is_unreachable = False
+        if was_unreachable or self.head.log_index != earlier_index:
+            self._turns.wait_again()
+        is_paused = self._backups.location_memory.is_paused
+        self._was_started |= self.head != NO_HEAD
+        is_complete = not (timeline.survey.needs_backup or is_paused)
+        self._incomplete_since = None if is_complete else behind_since
+        if not is_complete or timeline.id != earlier_id:
+            self.restore_check.cancel()
+        self._backlog.release(self.head)
+        self._backups.require_backup(
+            0 if is_paused else self._turns.required_backup(timeline.survey)
+        )
+
+    def _learn_without_survey(self) -> bool:
+        """Return whether the marker and the node that uploads tell enough for this step."""
+        timeline, earlier_index = self.timeline, self.head.log_index
+        if self._is_waiting():
+            return False
+        if timeline.owns_marker or self._is_marker_due():
+            timeline.read_marker()
+        is_following = timeline.is_verified and timeline.follow_uploader()
+        if self._is_survey_due() or (self._is_marker_due() and not timeline.owns_marker):
+            return False
+        if timeline.has_uploaded or not self._is_upload_near():
+            return True
+        has_advanced = self.head.log_index > earlier_index
+        is_own_turn = not has_advanced and self._turns.may_write(self._overdue_seconds)
+        return is_following and not is_own_turn and not self._finishing.is_set()
+
+    def _write(self) -> bool:
+        """Write what it is this node's turn to write; return whether there was anything."""
         if not self._can_continue:
-            return not self._finishing.is_set() and self._start_over(uploader)
+            return not self._finishing.is_set() and self._start_over()
         # Only a write can show that a failure is over, so a failing node does not await its turn.
         is_urgent = self._retry_seconds > 0 or self._finishing.is_set()
-        if not (is_urgent or self._turns.may_write(self._overdue_seconds)):
-            return False
-        assert self._survey is not None  # noqa: S101 - there is a head
-        if cut := self._backlog.cut(self.head, uploader.segment_bytes):
-            reserve_bytes = 2 * self._deps.directory.reserve_bytes()
-            self.uploaded_bytes += uploader.write_entries(self.head, cut, reserve_bytes)
-            self._survey = self._survey._replace(head=cut.head)
+        has_renewed = (
+            self._is_marker_due() and not self._finishing.is_set() and self._renew_marker()
+        )
+        if (is_urgent or self._turns.may_write(self._overdue_seconds)) and self._upload():
             return True
-        if self._retry_seconds:
-            uploader.probe()
-            return True
-        return False
+        return has_renewed or (self._retry_seconds > 0 and self._write_marker())
 
-    def _start_over(self, uploader: Uploader) -> bool:
+    def _upload(self) -> bool:
+        timeline, directory = self.timeline, self._deps.directory
+        cut = self._backlog.cut(self.head, self._uploader.segment_bytes)
+        if cut is None or not timeline.is_verified:
+            return False
+        is_self_evident = timeline.owns_marker and is_dated(directory.log, cut.head.log_index)
+        if not (is_self_evident or self._write_marker()):
+            return False
+        reserve_bytes = 2 * directory.reserve_bytes()
+        self.uploaded_bytes += self._uploader.write_entries(
+            timeline.id, self.head, cut, reserve_bytes
+        )
+        timeline.advance(cut.head)
+        return True
+
+    def _renew_marker(self) -> bool:
+        """Record until when nothing has changed, and start a restore check that is ready.
+
+        A node without a quorum cannot know that, and leaves the marker to the others.
+        """
+        now_ms, quiet = math.floor(time.time() * 1000), {}
+        if not self._peers.is_caught_up():
+            return False
+        if self._change_age_seconds < 0 and self.head.log_index >= self._initial_index:
+            if not self._peers.catch_up():
+                return False
+            self._backlog.mark()
+            if self._change_age_seconds < 0:
+                quiet = {"quiet_index": self.head.log_index, "quiet_ms": now_ms}
+        check = self.restore_check
+        if not self._write_marker(**quiet):
+            return False
+        if check.planned and check.planned.log_index <= self.head.log_index:
+            check.start(self.timeline.id)
+        return True
+
+    def _write_marker(self, **fields: int) -> bool:
+        result = self.restore_check.result
+        is_written = self.timeline.write_marker(**fields, **result)
+        if is_written and result:
+            self.restore_check.result = {}
+        return is_written
+
+    def _start_over(self) -> bool:
         """Record a gap up to the last applied entry, once no other node is going to fill it."""
-        mark = self._backlog.mark()
-        if mark.log_index <= self._obsolete_index and self._survey is not None:
-            raise UploadError(
-                f"it has entries up to {self._obsolete_index} from before this cluster was "
-                "recovered; use a new location, or wait until the log has passed that entry"
-            )
-        if self._survey is None:
-            self._obsolete_index = 0
+        timeline, mark = self.timeline, self._backlog.mark()
+        if self.head == NO_HEAD:
             is_due = self._turns.may_write(math.inf)
             reason = (
                 "the location was emptied" if self._was_started else "continuous backup started"
             )
-        elif self._obsolete_index >= self.head.log_index:
-            is_due, reason = self._turns.may_write(math.inf), "the cluster was recovered"
         else:
             is_due = self._turns.may_record_gap(self._overdue_seconds)
             reason = "the log no longer had the entries"
-        if not (is_due and self._is_caught_up()):
+        if replaced := timeline.replaced:
+            reason = "the cluster was recovered or rolled back"
+        if not (is_due and self._peers.is_caught_up() and self._write_marker()):
             return False
         created = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         record = GapRecord(reason, self._deps.raft.id, created, mark.revision)
-        uploader.write_gap(mark.log_index, record)
-        location = self._deps.backups.location
-        if self._was_started:
+        self._uploader.write_gap(timeline.id, mark.log_index, record)
+        self._report_start(replaced, record)
+        # The log is held from here on, and the next survey asks for the backup.
+        self._incomplete_since = self._clock() - self.lag_seconds
+        timeline.start_at(Head(mark.log_index, mark.revision))
+        return True
+
+    # ----------------------------------------------------------------- events
+
+    def _report_start(self, replaced: str, record: GapRecord) -> None:
+        location, revision = self._deps.backups.location, record.revision
+        if replaced:
+            message = (
+                f"timeline {number_of(replaced)} of the archive in {location} has changes that "
+                "this cluster lacks, so it was recovered or rolled back; the new timeline "
+                f"{number_of(self.timeline.id)} starts at revision {revision}"
+            )
+            self._emit(message, logging.WARNING)
+        elif self._was_started:
             self.recorded_gaps += 1
             message = (
-                f"the archive in {location} has a gap up to revision {mark.revision}, because "
-                f"{reason}; a full backup will close it"
+                f"the archive in {location} has a gap up to revision {revision}, because "
+                f"{record.reason}; a full backup will close it"
             )
             self._emit(message, logging.WARNING)
         else:
-            self._emit(f"started continuous backup to {location} at revision {mark.revision}")
-        # The log is held from here on, and the next survey asks for the backup.
-        self._incomplete_since = self._clock() - self.lag_seconds
-        self._survey = Survey(Head(mark.log_index, mark.revision), mark.log_index, "", True)
-        return True
+            self._emit(f"started continuous backup to {location} at revision {revision}")
 
     def _fail(self, reason: str) -> None:
         """Record a failure. Only the first one is logged, until the archive has caught up."""

@@ -69,12 +69,12 @@ class Turns:
         waited_seconds = min(overdue_seconds, self._clock() - self._waiting_since)
         return self.may_write(waited_seconds - (GAP_SECONDS if others else 0.0))
 
-    def required_backup(self, survey: Survey | None) -> int:
+    def required_backup(self, survey: Survey) -> int:
         """Return the index of the gap that this node must close with a full backup, or 0.
 
         That falls to the node that recorded the gap, and to the first live voter if it is gone.
         """
-        if survey is None or not survey.needs_backup:
+        if not survey.head.log_index or not survey.needs_backup:
             self._gap_seen_at = None
             return 0
         if self._gap_seen_at is None:

@@ -12,6 +12,8 @@ import gevent
 from anchor.node.backups.subprocess_io import ChildProcess
 from anchor.storage.archive.segments import SEGMENT_BYTES
 from anchor.storage.archive.survey import Head, Survey
+from anchor.storage.archive.timelines import Marker
+from anchor.storage.locations.backups import Holdings
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -31,10 +33,9 @@ class UploadError(Exception):
 class Uploader:
     """Accesses the location. Methods block the calling greenlet, and raise UploadError."""
 
-    def __init__(self, options: BackupOptions, cluster_id: str, data_directory: Path) -> None:
+    def __init__(self, options: BackupOptions, data_directory: Path) -> None:
         self._settings = {
             "address": str(options.location),
-            "cluster_id": cluster_id,
             "recipients": options.recipients,
             "data_directory": str(data_directory),
         }
@@ -42,18 +43,37 @@ class Uploader:
         self._lines: Iterator[bytes] | None = None  # None once the child was told to exit
         self.segment_bytes = SEGMENT_BYTES  # lower while the link is too slow for the timeout
 
-    def survey(self, known_index: int, dropped_index: int) -> Survey | None:
-        """Return the result of :meth:`anchor.storage.archive.survey.Surveyor.survey`."""
-        result = self._call("survey", (known_index, dropped_index))
-        return None if result is None else Survey(Head(*result[0]), *result[1:])
+    def last_timeline(self, cluster_id: str) -> int:
+        """Return the highest number of a cluster's timelines; 1 if it has none."""
+        return int(self._call("last_timeline", (cluster_id,)))
 
-    def write_entries(self, after: Head, cut: Cut, reserve_bytes: int) -> int:
+    def survey(self, timeline: str, known_index: int, dropped_index: int) -> Survey:
+        """Return the result of :func:`anchor.storage.archive.survey.survey`."""
+        found = Survey(*self._call("survey", (timeline, known_index, dropped_index)))
+        names, modified_at, inode = found.holdings
+        return found._replace(
+            head=Head(*found.head),
+            last_start=Head(*found.last_start),
+            marker=found.marker and Marker(*found.marker),
+            holdings=Holdings(tuple(names), modified_at, inode),
+        )
+
+    def read_marker(self, timeline: str) -> Marker | None:
+        """Return a timeline's marker, or None if it is missing or damaged."""
+        fields = self._call("read_marker", (timeline,))
+        return None if fields is None else Marker(*fields)
+
+    def write_marker(self, timeline: str, marker: Marker, *, is_first: bool) -> bool:
+        """Store the marker and the new checksums; return False if a first one is not the first."""
+        return bool(self._call("write_marker", (timeline, is_first), [marker.encode()]))
+
+    def write_entries(self, timeline: str, after: Head, cut: Cut, reserve_bytes: int) -> int:
         """Store the entries that follow ``after``; return the stored size.
 
         ``reserve_bytes`` stay free on the file system of the data directory.
         """
         revisions = after.revision, cut.head.revision
-        arguments = after.log_index + 1, revisions, cut.digest.hex(), reserve_bytes
+        arguments = timeline, after.log_index + 1, revisions, cut.digest.hex(), reserve_bytes
         try:
             size_bytes: int = self._call("write_entries", arguments, cut.chunks)
         except UploadError:
@@ -62,13 +82,9 @@ class Uploader:
         self.segment_bytes = min(SEGMENT_BYTES, self.segment_bytes + self.segment_bytes // 4)
         return size_bytes
 
-    def write_gap(self, last_index: int, record: GapRecord) -> None:
+    def write_gap(self, timeline: str, last_index: int, record: GapRecord) -> None:
         """Record a gap that ends with this entry."""
-        self._call("write_gap", (last_index,), [record.encode()])
-
-    def probe(self) -> None:
-        """Check that the location accepts writes, by creating an object that it has already."""
-        self._call("probe", ())
+        self._call("write_gap", (timeline, last_index), [record.encode()])
 
     def close(self) -> None:
         """Kill the process, without waiting for it. The next request starts another one."""

@@ -14,33 +14,62 @@ import select
 import signal
 import sys
 import threading
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 from anchor.storage.archive.segments import GapRecord, unpack_entries
-from anchor.storage.archive.survey import Survey, Surveyor
+from anchor.storage.archive.survey import Survey, survey
+from anchor.storage.archive.timelines import (
+    Marker,
+    cluster_of,
+    list_timelines,
+    marker_name,
+    number_of,
+    read_marker,
+)
 from anchor.storage.archive.writer import ArchiveWriter
-from anchor.storage.locations import LocationError, Problem, open_location
+from anchor.storage.locations import Location, LocationError, Problem, open_location
+from anchor.storage.locations.backups import list_full_backups, short_id
 from anchor.storage.locations.directory import DirectoryLocation
 
 
 class Service:
     """The requests that :class:`~anchor.node.archive.uploader.Uploader` documents."""
 
-    def __init__(
-        self, address: str, cluster_id: str, recipients: list[str], data_directory: str
-    ) -> None:
-        self._location = location = open_location(address)
+    def __init__(self, location: Location, recipients: list[str], data_directory: str) -> None:
+        self._location = location
         self._data_directory = Path(data_directory)
-        self._surveyor = Surveyor(location, cluster_id)
-        self._writer = ArchiveWriter(location, cluster_id, recipients)
+        self._writer = cache(partial(ArchiveWriter, location, recipients=recipients))
 
-    def survey(self, _content: bytes, known_index: int, dropped_index: int) -> Survey | None:
-        return self._surveyor.survey(known_index, dropped_index)
+    def last_timeline(self, _content: bytes, cluster_id: str) -> int:
+        names = {*list_timelines(self._location)}
+        names |= {each.cluster for each in list_full_backups(self._location)}
+        own = (each for each in names if cluster_of(each) == short_id(cluster_id))
+        return max(map(number_of, own), default=1)
 
-    def write_entries(
+    def survey(
+        self, _content: bytes, timeline: str, known_index: int, dropped_index: int
+    ) -> Survey:
+        return survey(self._location, timeline, known_index, dropped_index)
+
+    def read_marker(self, _content: bytes, timeline: str) -> Marker | None:
+        return read_marker(self._location, timeline)
+
+    def write_marker(self, content: bytes, timeline: str, is_first: bool) -> bool:  # noqa: FBT001 - JSON
+        self._writer(timeline).flush_checksums()
+        name = marker_name(timeline)
+        if is_first and self._location.create(name, [content]):
+            return True
+        if is_first and read_marker(self._location, timeline) is not None:
+            return False
+        self._location.replace(name, content)
+        return True
+
+    def write_entries(  # noqa: PLR0913, PLR0917 - the fields of the request
         self,
         content: bytes,
+        timeline: str,
         first_index: int,
         revisions: list[int],
         digest: str,
@@ -50,17 +79,12 @@ class Service:
             reason = "not enough free space on the disk that also holds the node's data"
             raise LocationError(Problem.FULL, str(self._location), reason)
         entries = list(unpack_entries(first_index, content))
-        return self._writer.write_entries(
+        return self._writer(timeline).write_entries(
             entries, revisions[0], revisions[1], bytes.fromhex(digest)
         )
 
-    def write_gap(self, content: bytes, last_index: int) -> None:
-        self._surveyor.forget()
-        self._writer.write_gap(last_index, GapRecord.decode(content))
-
-    def probe(self, _content: bytes) -> None:
-        if self._surveyor.gap is not None:
-            self._writer.write_gap(*self._surveyor.gap)
+    def write_gap(self, content: bytes, timeline: str, last_index: int) -> None:
+        self._writer(timeline).write_gap(last_index, GapRecord.decode(content))
 
     def _lacks_space(self, size_bytes: int) -> bool:
         """Return whether the location is on the data disk, and that has less space."""
@@ -84,6 +108,7 @@ def main() -> None:
         Path("/proc/self/oom_score_adj").write_text("1000")
     stdin, service = sys.stdin.buffer, None
     settings = json.loads(stdin.readline())
+    address = settings.pop("address")
     while line := stdin.readline():
         request = json.loads(line)
         content = stdin.read(request["content_bytes"])
@@ -91,7 +116,7 @@ def main() -> None:
             return
         response: dict[str, Any]
         try:
-            service = service or Service(**settings)
+            service = service or Service(open_location(address), **settings)
             response = {
                 "result": getattr(service, request["method"])(content, *request["arguments"])
             }

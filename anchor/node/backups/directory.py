@@ -2,7 +2,8 @@
 
 :mod:`anchor.storage.locations.backups` defines their names. Files with any other name are left
 alone, except for two hidden ones: ``.<name>.<number>.part`` exists while a backup is being written,
-and the marker ``.<name>.then`` until the post-backup command has succeeded.
+and the marker ``.<name>.then`` until the post-backup command has succeeded. Where it cannot be
+deleted, it gets a content instead.
 
 A wrong clock can date a backup in the future. Such a backup is older than the next one to be made,
 whatever its name says, so it is deleted first. It does not count as the newest backup, not even
@@ -18,10 +19,19 @@ import os
 import re
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import chain
 from typing import TYPE_CHECKING
 
+from anchor.storage.archive.timelines import cluster_of
 from anchor.storage.locations import StoredObject
-from anchor.storage.locations.backups import backup_prefix, parse_backup_name
+from anchor.storage.locations.backups import (
+    Holdings,
+    backups_in,
+    holdings_in,
+    parse_backup_name,
+    short_id,
+)
+from anchor.storage.locations.directory import DirectoryLocation
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -29,10 +39,12 @@ if TYPE_CHECKING:
 
     from anchor.storage.locations import Location
     from anchor.storage.locations.backups import Position
+    from anchor.storage.locations.s3 import S3Location
 
 ABANDONED_SECONDS = 86_400.0  # another node's partial file is deleted after this long unchanged
 MAX_DELETIONS = 100
 
+_PREFIXES = ".anchor-", "anchor-"
 _UNFINISHED = re.compile(r"\.(?P<backup>.+)\.(then|\d+\.part)")
 
 
@@ -56,6 +68,8 @@ class BackupListing:
     files: tuple[BackupFile, ...] = ()
     in_progress: tuple[BackupFile, ...] = ()  # partial files that other nodes may still be writing
     leftovers: tuple[str, ...] = ()  # names of files left behind by a crash
+    holdings: Holdings = Holdings()  # noqa: RUF009 - immutable; of all the cluster's timelines
+    other_clusters: frozenset[str] = frozenset()  # the short IDs of those that have backups here
     misdated: frozenset[str] = frozenset()  # of ``files``: seen with a date in the future
 
     def with_misdated(self, earlier: BackupListing, latest: float) -> BackupListing:
@@ -92,7 +106,7 @@ def marker_name(name: str) -> str:
     return f".{name}.then"
 
 
-def list_backups(directory: Path, cluster_id: str, node_id: str, now: float) -> BackupListing:
+def list_backups(directory: Path, timeline: str, node_id: str, now: float) -> BackupListing:
     """List this cluster's files. Raises OSError if the directory is unreadable or read-only."""
     names = {path.name for path in directory.iterdir()}
     if os.statvfs(directory).f_flag & os.ST_RDONLY:
@@ -101,42 +115,45 @@ def list_backups(directory: Path, cluster_id: str, node_id: str, now: float) -> 
         raise PermissionError(errno.EACCES, "this user has no write permission", str(directory))
     objects = []
     for name in names:
-        if name.startswith(name_prefixes(cluster_id)):
+        if name.startswith(_PREFIXES):
             with suppress(FileNotFoundError):  # deleted by another node
                 status = (directory / name).stat()
                 objects.append(StoredObject(name, status.st_size, status.st_mtime))
-    return build_listing(objects, node_id, now)
+    return build_listing(objects, timeline, node_id, now, DirectoryLocation(directory))
 
 
-def list_objects(location: Location, cluster_id: str) -> list[StoredObject]:
-    """Return this cluster's backups and hidden files in S3. Raises LocationError."""
-    return [each for prefix in name_prefixes(cluster_id) for each in location.list(prefix)]
+def list_objects(location: S3Location) -> list[StoredObject]:
+    """Return the backups and hidden files in S3, with one request. Raises LocationError.
 
-
-def name_prefixes(cluster_id: str) -> tuple[str, str]:
-    """Return how this cluster's names start.
-
-    Hidden files are listed first, so that a backup which is finished meanwhile is not missed.
+    Hidden names sort first, so a backup that is finished meanwhile is not missed.
     """
-    return f".{backup_prefix(cluster_id)}", backup_prefix(cluster_id)
+    objects = location.top_level(*_PREFIXES)
+    return [*(chain.from_iterable(map(location.list, _PREFIXES)) if objects is None else objects)]
 
 
-def build_listing(objects: Iterable[StoredObject], node_id: str, now: float) -> BackupListing:
-    """Classify one cluster's objects as the node ``node_id`` sees them at Unix time ``now``."""
+def build_listing(
+    objects: Iterable[StoredObject],
+    timeline: str,
+    node_id: str,
+    now: float,
+    location: Location | None = None,
+) -> BackupListing:
+    """Classify one timeline's objects as the node ``node_id`` sees them at Unix time ``now``."""
     by_name = {each.name: each for each in objects}
     files, in_progress, leftovers = [], [], []
     for name, stored in sorted(by_name.items()):
         unfinished = _UNFINISHED.fullmatch(name)
         backup = parse_backup_name(unfinished["backup"] if unfinished else name)
-        if backup is None:
+        if backup is None or backup.cluster != short_id(timeline):
             continue
+        marker = by_name.get(marker_name(name))
         file = BackupFile(
             name,
             backup.started_at,
             modified_at=stored.modified_at,
             node_id=backup.node_id,
             size_bytes=stored.size_bytes,
-            command_pending=marker_name(name) in by_name,
+            command_pending=marker is not None and not marker.size_bytes,
             position=backup.position,
         )
         if unfinished is None:
@@ -147,4 +164,12 @@ def build_listing(objects: Iterable[StoredObject], node_id: str, now: float) -> 
             elif name.endswith(".part"):
                 in_progress.append(file)
     files.sort(key=lambda file: (file.started_at, file.position.index if file.position else 0))
-    return BackupListing(tuple(files), tuple(in_progress), tuple(leftovers[:MAX_DELETIONS]))
+    cluster_id = cluster_of(timeline)
+    clusters = frozenset(cluster_of(each.cluster) for each in backups_in(by_name.values()))
+    return BackupListing(
+        tuple(files),
+        tuple(in_progress),
+        tuple(leftovers[:MAX_DELETIONS]),
+        holdings_in(location, by_name.values(), cluster_id),
+        clusters - {short_id(cluster_id)},
+    )

@@ -15,9 +15,11 @@ _MESSAGES = {
     "folder": "cannot use {location}: {reason}",
     "backup": "backup failed: {reason}",
     "command": "the backup succeeded, but the post-backup command failed: {reason}",
+    "retention": "backups succeed, but old ones cannot be deleted from {location}: {reason}",
+    "location": "{location} no longer has this cluster's earlier backups; {reason}",
 }
 STEPS = tuple(_MESSAGES)
-"""The steps that can fail: listing the directory, the backup, and the post-backup command."""
+"""What can fail: the listing, the backup, its command, retention, and recognizing the location."""
 
 
 class BackupFailures:

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from anchor.settings import Settings
 
 
@@ -21,6 +20,16 @@ class BackupOptions:
     command: tuple[str, ...] = ()
     continuous: bool = False
     recipients: tuple[str, ...] = ()  # age public keys
+    verify_interval_seconds: float = 0.0  # of the restore check; 0 turns it off
+
+    @property
+    def address(self) -> str:
+        """The location, whatever the working directory is."""
+        return (
+            self.location
+            if isinstance(self.location, str)
+            else str(Path(self.location or "").absolute())
+        )
 
     @property
     def description(self) -> str:
@@ -38,4 +47,5 @@ class BackupOptions:
             settings.backup_then,
             settings.backup_continuous,
             settings.backup_recipients,
+            settings.backup_verify_every_ms / 1000,
         )

@@ -16,16 +16,16 @@ import gevent
 
 from anchor.node.backups.directory import BackupListing, build_listing, list_objects
 from anchor.node.backups.subprocess_io import ChildProcess
-from anchor.storage.locations import LocationError, StoredObject, open_location
+from anchor.storage.locations import LocationError, StoredObject
 
 TIMEOUT_SECONDS = 300.0  # the requests have shorter timeouts of their own
 
 
 def list_remote_backups(
-    address: str, cluster_id: str, node_id: str, *, is_urgent: bool = False
+    address: str, timeline: str, node_id: str, *, is_urgent: bool = False
 ) -> BackupListing | str:
     """Return the listing, or the reason why there is none. Blocks only the calling greenlet."""
-    line = json.dumps([address, cluster_id]).encode() + b"\n"
+    line = json.dumps(address).encode() + b"\n"
     try:
         child = ChildProcess(Path(__file__), line, is_urgent=is_urgent)
     except OSError as error:
@@ -37,7 +37,7 @@ def list_remote_backups(
             if not line.startswith(b"{"):  # unexpected output, such as a traceback
                 output = line.decode(errors="replace").strip() or output
             elif "failure" in (fields := json.loads(line)):
-                return fields["failure"] or build_listing(objects, node_id, time.time())
+                return fields["failure"] or build_listing(objects, timeline, node_id, time.time())
             else:
                 objects.append(StoredObject(**fields))
     except gevent.Timeout:
@@ -48,11 +48,13 @@ def list_remote_backups(
 
 
 def main() -> None:
-    """Read an address and a cluster id from stdin, and list that cluster's objects."""
-    address, cluster_id = json.loads(sys.stdin.buffer.readline())
+    """Read an address from stdin, and list the backups there."""
+    from anchor.storage.locations.s3 import S3Location  # noqa: PLC0415 - loads obstore
+
+    address = json.loads(sys.stdin.buffer.readline())
     failure = ""
     try:
-        for stored in list_objects(open_location(address), cluster_id):
+        for stored in list_objects(S3Location(address)):
             sys.stdout.write(f"{json.dumps(asdict(stored))}\n")
     except LocationError as error:
         failure = error.reason

@@ -1,4 +1,4 @@
-"""Deletes the segments and gap records that no backup needs. This runs in the worker process.
+"""Deletes the objects of a timeline that no backup needs. This runs in the worker process.
 
 A backup needs every segment with a later entry than its own. The decision rests on the backups that
 a fresh listing shows, including those that other nodes are still writing, and on log indexes. Wrong
@@ -14,9 +14,10 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from anchor.node.backups.directory import build_listing, list_backups, list_objects
+from anchor.storage.archive.checksums import checksum_prefix, parse_checksum_name
 from anchor.storage.archive.segment_names import (
     gap_prefix,
     parse_gap_name,
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 
     from anchor.node.backups.directory import BackupFile
     from anchor.storage.locations import Location, StoredObject
+    from anchor.storage.locations.s3 import S3Location
 
 MAX_CLOCK_SKEW_SECONDS = 600.0  # between nodes that share a location, and the storage
 BATCH_SIZE = 500  # names per deletion
@@ -59,20 +61,26 @@ class _Horizon:
 
 
 def delete_unneeded_segments(
-    location: Location, cluster_id: str, node_id: str, progress: Callable[[], None]
+    location: Location, timeline: str, node_id: str, progress: Callable[[], None]
 ) -> None:
     """Delete them, oldest first. Raises LocationError or OSError."""
     if isinstance(location, DirectoryLocation):
-        listing = list_backups(location.path, cluster_id, node_id, time.time())
+        listing = list_backups(location.path, timeline, node_id, time.time())
     else:
-        listing = build_listing(list_objects(location, cluster_id), node_id, time.time())
+        listing = build_listing(
+            list_objects(cast("S3Location", location)), timeline, node_id, time.time()
+        )
     if not listing.files:
         return
     horizon = _Horizon.of([*listing.files, *listing.in_progress])
-    kinds = ((segment_prefix, _last_index_of_segment), (gap_prefix, parse_gap_name))
+    kinds = (
+        (segment_prefix, _last_index_of_segment),
+        (gap_prefix, parse_gap_name),
+        (checksum_prefix, parse_checksum_name),
+    )
     for prefix_of, index_of in kinds:
         batch: list[str] = []
-        for name in _unneeded(location.list(prefix_of(cluster_id)), index_of, horizon):
+        for name in _unneeded(location.list(prefix_of(timeline)), index_of, horizon):
             batch.append(name)
             if len(batch) == BATCH_SIZE:
                 location.delete(*batch)

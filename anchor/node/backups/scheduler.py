@@ -7,7 +7,7 @@ import math
 import time
 from datetime import UTC, datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 import gevent
 
@@ -15,12 +15,13 @@ from anchor.node.backups.assignment import BackupAssignment
 from anchor.node.backups.directory import BackupListing, list_backups
 from anchor.node.backups.failures import BackupFailures
 from anchor.node.backups.launcher import BackupError, BackupLauncher
+from anchor.node.backups.location_memory import LocationMemory
 from anchor.node.backups.remote_listing import list_remote_backups
 from anchor.node.backups.retention import MAX_CLOCK_SKEW_SECONDS
 from anchor.node.backups.task import Task
 from anchor.settings import ARCHIVE_PROTOCOL
 from anchor.storage import DiskFullError
-from anchor.storage.locations.backups import backup_name
+from anchor.storage.locations.backups import backup_name, short_id
 from anchor.storage.snapshots.store import STATE
 from anchor.system import aligned_timers
 
@@ -35,11 +36,22 @@ if TYPE_CHECKING:
 
 CHECK_SECONDS = 1.0  # interval between checks for a due backup
 LIST_INTERVAL_SECONDS = 60.0  # interval between directory listings
-# Each listing of S3 starts a process. The second interval applies while the listing fails.
-REMOTE_LIST_INTERVAL_SECONDS, REMOTE_RETRY_SECONDS = 300.0, 20.0
+REMOTE_LIST_INTERVAL_SECONDS = 300.0  # each listing of S3 starts a process, and is charged for
+LIST_RETRY_SECONDS = 20.0  # the interval while the listing fails
 LIST_TIMEOUT_SECONDS = 30.0  # timeout of one listing
 RETRY_SECONDS, MAX_RETRY_SECONDS = 60.0, 900.0
 COMMAND_TIMEOUT_SECONDS = 3600.0
+
+
+class ContinuousBackup(Protocol):
+    """See :class:`anchor.node.archive.archiver.Archiver`."""
+
+    failure: str
+
+    @property
+    def timeline_id(self) -> str: ...
+
+    def prepare_backup(self, index: int) -> str: ...
 
 
 class BackupScheduler:
@@ -54,7 +66,8 @@ class BackupScheduler:
     ) -> None:
         self.options = options = deps.backups
         self.failures = BackupFailures(deps.events, options.description)
-        self.is_outage_logged: Callable[[], bool] = lambda: False  # by continuous backup
+        self.location_memory = LocationMemory(deps.directory, options.address, self.failures)
+        self.archive: ContinuousBackup | None = None  # set by the node, if that is enabled
         self._snapshots = snapshots
         self._space = space
         self._deps = deps
@@ -72,6 +85,8 @@ class BackupScheduler:
         self._next_listing_at = self._retry_at = 0.0
         self._backoff_seconds = RETRY_SECONDS
         self._required_index = 0
+        self._is_requested = False
+        self._listed_timeline = ""
 
     @property
     def newest(self) -> BackupFile | None:
@@ -81,6 +96,24 @@ class BackupScheduler:
     @property
     def _cluster_id(self) -> str:
         return self._deps.directory.identity.cluster_id
+
+    @property
+    def _is_base(self) -> bool:
+        """Whether segments continue a backup. Entries before protocol 5 do not replay exactly."""
+        return self.archive is not None and self._deps.machine.limits_grace
+
+    @property
+    def _timeline(self) -> str:
+        return (self.archive and self.archive.timeline_id) or self._cluster_id
+
+    def take_soon(self) -> None:
+        """Take one backup, whatever the schedule and this node's rank."""
+        self._is_requested = True
+
+    def confirm_location(self) -> bool:
+        """Accept that the earlier backups are gone; return whether they were."""
+        self._retry_at = self._next_listing_at = 0.0
+        return self.location_memory.confirm()
 
     def require_backup(self, index: int) -> None:
         """Take a backup at once, whatever this node's rank, unless one includes entry ``index``.
@@ -100,6 +133,7 @@ class BackupScheduler:
 
     def _check(self) -> None:
         is_fresh = time.monotonic() >= self._next_listing_at
+        is_fresh |= self._listed_timeline not in {"", self._timeline}
         if is_fresh and not self._refresh_listing():
             return
         if self._due_job() is None:
@@ -125,7 +159,11 @@ class BackupScheduler:
 
     def _due_job(self) -> Callable[[], None] | None:
         """Return the job that this node should run now, if any."""
-        newest = self.newest
+        newest, archive = self.newest, self.archive
+        if self.location_memory.is_paused or (
+            archive and self._is_base and not archive.timeline_id
+        ):
+            return None
         # The first backup of an archive must follow its start, so the archiver asks for that one.
         awaits_archive = (
             self.options.continuous
@@ -133,7 +171,7 @@ class BackupScheduler:
             and not newest
         )
         is_scheduled = self._assignment.is_due(self._listing, time.time()) and not awaits_archive
-        if is_scheduled or self._is_required():
+        if is_scheduled or self._is_required() or self._is_requested:
             return self._take_backup
         if newest is not None and newest.command_pending and self.options.command:
             is_own = newest.node_id == self._deps.raft.id
@@ -150,29 +188,37 @@ class BackupScheduler:
         """List the location; return False if it is unreadable or read-only."""
         location = self.options.location
         assert location is not None  # noqa: S101 - ``run`` has checked it
+        timeline, started_at = self._timeline, time.monotonic()
+        if timeline != self._listed_timeline:
+            self._listed_timeline, self._listing = timeline, BackupListing()
         if isinstance(location, str):
+            is_urgent, seconds = self.options.continuous, REMOTE_LIST_INTERVAL_SECONDS
             listing = list_remote_backups(
-                location, self._cluster_id, self._deps.raft.id, is_urgent=self.options.continuous
+                location, timeline, self._deps.raft.id, is_urgent=is_urgent
             )
-            has_failed = isinstance(listing, str)
-            seconds = REMOTE_RETRY_SECONDS if has_failed else REMOTE_LIST_INTERVAL_SECONDS
         else:
-            listing, seconds = self._list_directory(location), LIST_INTERVAL_SECONDS
+            listing, seconds = self._list_directory(location, timeline), LIST_INTERVAL_SECONDS
+        if not isinstance(listing, str):
+            self.location_memory.observe(listing.holdings, started_at)
+        if isinstance(listing, str) or self.location_memory.is_paused:
+            is_confirmed = isinstance(listing, str) or "location" in self.failures.current
+            seconds = LIST_RETRY_SECONDS if is_confirmed else CHECK_SECONDS
         self._next_listing_at = time.monotonic() + min(seconds, self.options.interval_seconds)
         if isinstance(listing, str):
             if isinstance(location, str):
                 self._retry_at = max(self._retry_at, self._next_listing_at)
-            self.failures.record_failure("folder", listing, is_silent=self.is_outage_logged())
+            is_logged = bool(self.archive and self.archive.failure)
+            self.failures.record_failure("folder", listing, is_silent=is_logged)
             return False
         self._store_listing(listing)
         if self.failures.record_success("folder"):
             self._deps.events.emit("snapshot", f"{self.options.description} is usable again")
         return True
 
-    def _list_directory(self, directory: Path) -> BackupListing | str:
+    def _list_directory(self, directory: Path, timeline: str) -> BackupListing | str:
         """Return the listing, or the reason why there is none."""
         if self._pending_listing is None:
-            call = partial(_list_or_error, directory, self._cluster_id, self._deps.raft.id)
+            call = partial(_list_or_error, directory, timeline, self._deps.raft.id)
             self._pending_listing = gevent.get_hub().threadpool.spawn(call)
         self._pending_listing.wait(LIST_TIMEOUT_SECONDS)
         if not self._pending_listing.ready():
@@ -192,6 +238,14 @@ class BackupScheduler:
                 "count as the oldest and are deleted first. Check the clocks of all nodes"
             )
             self._deps.events.emit("snapshot", warning, logging.WARNING)
+        others = listing.other_clusters - {short_id(self._deps.directory.identity.succeeds)}
+        if others - earlier.other_clusters and not listing.holdings.names:
+            warning = (
+                f"{self.options.description} holds the data of another cluster "
+                f"({', '.join(sorted(others))}), and none of this one. If this node has lost its "
+                "disk, stop it and run 'snapshot restore' with --cluster-id"
+            )
+            self._deps.events.emit("snapshot", warning, logging.WARNING)
 
     # ----------------------------------------------------------------- running tasks
 
@@ -199,27 +253,30 @@ class BackupScheduler:
         """Take a backup, apply retention and run the post-backup command. Raises BackupError."""
         options = self.options
         started_at, now = time.monotonic(), datetime.now(UTC)
-        # Entries from before protocol 5 cannot be replayed exactly, so no segment may continue an
-        # earlier backup. Its name therefore has no position.
-        is_base = options.continuous and self._deps.machine.limits_grace
+        is_base, timeline = self._is_base, self._listed_timeline
         try:
             held = self._snapshots.take()
         except DiskFullError as error:
             raise BackupError("backup", str(error)) from None
         with held:
+            time_ms = math.ceil(time.time() * 1000) if is_base else 0
+            index = held.snapshot.metadata.last_included_index
+            if is_base and self.archive and self.archive.prepare_backup(index) != timeline:
+                return  # the listing, and so the backups to delete, are another timeline's
             encrypted = bool(options.recipients)
             task = Task(
                 str(options.location),
-                backup_name(self._cluster_id, self._deps.raft.id, now, encrypted=encrypted),
+                backup_name(timeline, self._deps.raft.id, now, encrypted=encrypted),
                 options.command,
                 COMMAND_TIMEOUT_SECONDS,
                 state=str(held.snapshot.path / STATE),
                 cluster_id=self._cluster_id,
+                timeline=timeline,
                 node_id=self._deps.raft.id,
                 created=now.strftime("%Y-%m-%dT%H:%M:%SZ"),
                 version=self._deps.version,
                 recipients=options.recipients,
-                time_ms=math.ceil(time.time() * 1000) if is_base else 0,
+                time_ms=time_ms,
                 data_directory=str(self._deps.directory.path),
                 reserve_bytes=2 * self._space.reserve_bytes,
                 leftovers=self._listing.leftovers,
@@ -231,12 +288,17 @@ class BackupScheduler:
                     held.release()
                 elif "made" in report:
                     self._on_backup_written(time.monotonic() - started_at, **report["made"])
+                elif report.get("retention"):
+                    self.failures.record_failure("retention", report["retention"])
+                elif "retention" in report:
+                    self.failures.record_success("retention")
 
             self._launcher.run(task, on_report, is_urgent=self._is_required())
         self.failures.record_success("command")
 
     def _on_backup_written(self, seconds: float, address: str, size_bytes: int, index: int) -> None:
         self.failures.record_success("backup")
+        self._is_requested = False
         message = f"backed up all data as of entry {index} to {address} in {seconds:.1f} s"
         self._deps.events.emit("snapshot", message, backup=address, size_bytes=size_bytes)
 
@@ -249,10 +311,10 @@ class BackupScheduler:
         self._deps.events.emit("snapshot", f"ran {options.command[0]} after {task.address}")
 
 
-def _list_or_error(directory: Path, cluster_id: str, node_id: str) -> BackupListing | str:
+def _list_or_error(directory: Path, timeline: str, node_id: str) -> BackupListing | str:
     """Return the reason for an error, because gevent's thread pool would print an exception."""
     try:
-        return list_backups(directory, cluster_id, node_id, time.time())
+        return list_backups(directory, timeline, node_id, time.time())
     except OSError as error:
         hint = "; create or mount it" if isinstance(error, FileNotFoundError) else ""
         return f"{error.strerror or error}{hint}"

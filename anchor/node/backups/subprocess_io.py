@@ -55,9 +55,11 @@ class ChildProcess:
     the event loop.
     """
 
-    def __init__(self, path: Path, line: bytes, *, is_urgent: bool = False) -> None:
+    def __init__(
+        self, path: Path, line: bytes, *, is_urgent: bool = False, niceness: int = PRIORITY
+    ) -> None:
         """An urgent child has this process's priority, so a busy machine does not starve it."""
-        priority = 0 if is_urgent else PRIORITY
+        priority = 0 if is_urgent else min(niceness, PRIORITY)
         arguments = ["-I", "-S", "-c", _PRELUDE, str(priority), str(path), *sys.path]
         child_stdin, self._input = os.pipe()
         self._output, child_stdout = os.pipe()

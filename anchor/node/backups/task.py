@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
+import signal
+import threading
 import time
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -32,6 +36,7 @@ class Task:
     command_timeout_seconds: float = 3600.0
     state: str = ""
     cluster_id: str = ""
+    timeline: str = ""  # in the names; the cluster's ID without continuous backup
     node_id: str = ""
     created: str = ""
     version: str = ""
@@ -68,6 +73,21 @@ class TaskError(Exception):
     def __init__(self, reason: str, output: str = "") -> None:
         super().__init__(reason)
         self.output = output
+
+
+def serve_parent() -> None:
+    """Make this process exit when its stdin closes, and the OOM killer prefer it to the node."""
+
+    def exit_on_eof() -> None:
+        while os.read(0, 1):
+            pass
+        os.kill(os.getpid(), signal.SIGTERM)
+
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    threading.Thread(target=exit_on_eof, daemon=True).start()
+    with contextlib.suppress(OSError):  # only Linux has it
+        Path("/proc/self/oom_score_adj").write_text("1000")
+    os.umask(0o077)  # a backup is as sensitive as the data directory
 
 
 class ProgressReporter:

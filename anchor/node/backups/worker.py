@@ -17,15 +17,17 @@ import time
 from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, cast
+from typing import IO, TYPE_CHECKING, Any
 
 from anchor.node.backups import retention, writing
 from anchor.node.backups.directory import marker_name
-from anchor.node.backups.task import REPORT_SECONDS, ProgressReporter, Task, TaskError
+from anchor.node.backups.task import REPORT_SECONDS, ProgressReporter, Task, TaskError, serve_parent
+from anchor.storage.archive.checksums import write_checksums
 from anchor.storage.backup.writer import Backup
 from anchor.storage.errors import StorageError
 from anchor.storage.locations import LocationError, age, open_location
 from anchor.storage.locations.backups import Position, backup_name
+from anchor.storage.locations.directory import DirectoryLocation
 from anchor.storage.log.stable import Identity
 from anchor.storage.state.database import RocksState
 from anchor.system import gc_tuning
@@ -35,7 +37,6 @@ if TYPE_CHECKING:
 
     from anchor.storage.backup.file_format import BackupHeader
     from anchor.storage.locations import Location
-    from anchor.storage.locations.s3 import S3Location
 
 OUTPUT_BYTES = 4096  # how much of the end of the command's output is kept
 
@@ -43,19 +44,16 @@ OUTPUT_BYTES = 4096  # how much of the end of the command's output is kept
 def run_task(task: Task, report: Callable[..., None]) -> None:
     """Run the task and report the result. File and command errors are reported, not raised."""
     progress = ProgressReporter(report)
-    step, retention_error = "backup", None
+    step = "backup"
     try:
         location = open_location(task.location)
         if task.state:
             task = create_backup(task, location, progress)
-            retention_error = delete_expired(task, location, progress)
+            report(retention=delete_expired(task, location, progress))
         step = "command"
         if task.command:
             run_command(task, progress)
-            location.delete(marker_name(task.name))
-        step = "backup"
-        if retention_error is not None:
-            raise retention_error
+            _record_command(task, location)
         report(done=True)
     except OSError as error:
         report(failed=step, reason=error.strerror or str(error), output=str(error.filename or ""))
@@ -72,7 +70,8 @@ def run_task(task: Task, report: Callable[..., None]) -> None:
 
 def create_backup(task: Task, location: Location, progress: ProgressReporter) -> Task:
     """Write, verify and report the backup; return the task with the backup's final name."""
-    location.delete(*task.leftovers)
+    with contextlib.suppress(LocationError):  # the credentials may not allow deletions
+        location.delete(*task.leftovers)
     with contextlib.ExitStack() as reading:
         backup = reading.enter_context(_opened_backup(task))
         if task.time_ms:
@@ -84,25 +83,29 @@ def create_backup(task: Task, location: Location, progress: ProgressReporter) ->
             progress.report(read=True)  # the node can release the snapshot
 
         chunks = age.encrypt(content(), task.recipients)
-        if task.is_remote:
-            size_bytes = writing.upload(task, cast("S3Location", location), chunks, progress)
+        if isinstance(location, DirectoryLocation):
+            size_bytes, checksum = writing.write_file(task, location, chunks, progress)
         else:
-            size_bytes = writing.write_file(task, chunks, progress)
+            size_bytes, checksum = writing.upload(task, location, chunks, progress)
     index = backup.header.last_included_index
+    if task.time_ms and task.recipients:
+        write_checksums(location, task.timeline, index + 1, {task.name: checksum.hex()})
     progress.report(made={"address": task.address, "size_bytes": size_bytes, "index": index})
     return task
 
 
-def delete_expired(task: Task, location: Location, progress: ProgressReporter) -> TaskError | None:
-    """Apply retention. A failure is returned, because the new backup is still valid."""
+def delete_expired(task: Task, location: Location, progress: ProgressReporter) -> str:
+    """Apply retention; return the reason if that fails. The new backup is valid all the same."""
     # After the clock was set back, the new backup can have the name of an old one.
     expired = [name for name in task.expired if name not in (task.name, marker_name(task.name))]
     try:
         location.delete(*expired)
-        retention.delete_unneeded_segments(location, task.cluster_id, task.node_id, progress)
-    except (LocationError, OSError) as error:
-        return TaskError("older backups cannot be removed", str(error))
-    return None
+        retention.delete_unneeded_segments(location, task.timeline, task.node_id, progress)
+    except LocationError as error:
+        return error.reason
+    except OSError as error:
+        return error.strerror or str(error)
+    return ""
 
 
 @contextlib.contextmanager
@@ -123,7 +126,7 @@ def _opened_backup(task: Task) -> Iterator[Backup]:
 def _name_with_position(task: Task, header: BackupHeader) -> str:
     position = Position(header.last_included_index, header.revision or 0, task.time_ms)
     started_at, encrypted = datetime.fromisoformat(task.created), bool(task.recipients)
-    return backup_name(task.cluster_id, task.node_id, started_at, position, encrypted=encrypted)
+    return backup_name(task.timeline, task.node_id, started_at, position, encrypted=encrypted)
 
 
 # --------------------------------------------------------------------- the command
@@ -161,6 +164,14 @@ def run_command(task: Task, progress: ProgressReporter) -> None:
     if code:
         outcome = f"exited with {code}" if code > 0 else f"was killed by signal {-code}"
         raise TaskError(f"{name} {outcome}", output.text())
+
+
+def _record_command(task: Task, location: Location) -> None:
+    """Record that the command has succeeded."""
+    try:
+        location.delete(marker_name(task.name))
+    except LocationError:
+        location.replace(marker_name(task.name), b"done\n")
 
 
 def _wait_for_exit(
@@ -201,29 +212,14 @@ class _OutputTail:
 def main() -> None:
     """Read a task from stdin and run it."""
     gc_tuning.raise_threshold()
-    signal.signal(signal.SIGTERM, signal.SIG_DFL)
     fields = json.loads(sys.stdin.buffer.readline())
-    threading.Thread(target=_exit_on_stdin_eof, daemon=True).start()
-    raise_oom_score()
-    os.umask(0o077)  # a backup is as sensitive as the data directory
+    serve_parent()
 
     def report(**values: Any) -> None:  # noqa: ANN401 - JSON
         sys.stdout.write(f"{json.dumps(values)}\n")
         sys.stdout.flush()
 
     run_task(Task(**fields), report)
-
-
-def raise_oom_score() -> None:
-    """Make the OOM killer choose this process before the node."""
-    with contextlib.suppress(OSError):  # only Linux has it
-        Path("/proc/self/oom_score_adj").write_text("1000")
-
-
-def _exit_on_stdin_eof() -> None:
-    while os.read(0, 1):
-        pass
-    os.kill(os.getpid(), signal.SIGTERM)
 
 
 if __name__ == "__main__":

@@ -17,14 +17,16 @@ from typing import IO, TYPE_CHECKING
 from anchor.node.backups.directory import marker_name
 from anchor.node.backups.task import CpuLimiter, ProgressReporter, TaskError
 from anchor.storage.locations import LocationError
-from anchor.system.fsync import atomic_write, sync
+from anchor.storage.locations.directory import sync_location
+from anchor.system.fsync import sync
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
     from typing import BinaryIO
 
     from anchor.node.backups.task import Task
-    from anchor.storage.locations.s3 import S3Location
+    from anchor.storage.locations import Location
+    from anchor.storage.locations.directory import DirectoryLocation
 
 WRITEBACK_BYTES = 1 << 20
 """Bytes per writeback.
@@ -35,53 +37,70 @@ fsyncs wait for each other.
 RENEWAL_SECONDS = 60.0  # how often an upload shows other nodes that it makes progress
 
 
-def write_file(task: Task, chunks: Iterable[bytes], progress: ProgressReporter) -> int:
-    """Write the backup to a directory and return its size. Raises OSError or TaskError."""
-    with atomic_write(task.path) as file:
-        written = _copy(chunks, file, task, progress)
-        verify(Path(file.name), written, progress)
+def write_file(
+    task: Task, location: DirectoryLocation, chunks: Iterable[bytes], progress: ProgressReporter
+) -> tuple[int, bytes]:
+    """Write the backup to a directory; return its size and SHA-256. Raises OSError or TaskError.
+
+    The file is closed before it is read back, because a FUSE mount stores it only then.
+    """
+    partial = task.path.with_name(_partial_name(task.name))
+    try:
+        with os.fdopen(location.create_file(partial), "wb") as file:
+            written = _copy(chunks, file, task, progress)
+        verify(partial, written, progress)
         if task.command:
-            Path(task.location, marker_name(task.name)).touch()
-    return task.path.stat().st_size
+            location.replace(marker_name(task.name), b"")
+        partial.replace(task.path)
+        sync_location(location.path)
+    finally:
+        partial.unlink(missing_ok=True)
+    return task.path.stat().st_size, written
 
 
 def upload(
-    task: Task, location: S3Location, chunks: Iterable[bytes], progress: ProgressReporter
-) -> int:
-    """Write the backup to S3 and return its size. Raises LocationError or TaskError."""
+    task: Task, location: Location, chunks: Iterable[bytes], progress: ProgressReporter
+) -> tuple[int, bytes]:
+    """Write the backup to S3; return its size and SHA-256. Raises LocationError or TaskError."""
     written, actual, size_bytes = sha256(), sha256(), 0
     with _announced(location, task.name) as renew:
         if task.command:
-            location.touch(marker_name(task.name))
-        if not location.create(task.name, _paced(chunks, written.update, progress, renew)):
-            raise TaskError("a backup with the same name exists; check the clock", task.name)
+            location.replace(marker_name(task.name), b"")
+        is_new = location.create(task.name, _paced(chunks, written.update, progress, renew))
         try:
             for chunk in _paced(location.read(task.name), actual.update, progress, renew):
                 size_bytes += len(chunk)
-            _compare(actual.digest(), written.digest())
+            if is_new:
+                _compare(actual.digest(), written.digest())
         except (LocationError, TaskError):
             with contextlib.suppress(LocationError):
-                location.delete(task.name)
+                location.delete(*[task.name] * is_new)
             raise
-    return size_bytes
+    if actual.digest() != written.digest():  # an equal one is from a request that was repeated
+        raise TaskError("a backup with the same name exists; check the clock", task.name)
+    return size_bytes, written.digest()
+
+
+def _partial_name(name: str) -> str:
+    return f".{name}.{os.getpid()}.part"
 
 
 @contextlib.contextmanager
-def _announced(location: S3Location, name: str) -> Iterator[Callable[[], None]]:
+def _announced(location: Location, name: str) -> Iterator[Callable[[], None]]:
     """Keep an empty object that stands for the partial file, since an upload is not listed.
 
     Other nodes then wait for this backup, and keep the segments that it needs. Yields a function
     that renews the object's time when that is due.
     """
-    partial, renewed_at = f".{name}.{os.getpid()}.part", time.monotonic()
+    partial, renewed_at = _partial_name(name), time.monotonic()
 
     def renew() -> None:
         nonlocal renewed_at
         if time.monotonic() >= renewed_at + RENEWAL_SECONDS:
             renewed_at = time.monotonic()
-            location.touch(partial)
+            location.replace(partial, b"")
 
-    location.touch(partial)
+    location.replace(partial, b"")
     try:
         yield renew
     finally:

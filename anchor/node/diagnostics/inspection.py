@@ -97,10 +97,13 @@ class Inspection:
         topic: str,
         parameters: Mapping[str, object] | None = None,
         timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS,
+        *,
+        only: str = "",
     ) -> list[Report]:
         """Return the report of every member and of this node, ordered by id. Blocks the greenlet.
 
-        The timeout applies to the other members. No member's failure raises an exception.
+        The timeout applies to the other members. No member's failure raises an exception. ``only``
+        names a single member to ask.
         """
         request = InspectRequest(topic, json.dumps(parameters or {}).encode())
         member_ids = sorted({*self._raft.configuration.members, self._raft.id})
@@ -112,6 +115,7 @@ class Inspection:
         calls = [
             gevent.spawn(self._report_of, member_id, slots, request, timeout_seconds)
             for member_id, slots in self._slots[topic].items()
+            if only in {"", member_id}
         ]
         return [call.get() for call in calls]
 

@@ -180,7 +180,7 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
         _gauge("backup_interval_seconds", "The configured interval between backups."),
         _gauge(
             "backup_failing",
-            "1 if the last attempt of the step (folder, backup or command) failed.",
+            "1 if the step (folder, backup, command, retention or location) is failing.",
             "step",
         ),
         _gauge(
@@ -198,6 +198,13 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
         _gauge("archive_failing", "1 from a failed upload until the archive has caught up."),
         _counter("archive_uploaded_bytes_total", "Size of the segments that this node uploaded."),
         _counter("archive_gaps_total", "Gaps in the archive that this node recorded."),
+        _gauge(
+            "archive_restore_timestamp_seconds",
+            "Unix time of the last restore check that passed, by method (restore or checksums).",
+            "method",
+        ),
+        _gauge("archive_restore_interval_seconds", "The interval of that check; 0 if it is off."),
+        _gauge("archive_restore_failing", "1 if the last restore check failed."),
     ),
     "HTTP": (
         _counter(

@@ -13,6 +13,7 @@ from anchor.node.monitoring.health import run_checks
 from anchor.node.monitoring.histograms import Histogram
 from anchor.raft import Role
 from anchor.settings import VERSION
+from anchor.storage.archive.timelines import Marker
 from anchor.system.quorum import count_quorum, parse_witness
 from anchor.transport.rpc.connection import TRAFFIC
 
@@ -180,3 +181,13 @@ def _archive(node: NodeView) -> Iterator[Family]:
         yield family("archive_failing", bool(archiver.failure))
         yield family("archive_uploaded_bytes_total", archiver.uploaded_bytes)
         yield family("archive_gaps_total", archiver.recorded_gaps)
+        marker = archiver.timeline.marker or Marker()
+        passed = {
+            "restore": 0.0,
+            "checksums": 0.0,
+            marker.passed_method or "restore": marker.passed_ms / 1000,
+        }
+        interval_seconds = node.backups.options.verify_interval_seconds
+        yield family("archive_restore_timestamp_seconds", passed)
+        yield family("archive_restore_interval_seconds", interval_seconds)
+        yield family("archive_restore_failing", bool(interval_seconds and marker.check_failure))

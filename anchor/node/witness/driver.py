@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.node.witness.slot import StoreSlot
+    from anchor.node.witness.stores import Stored
     from anchor.node.work_loop import WorkLoop
     from anchor.raft import WitnessRequest
 
@@ -32,6 +34,23 @@ class WitnessDriver:
         self._stores = stores
         self._on_response = on_response
         self._requests = Pool(MAX_REQUESTS)
+        self._read_seconds: deque[float] = deque(maxlen=3)
+        self._location = ""  # that those reads went to
+
+    @property
+    def latency_seconds(self) -> float | None:
+        """The fastest of the last reads; None until there are two. One may be slow by chance."""
+        return round(min(self._read_seconds), 3) if len(self._read_seconds) > 1 else None
+
+    def read(self, location: str) -> Stored | None:
+        """Read the record and measure that. Blocks this greenlet, and raises WitnessError."""
+        store = self._stores.at(location)
+        stored = store.read()
+        if location != self._location:
+            self._location = location
+            self._read_seconds.clear()
+        self._read_seconds.append(store.last_seconds)
+        return stored
 
     def access(self, request: WitnessRequest) -> None:
         """Start a request. Never switches greenlets. The core times out one that is dropped."""
@@ -59,9 +78,12 @@ class WitnessDriver:
 
     def _call_store(self, request: WitnessRequest) -> Callable[[], None]:
         """Block until the store responds, and return the call that tells the core."""
-        store, core = self._stores.at(request.witness.location), self._raft.witness
+        location, core = request.witness.location, self._raft.witness
+        if self._loop.is_dead:  # a swap must not replace the record that has stopped this node
+            raise WitnessError("the node is stopping")
         if request.data is not None:
+            store = self._stores.at(location)
             return partial(core.on_swapped, request.number, store.swap(request.tag, request.data))
-        if (stored := store.read()) is None:
+        if (stored := self.read(location)) is None:
             return partial(core.on_read, request.number, None, "")
         return partial(core.on_read, request.number, stored.data, stored.tag)

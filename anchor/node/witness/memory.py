@@ -49,6 +49,11 @@ class WitnessMemory:
             self.seen = seen
             self._changed.set()
 
+    def store_now(self, seen: Seen) -> None:
+        """Store this before the node stops. Blocks the event loop."""
+        self.seen = seen
+        self._write(seen)
+
     def run(self) -> None:
         """Store each update, forever."""
         has_failed = False

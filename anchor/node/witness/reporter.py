@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from anchor.node.witness.status import holders_of, is_current, waiting_reason
 from anchor.raft import WitnessState
-from anchor.system.quorum import WITNESS_ADVICE
+from anchor.system.quorum import WITNESS_ADVICE, WitnessStatus
 
 if TYPE_CHECKING:
     from anchor.node.events import Events
@@ -26,7 +26,10 @@ UNTRUSTED = {
 class WitnessReporter:
     """Compares the core's state with the one that was last reported."""
 
-    def __init__(self, raft: Raft, events: Events, flag_location: str) -> None:
+    def __init__(self, raft: Raft, events: Events, flag_location: str, lost_advice: str) -> None:
+        """``lost_advice`` says what to do if the node that this one waits for is lost."""
+        self._lost_advice = lost_advice
+        self._was_slow = False
         self._raft = raft
         self._events = events
         self._flag_location = flag_location
@@ -36,7 +39,7 @@ class WitnessReporter:
         self._waiting_reason = ""
         self._compared_location = flag_location
 
-    def poll(self) -> None:
+    def poll(self, latency_seconds: float | None = None) -> None:
         """Report what has changed since the last call. Never switches greenlets."""
         self._report_configuration()
         self._report_ignored_flag()
@@ -44,6 +47,10 @@ class WitnessReporter:
             self._report_state(self._witness.location)
         self._report_holders()
         self._report_waiting()
+        slowness = WitnessStatus(latency_seconds=latency_seconds or 0.0).slowness
+        if slowness and not self._was_slow:
+            self._emit(slowness, logging.WARNING, "slow")
+        self._was_slow = bool(slowness)
 
     def _report_configuration(self) -> None:
         before, witness = self._witness, self._raft.configuration.witness
@@ -105,8 +112,7 @@ class WitnessReporter:
         reason = waiting_reason(self._raft)
         if reason and reason != self._waiting_reason:
             message = (
-                f"{reason}; start that node. If its data is lost for good, stop this node and run "
-                "'recover', which gives up those writes (see 'help witness')"
+                f"{reason}; start that node. If its data is lost for good, {self._lost_advice}"
             )
             self._emit(message, logging.WARNING, "waiting")
         if reason or self._raft.leader_id is not None:

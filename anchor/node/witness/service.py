@@ -20,11 +20,13 @@ from anchor.node.membership.coordinator import call_leader
 from anchor.node.membership.membership import FORWARDED_TIMEOUT_SHARE
 from anchor.node.witness.changes import WitnessChanges, check_protocol, pending_location
 from anchor.node.witness.driver import WitnessDriver
+from anchor.node.witness.lost_writes import reason_to_stop
 from anchor.node.witness.memory import Seen, WitnessMemory
 from anchor.node.witness.reporter import WitnessReporter
 from anchor.node.witness.slot import StoreSlot
-from anchor.node.witness.status import witness_status
-from anchor.node.witness.vetting import Vetting
+from anchor.node.witness.status import lost_survivor_advice, witness_status
+from anchor.node.witness.stores import WitnessError
+from anchor.node.witness.vetting import Vetting, record_in
 from anchor.raft import WitnessRecord, WitnessState
 from anchor.replica.errors import (
     CHANGE_IN_PROGRESS,
@@ -34,6 +36,7 @@ from anchor.replica.errors import (
     NodeError,
     NoLeader,
 )
+from anchor.storage import StorageError
 from anchor.system import aligned_timers
 from anchor.system.quorum import PENDING
 from anchor.transport import AdminRequest, AdminResponse
@@ -66,11 +69,14 @@ class WitnessService:
         coordinator: ChangeCoordinator,
         inspection: Inspection,
     ) -> None:
+        self._loop = loop
         self._deps = deps
         self._raft = deps.raft
         self._coordinator = coordinator
         self._memory = WitnessMemory(deps.directory.path, deps.events)
-        self._reporter = WitnessReporter(deps.raft, deps.events, deps.witness_location)
+        self._reporter = WitnessReporter(
+            deps.raft, deps.events, deps.witness_location, lost_survivor_advice(deps.backups)
+        )
         # A change has a store of its own, so that its probe does not delay a failover.
         self._slots = (for_core, for_changes) = StoreSlot(deps), StoreSlot(deps)
         self.driver = WitnessDriver(loop, for_core, self._observe)
@@ -104,6 +110,18 @@ class WitnessService:
                 if core.record is None or record.version > core.record.version:
                     core.remember(record)  # ignores the record of another witness
 
+    def check_own_writes(self) -> None:
+        """Raise StorageError if the record shows that this node lost writes. It must not vote."""
+        record, witness = self._raft.witness.record, self._raft.configuration.witness
+        if not (reason := reason_to_stop(self._deps, record)) and witness is not None:
+            with suppress(WitnessError):  # ``_observe`` checks the record once it can be read
+                record = record_in(self.driver.read(witness.location))
+            reason = reason_to_stop(self._deps, record)
+        if reason and record is not None:
+            self._memory.store_now(Seen(record, is_rolled_back=False))
+            self.stop()
+            raise StorageError(reason)
+
     def configuration_changed(self) -> None:
         """Tell the core what this node saw before it was restarted.
 
@@ -114,7 +132,9 @@ class WitnessService:
 
     def status(self) -> dict[str, object] | None:
         """Return the ``witness`` field of ``/status``, or None if there is no witness."""
-        return witness_status(self._raft, self._pending, self._pending_error)
+        return witness_status(
+            self._raft, self._pending, self._pending_error, self.driver.latency_seconds
+        )
 
     # ----------------------------------------------------------------- changes
 
@@ -163,7 +183,10 @@ class WitnessService:
         core = self._raft.witness
         if core.record is not None:
             self._memory.update(Seen(core.record, core.state is WitnessState.ROLLED_BACK))
-        self._reporter.poll()
+            if not self._loop.is_dead and (reason := reason_to_stop(self._deps, core.record)):
+                self._memory.store_now(Seen(core.record, is_rolled_back=False))
+                self._loop.die(reason)
+        self._reporter.poll(self.driver.latency_seconds)
 
     def _add_pending(self) -> None:
         """Keep trying to add the pending witness, and report each kind of failure once."""

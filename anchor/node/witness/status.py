@@ -10,11 +10,15 @@ from anchor.system.quorum import PENDING
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from anchor.node.backups.options import BackupOptions
     from anchor.raft import Raft
 
 
 def witness_status(
-    raft: Raft, pending_location: str = "", pending_error: str = ""
+    raft: Raft,
+    pending_location: str = "",
+    pending_error: str = "",
+    latency_seconds: float | None = None,
 ) -> dict[str, object] | None:
     """Return this node's view of the witness, or None if the cluster has and expects none."""
     configuration = raft.configuration
@@ -32,6 +36,7 @@ def witness_status(
         "waiting_for": list(raft.witness.awaited),
         "version": None if record is None else record.version,
         "term": None if record is None else record.term,
+        "latency_seconds": latency_seconds,
     }
 
 
@@ -47,6 +52,7 @@ def _pending_status(location: str, error: str) -> dict[str, object]:
         "waiting_for": [],
         "version": None,
         "term": None,
+        "latency_seconds": None,
     }
 
 
@@ -71,6 +77,17 @@ def waiting_reason(raft: Raft) -> str:
         return ""
     verb = "has" if len(awaited) == 1 else "have"
     return f"waiting for {name_nodes(awaited, 'or')}, which {verb} writes that this node lacks"
+
+
+def lost_survivor_advice(backups: BackupOptions) -> str:
+    """Return what to do if the only disk with the latest writes is lost."""
+    advice = "stop this node and run 'recover', which gives up those writes (see 'help witness')"
+    if not backups.continuous:
+        return advice
+    return (
+        f"restore the archive with 'snapshot restore {backups.location}', which has the writes of "
+        f"all but the last seconds. Only if that fails, {advice}"
+    )
 
 
 def leaderless_reason(raft: Raft) -> str:

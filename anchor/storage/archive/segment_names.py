@@ -2,8 +2,8 @@
 
 ::
 
-    segments/CLUSTER/000000/123/0000001234567-1234001-r900-1500-t1772357399000-1772357402000.segment
-    gaps/CLUSTER/0000001200000.gap
+    segments/TIMELINE/000000/123/0000001234567-1234001-r900-1500-t1772357399000-1772357402000.segment
+    gaps/TIMELINE/0000001200000.gap
 
 A segment's name has its last and first log index, its revisions and its times. The last index comes
 first, so a listing that starts at ``segments_after(cluster, n)`` holds exactly the segments with an
@@ -19,7 +19,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from anchor.storage.locations.backups import CLUSTER_PREFIX_LENGTH
+from anchor.storage.locations.backups import short_id
 
 _SEGMENT = re.compile(
     r"segments/(\w+)/\d{6}/\d{3}/(\d{13})-(\d{1,13})-r(\d{1,20})-(min)?(\d{1,20})"
@@ -40,7 +40,7 @@ class SegmentName:
     The times are the lowest and highest Unix time in the entries, or 0 if no entry has a time.
     """
 
-    cluster: str  # the first characters of the cluster id
+    cluster: str  # the short ID of the timeline
     last_index: int
     first_index: int
     start_revision: int
@@ -69,29 +69,29 @@ def parse_segment_name(name: str) -> SegmentName | None:
     return parsed if 0 < first <= last and str(parsed) == name else None
 
 
-def segment_prefix(cluster_id: str) -> str:
-    """Return the prefix of the names of a cluster's segments."""
-    return f"segments/{cluster_id[:CLUSTER_PREFIX_LENGTH]}/"
+def segment_prefix(timeline: str) -> str:
+    """Return the prefix of the names of a timeline's segments."""
+    return f"segments/{short_id(timeline)}/"
 
 
-def segments_after(cluster_id: str, index: int) -> str:
+def segments_after(timeline: str, index: int) -> str:
     """Return the name after which a listing has only segments with an entry beyond ``index``."""
-    return _position(cluster_id, index + 1)
+    return _position(timeline, index + 1)
 
 
-def _position(cluster_id: str, last_index: int) -> str:
+def _position(timeline: str, last_index: int) -> str:
     digits = f"{last_index:013}"
-    return f"{segment_prefix(cluster_id)}{digits[:6]}/{digits[6:9]}/{digits}"
+    return f"{segment_prefix(timeline)}{digits[:6]}/{digits[6:9]}/{digits}"
 
 
-def gap_prefix(cluster_id: str) -> str:
-    """Return the prefix of the names of a cluster's gap records."""
-    return f"gaps/{cluster_id[:CLUSTER_PREFIX_LENGTH]}/"
+def gap_prefix(timeline: str) -> str:
+    """Return the prefix of the names of a timeline's gap records."""
+    return f"gaps/{short_id(timeline)}/"
 
 
-def gap_name(cluster_id: str, last_index: int) -> str:
+def gap_name(timeline: str, last_index: int) -> str:
     """Return the name of the record of a gap that ends with this entry."""
-    return f"{gap_prefix(cluster_id)}{last_index:013}.gap"
+    return f"{gap_prefix(timeline)}{last_index:013}.gap"
 
 
 def parse_gap_name(name: str) -> int | None:

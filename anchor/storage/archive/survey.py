@@ -1,4 +1,4 @@
-"""Finds out from listings how far an archive reaches, so that a node can continue it.
+"""Finds out from listings how far a timeline reaches, so that a node can continue it.
 
 The *head* is the last entry that follows without a hole from the last known head or, failing that,
 from the start of the node's log. A listing begins there, so its cost does not depend on the size of
@@ -6,12 +6,12 @@ the archive. It includes the segment that holds the known head, and so shows whe
 exists.
 
 The head passes a recorded gap only if this node cannot fill it. It always passes the entries before
-the oldest backup, which no restore needs.
+the oldest backup, which no restore needs. Old objects may expire at any time, so the head also
+passes a hole that was once archived and that a later backup has made unnecessary.
 """
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from contextlib import closing
 from typing import TYPE_CHECKING, NamedTuple
@@ -25,14 +25,12 @@ from anchor.storage.archive.segment_names import (
     segments_after,
 )
 from anchor.storage.archive.segments import GapRecord
-from anchor.storage.locations.backups import list_full_backups
+from anchor.storage.archive.timelines import Marker, cluster_of, number_of, read_marker
+from anchor.storage.locations.backups import Holdings, backups_in, holdings_in, short_id
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from anchor.storage.locations import Location
 
-REFRESH_SECONDS = 10.0  # how long the listings of backups and gap records are reused
 MAX_SEGMENTS_AFTER_HOLE = 1000  # a long segment that spans a hole sorts after shorter ones
 
 
@@ -44,90 +42,103 @@ class Head(NamedTuple):
     is_exact: bool = True
 
 
+NO_HEAD = Head(0, 0)
+
+
 class Survey(NamedTuple):
-    """The state of an archive. ``gap_index`` is the end of its newest gap, or its start."""
+    """The state of a timeline. ``head`` is ``NO_HEAD`` unless it has a backup or a gap record."""
 
-    head: Head
-    gap_index: int
-    gap_node_id: str  # the node that recorded it
-    needs_backup: bool  # whether no full backup has closed it yet
+    head: Head = NO_HEAD
+    gap_index: int = 0  # the end of its newest gap, or its start
+    gap_node_id: str = ""  # the node that recorded it
+    needs_backup: bool = True  # whether no full backup has closed it yet
+    # The newest objects, which show whose history this is.
+    last_segment: str = ""
+    last_start: Head = NO_HEAD  # the newest backup or gap
+    marker: Marker | None = None
+    # These two are about all timelines of the cluster.
+    last_timeline: int = 1
+    holdings: Holdings = Holdings()
 
 
-class Surveyor:
-    """Surveys the archive of one cluster. Calls block, and raise LocationError."""
+def survey(location: Location, timeline: str, known_index: int, dropped_index: int) -> Survey:
+    """Return the state of a timeline. Blocks, and raises LocationError.
 
-    def __init__(
-        self, location: Location, cluster_id: str, clock: Callable[[], float] = time.monotonic
-    ) -> None:
+    ``known_index`` is the last known head, or 0. The node has the entries after ``dropped_index``,
+    and cannot continue from an earlier head.
+    """
+    objects = [*location.list("anchor-")]
+    in_cluster = [*backups_in(objects, cluster_of(timeline))]
+    positions = (each.position for each in in_cluster if each.cluster == short_id(timeline))
+    backups = sorted(Head(each.index, each.revision) for each in positions if each)
+    gap, gap_node_id = _newest_gap(location, timeline)
+    segments = _Segments(location, timeline)
+    last_start = max([gap, *backups])
+    is_needed = known_index > last_start.log_index
+    head = segments.follow(known_index, is_needed=is_needed) if known_index else None
+    if head is None and 0 < known_index == last_start.log_index:  # no segment follows it yet
+        head = last_start
+    if head is None or head.log_index < dropped_index:
+        head = segments.follow(dropped_index) or head
+    for oldest in backups[:1]:
+        if oldest.log_index >= dropped_index and (head is None or head < oldest):
+            head = segments.follow(oldest.log_index) or oldest
+    # The marker is written before the objects that it covers, so it is read after them.
+    marker = read_marker(location, timeline)
+    if head is None or head.log_index < dropped_index:
+        passed_index = max(dropped_index, known_index, marker.quiet_index if marker else 0)
+        start = max([gap, *(each for each in backups if each.log_index <= passed_index)])
+        if head is None or head < start:
+            head = segments.follow(start.log_index) or start
+    return Survey(
+        NO_HEAD if last_start == NO_HEAD else head,
+        gap.log_index,
+        gap_node_id,
+        not backups or backups[-1].log_index < gap.log_index,
+        segments.last_name,
+        last_start,
+        marker,
+        max([1, *(number_of(each.cluster) for each in in_cluster)]),
+        holdings_in(location, objects, cluster_of(timeline)),
+    )
+
+
+class _Segments:
+    """Lists a timeline's segments, and keeps the last name that it has seen."""
+
+    def __init__(self, location: Location, timeline: str) -> None:
         self._location = location
-        self._cluster_id = cluster_id
-        self._clock = clock
-        self._backups: list[Head] = []  # by index
-        self._refresh_at = 0.0
-        self.gap: tuple[int, GapRecord] | None = None  # the newest one, with its index
+        self._timeline = timeline
+        self.last_name = ""
 
-    def survey(self, known_index: int, dropped_index: int) -> Survey | None:
-        """Return the state of the archive, or None if the location has none.
+    def follow(self, index: int, *, is_needed: bool = False) -> Head | None:
+        """Return the end of the segments that continue from this entry; None if none touches it.
 
-        ``known_index`` is the last known head, or 0. The node has the entries after
-        ``dropped_index``, and cannot continue from an earlier head.
+        With ``is_needed``, a segment must have the entry itself.
         """
-        head = self._follow(known_index) if known_index else None
-        is_usable = head is not None and head.log_index >= dropped_index
-        if not is_usable or self._needs_backup or self._clock() >= self._refresh_at:
-            self._refresh()
-        if self.gap is None:
-            return None
-        gap_index, record = self.gap
-        if not is_usable:
-            head = self._follow(dropped_index) or head
-        for oldest in self._backups[:1]:
-            if oldest.log_index >= dropped_index and (head is None or head < oldest):
-                head = self._follow(oldest.log_index) or oldest
-        if head is None or head.log_index < dropped_index:
-            earlier = (backup for backup in self._backups if backup.log_index <= dropped_index)
-            start = max([Head(gap_index, record.revision, record.revision > 0), *earlier])
-            if head is None or head < start:
-                head = self._follow(start.log_index) or start
-        return Survey(head, gap_index, record.node_id, self._needs_backup)
-
-    def forget(self) -> None:
-        """Make the next survey list the backups and gap records again."""
-        self._refresh_at = 0.0
-
-    @property
-    def _needs_backup(self) -> bool:
-        return self.gap is None or not self._backups or self._backups[-1].log_index < self.gap[0]
-
-    def _follow(self, index: int) -> Head | None:
-        """Return the end of the segments that continue from this entry; None if none touches it."""
         head, skipped = None, 0
-        start_after = segments_after(self._cluster_id, index - 1)
-        with closing(self._location.list(segment_prefix(self._cluster_id), start_after)) as listing:
-            for name in filter(None, (parse_segment_name(each.name) for each in listing)):
-                if name.first_index <= index + 1:
+        start_after = segments_after(self._timeline, index - 1)
+        with closing(self._location.list(segment_prefix(self._timeline), start_after)) as listing:
+            for stored in listing:
+                if (name := parse_segment_name(stored.name)) is None:
+                    continue
+                self.last_name = max(self.last_name, stored.name)
+                if name.first_index <= index + (head is not None or not is_needed):
                     index, skipped = name.last_index, 0
                     head = Head(index, name.end_revision, name.is_exact)
                 elif (skipped := skipped + 1) == MAX_SEGMENTS_AFTER_HOLE:
                     break
         return head
 
-    def _refresh(self) -> None:
-        positions = (each.position for each in list_full_backups(self._location, self._cluster_id))
-        self._backups = sorted(Head(each.index, each.revision) for each in positions if each)
-        gaps = (
-            parse_gap_name(each.name) for each in self._location.list(gap_prefix(self._cluster_id))
-        )
-        newest = deque(filter(None, gaps), maxlen=1)
-        if not newest:
-            self.gap = None
-        elif self.gap is None or self.gap[0] != newest[0]:
-            self.gap = newest[0], self._read_gap(newest[0])
-        self._refresh_at = self._clock() + REFRESH_SECONDS
 
-    def _read_gap(self, index: int) -> GapRecord:
-        with closing(self._location.read(gap_name(self._cluster_id, index))) as chunks:
+def _newest_gap(location: Location, timeline: str) -> tuple[Head, str]:
+    """Return the end of the newest gap, and the node that recorded it."""
+    indexes = (parse_gap_name(each.name) for each in location.list(gap_prefix(timeline)))
+    for index in deque(filter(None, indexes), maxlen=1):
+        with closing(location.read(gap_name(timeline, index))) as chunks:
             try:
-                return GapRecord.decode(next(chunks, b""))
+                record = GapRecord.decode(next(chunks, b""))
             except ValueError:  # the name alone says where the segments resume
-                return GapRecord("the record is corrupt", "", "")
+                return Head(index, 0, is_exact=False), ""
+        return Head(index, record.revision, record.revision > 0), record.node_id
+    return NO_HEAD, ""

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import time
+from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm import decode_batch
 from anchor.fsm.mvcc.clock_runs import MAX_CLAMPED_US, to_ms
 from anchor.raft import Entry, EntryKind
+from anchor.storage.archive.checksums import write_checksums
 from anchor.storage.archive.segment_names import SegmentName, gap_name
 from anchor.storage.archive.segments import Segment, encode_segment
+from anchor.storage.archive.timelines import cluster_of
 from anchor.storage.locations import age
-from anchor.storage.locations.backups import CLUSTER_PREFIX_LENGTH
+from anchor.storage.locations.backups import short_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -32,20 +35,21 @@ class _Run(NamedTuple):
 
 
 class ArchiveWriter:
-    """Adds to the archive of one cluster. Calls block, and raise LocationError."""
+    """Adds to one timeline. Calls block, and raise LocationError."""
 
     def __init__(
         self,
         location: Location,
-        cluster_id: str,
+        timeline: str,
         recipients: Sequence[str] = (),
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._location = location
-        self._cluster_id = cluster_id
+        self.timeline = timeline
         self._recipients = recipients
         self._clock = clock
         self._compress_at = clock()  # when the bytes compressed so far are within the rate again
+        self._checksums: dict[SegmentName, str] = {}  # of encrypted segments, until they are stored
 
     def write_entries(
         self, entries: Sequence[Entry], start_revision: int, end_revision: int, digest: bytes
@@ -59,7 +63,7 @@ class ArchiveWriter:
         for run in _split_at_backward_jumps(entries):
             is_last = run.entries[-1] is entries[-1]
             name = SegmentName(
-                self._cluster_id[:CLUSTER_PREFIX_LENGTH],
+                short_id(self.timeline),
                 last_index=run.entries[-1].index,
                 first_index=run.entries[0].index,
                 start_revision=start_revision,
@@ -69,11 +73,22 @@ class ArchiveWriter:
                 is_encrypted=bool(self._recipients),
                 is_exact=is_last and bool(digest),
             )
-            segment = Segment(name, self._cluster_id, digest if is_last else b"", run.entries)
+            segment = Segment(
+                name, cluster_of(self.timeline), digest if is_last else b"", run.entries
+            )
             content = encode_segment(segment, compress=self._may_compress(run.entries))
-            self._location.create(str(name), age.encrypt([content], self._recipients))
+            stored = b"".join(age.encrypt([content], self._recipients))
+            if self._location.create(str(name), [stored]) and name.is_encrypted:
+                self._checksums[name] = sha256(stored).hexdigest()
             size_bytes += len(content)
         return size_bytes
+
+    def flush_checksums(self) -> None:
+        """Store the checksums of the encrypted segments since the last call, as one object."""
+        if self._checksums:
+            by_name = {str(name): checksum for name, checksum in self._checksums.items()}
+            write_checksums(self._location, self.timeline, max(self._checksums).last_index, by_name)
+            self._checksums.clear()
 
     def _may_compress(self, entries: Sequence[Entry]) -> bool:
         now = self._clock()
@@ -85,14 +100,18 @@ class ArchiveWriter:
 
     def write_gap(self, last_index: int, record: GapRecord) -> None:
         """Record a gap, unless it has a record already."""
-        self._location.create(gap_name(self._cluster_id, last_index), [record.encode()])
+        self._location.create(gap_name(self.timeline, last_index), [record.encode()])
+
+
+def time_of(entry: Entry) -> int:
+    """Return the Unix time of an entry in microseconds, or 0 if it has none."""
+    return decode_batch(entry.payload).wall_us if entry.kind is EntryKind.COMMAND else 0
 
 
 def _split_at_backward_jumps(entries: Sequence[Entry]) -> Iterator[_Run]:
     start = earliest_us = latest_us = 0
     for position, entry in enumerate(entries):
-        time_us = decode_batch(entry.payload).wall_us if entry.kind is EntryKind.COMMAND else 0
-        if not time_us:
+        if not (time_us := time_of(entry)):
             continue
         if time_us < latest_us - MAX_CLAMPED_US:
             yield _Run(entries[start:position], earliest_us, latest_us)

@@ -1,6 +1,6 @@
 """Backup locations: a directory or S3-compatible storage, and encryption in the age format.
 
-:func:`open_location` returns a :class:`Location`, which stores immutable objects. Content passes
+:func:`open_location` returns a :class:`Location`, which stores objects. Content passes
 as an iterable of chunks, so that streams can be chained in bounded memory::
 
     location.create(name, age.encrypt(chunks, recipients))

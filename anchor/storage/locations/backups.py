@@ -1,7 +1,8 @@
 """The names of the full backups in a location.
 
 A backup is named ``anchor-CLUSTER-TIME-NODE.backup``, with ``.age`` appended if it is encrypted.
-``CLUSTER`` is a prefix of the cluster id, so two clusters can share a location. Names sort by time.
+``CLUSTER`` is a prefix of the cluster id, so two clusters can share a location. From the second
+timeline on it ends with ``_NUMBER`` (:mod:`anchor.storage.archive.timelines`). Names sort by time.
 
 With continuous backup, ``@INDEX-REVISION-MILLISECONDS`` follows the node's ID. A listing then shows
 which segments continue each backup, even to a node that cannot decrypt it.
@@ -10,14 +11,18 @@ which segments continue each backup, even to a node that cannot decrypt it.
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.storage.locations.age import SUFFIX
+from anchor.storage.locations.directory import DirectoryLocation
 
 if TYPE_CHECKING:
-    from anchor.storage.locations.interface import Location
+    from collections.abc import Iterable, Iterator
+
+    from anchor.storage.locations.interface import Location, StoredObject
 
 CLUSTER_PREFIX_LENGTH = 8
 
@@ -54,9 +59,23 @@ class FullBackup:
         return self.name.endswith(SUFFIX)
 
 
-def backup_prefix(cluster_id: str) -> str:
-    """Return the prefix of the names of a cluster's backups."""
-    return f"anchor-{cluster_id[:CLUSTER_PREFIX_LENGTH]}-"
+class Holdings(NamedTuple):
+    """A cluster's newest backups in a location, by which a node recognizes the location."""
+
+    names: tuple[str, ...] = ()
+    modified_at: float = 0.0  # of the newest, by the storage's clock
+    inode: int = 0  # of the location, if it is a directory
+
+
+def short_id(timeline: str) -> str:
+    """Return the ID of a cluster or timeline as it appears in names."""
+    cluster_id, separator, number = timeline.partition("_")
+    return cluster_id[:CLUSTER_PREFIX_LENGTH] + separator + number
+
+
+def backup_prefix(timeline: str) -> str:
+    """Return the prefix of the names of a cluster's or timeline's backups."""
+    return f"anchor-{short_id(timeline)}-"
 
 
 def backup_name(
@@ -90,8 +109,25 @@ def parse_backup_name(name: str, size_bytes: int = 0) -> FullBackup | None:
     )
 
 
-def list_full_backups(location: Location, cluster_id: str = "") -> list[FullBackup]:
-    """Return the backups of one cluster or of all, in name order. Raises LocationError."""
-    prefix = backup_prefix(cluster_id) if cluster_id else "anchor-"
-    backups = (parse_backup_name(each.name, each.size_bytes) for each in location.list(prefix))
-    return [backup for backup in backups if backup is not None]
+def list_full_backups(location: Location, timeline: str = "") -> list[FullBackup]:
+    """Return the backups of one timeline or of all, in name order. Raises LocationError."""
+    return [*backups_in(location.list(backup_prefix(timeline) if timeline else "anchor-"))]
+
+
+def backups_in(objects: Iterable[StoredObject], cluster_id: str = "") -> Iterator[FullBackup]:
+    """Yield the backups among these objects, or only those of one cluster's timelines."""
+    for backup in filter(None, (parse_backup_name(each.name, each.size_bytes) for each in objects)):
+        if not cluster_id or backup.cluster.partition("_")[0] == short_id(cluster_id):
+            yield backup
+
+
+def holdings_in(
+    location: Location | None, objects: Iterable[StoredObject], cluster_id: str
+) -> Holdings:
+    """Summarize a cluster's backups among the objects of a location."""
+    own = (each for each in objects if any(backups_in([each], cluster_id)))
+    newest, inode = sorted((each.modified_at, each.name) for each in own)[-3:], 0
+    if isinstance(location, DirectoryLocation):
+        with suppress(OSError):
+            inode = location.path.stat().st_ino
+    return Holdings(tuple(name for _, name in newest), newest[-1][0] if newest else 0.0, inode)

@@ -13,6 +13,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from anchor.storage.locations.interface import CHUNK_BYTES, LocationError, Problem, StoredObject
+from anchor.system import shared_directory
 from anchor.system.fsync import sync, sync_directory
 
 if TYPE_CHECKING:
@@ -29,7 +30,10 @@ _PROBLEMS = {
 
 
 class DirectoryLocation:
-    """A :class:`~anchor.storage.locations.Location` whose files only their owner can read."""
+    """A :class:`~anchor.storage.locations.Location` whose files only their owner can read.
+
+    If the directory has the mode 2770, its group can use them too.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -38,25 +42,46 @@ class DirectoryLocation:
         return str(self.path)
 
     def create(self, name: str, chunks: Iterable[bytes]) -> bool:
+        with self._drafted(name, chunks) as temporary, self._translated(name):
+            is_new = _publish(temporary, self.path / name)
+            sync_location(temporary.parent)
+            return is_new
+
+    def replace(self, name: str, content: bytes) -> None:
+        with self._drafted(name, [content]) as temporary, self._translated(name):
+            temporary.replace(self.path / name)
+            sync_location(temporary.parent)
+
+    def create_file(self, path: Path) -> int:
+        """Create a file with the location's permissions; return its descriptor. Raises OSError."""
+        return shared_directory.create_file(path, self._mode & 0o660)
+
+    @property
+    def _mode(self) -> int:
+        return 0o770 if shared_directory.is_shared(self.path) else 0o700
+
+    @contextmanager
+    def _drafted(self, name: str, chunks: Iterable[bytes]) -> Iterator[Path]:
+        """Yield a durable, hidden file. It is closed, because FUSE mounts upload a file then."""
         path = self.path / name
         temporary = path.with_name(f".{path.name}.{int.from_bytes(os.urandom(6))}.part")
         with self._translated(name):
             self._make_directory(path.parent)
-            file = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+            file = self.create_file(temporary)
         try:
-            for chunk in chunks:
+            try:
+                for chunk in chunks:
+                    with self._translated(name):
+                        rest = memoryview(chunk)
+                        while rest:
+                            rest = rest[os.write(file, rest) :]
                 with self._translated(name):
-                    rest = memoryview(chunk)
-                    while rest:
-                        rest = rest[os.write(file, rest) :]
-            with self._translated(name):
-                sync(file)
-                is_new = _publish(temporary, path)
-                sync_directory(path.parent)
-                return is_new
+                    sync(file)
+            finally:
+                with self._translated(name):
+                    os.close(file)
+            yield temporary
         finally:
-            with suppress(OSError):
-                os.close(file)
             with suppress(OSError):
                 temporary.unlink()
 
@@ -97,8 +122,9 @@ class DirectoryLocation:
     def _make_directory(self, path: Path) -> None:
         if path != self.path and not path.is_dir():
             self._make_directory(path.parent)
-            path.mkdir(0o700, exist_ok=True)
-            sync_directory(path.parent)
+            with suppress(FileExistsError):
+                shared_directory.make_directory(path, self._mode)
+            sync_location(path.parent)
 
     def _remove_directory(self, name: str) -> None:
         """Remove a subdirectory's abandoned files, and then the subdirectory if it is empty."""
@@ -118,7 +144,18 @@ class DirectoryLocation:
             reason = error.strerror or str(error)
             if problem is Problem.MISSING and not self.path.is_dir():
                 name, reason = "", f"{reason}; create or mount it"
+            elif error.errno == errno.EACCES:
+                reason += "; if the nodes' UIDs differ, give it a common group and the mode 2770"
             raise LocationError(problem, str(self.path / name), reason) from None
+
+
+def sync_location(directory: Path) -> None:
+    """Sync a directory, unless its file system does not support that, like SMB and some of FUSE."""
+    try:
+        sync_directory(directory)
+    except OSError as error:
+        if error.errno not in {errno.EINVAL, errno.ENOSYS, errno.ENOTSUP}:
+            raise
 
 
 def _may_match(name: str, prefix: str, after: str) -> bool:

@@ -26,14 +26,18 @@ class Problem(StrEnum):
 class LocationError(StorageError):
     """An operation failed. The message is one line without secrets: ``address: reason``.
 
-    ``reason`` names no object, so it stays the same for as long as the cause does.
+    ``reason`` names no object, so it stays the same for as long as the cause does. ``is_busy``
+    means that the server has asked for a retry.
     """
 
-    def __init__(self, problem: Problem, address: str, reason: str) -> None:
+    def __init__(
+        self, problem: Problem, address: str, reason: str, *, is_busy: bool = False
+    ) -> None:
         super().__init__(f"{address}: {reason}")
         self.problem = problem
         self.address = address
         self.reason = reason
+        self.is_busy = is_busy
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +50,7 @@ class StoredObject:
 
 
 class Location(Protocol):
-    """A set of immutable objects. Every method raises LocationError.
+    """A set of objects, most of which never change. Every method raises LocationError.
 
     Names are relative paths with ``/`` between their parts. ``str()`` returns the address.
     """
@@ -56,6 +60,10 @@ class Location(Protocol):
 
         An exception from ``chunks`` is passed on.
         """
+        ...
+
+    def replace(self, name: str, content: bytes) -> None:
+        """Store a small object atomically, whether or not it exists."""
         ...
 
     def read(self, name: str) -> Generator[bytes]:

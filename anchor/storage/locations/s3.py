@@ -11,27 +11,28 @@ import os
 from contextlib import contextmanager
 from datetime import timedelta
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from operator import itemgetter
+from typing import TYPE_CHECKING
 
-from obstore.exceptions import AlreadyExistsError, BaseError
-from obstore.store import S3Store
+from obstore.exceptions import BaseError
 
 from anchor.security.s3_config import S3Config
 from anchor.settings import S3_SCHEME
 from anchor.storage.locations import s3_errors
 from anchor.storage.locations.interface import CHUNK_BYTES, LocationError, Problem, StoredObject
+from anchor.storage.locations.s3_bucket import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable, Iterator
+    from collections.abc import Generator, Iterable, Iterator, Sequence
 
 PART_BYTES = 8 << 20  # S3 allows 10,000 parts, so an object can have 78 GiB
 SMALL_BYTES = 1 << 20
 PAGE_SIZE = 1000  # objects in one response to a listing
 CONNECT_SECONDS = 5.0
 IDLE_SECONDS = 30.0  # how long a request may take to get a response, or more of it
-PART_SECONDS = 120.0  # the same for an upload of ``SMALL_BYTES`` or more
 RETRIES = 2  # for a lost connection or a busy server; longer outages are the caller's concern
 
+_LARGE_UPLOAD = {"read_timeout": timedelta(seconds=120)}  # for ``SMALL_BYTES`` or more
 _NOT_IMPLEMENTED = 501
 _LIBRARY_ERRORS = (BaseError, OSError, ValueError)
 
@@ -45,7 +46,16 @@ class S3Location:
             self._config = S3Config.from_environment(os.environ)
         except ValueError as error:
             raise LocationError(Problem.DENIED, self._address, str(error)) from None
-        self._store = self._connect(IDLE_SECONDS)
+        idle = timedelta(seconds=IDLE_SECONDS)
+        timeouts = {
+            "connect_timeout": timedelta(seconds=CONNECT_SECONDS),
+            "read_timeout": idle,
+            "timeout": timedelta(days=1),  # a download may take long while it makes progress
+        }
+        retries = {"max_retries": RETRIES, "retry_timeout": idle}
+        path = self._address.removeprefix(S3_SCHEME)
+        with self._translated():
+            self._bucket = Bucket(self._config, path, timeouts, retries)
         self._has_conditional_writes = True
 
     def __str__(self) -> str:
@@ -57,27 +67,27 @@ class S3Location:
             start += chunk
             if len(start) > PART_BYTES:
                 return self._create_in_parts(name, chain([bytes(start)], rest))
-        store = self._store if len(start) < SMALL_BYTES else self._connect(PART_SECONDS)
+        timeouts = {} if len(start) < SMALL_BYTES else _LARGE_UPLOAD
         with self._translated(name):
             if self._has_conditional_writes:
                 try:
-                    store.put(name, start, mode="create")
-                except AlreadyExistsError:
-                    return False
+                    return self._bucket.create(name, bytes(start), **timeouts)
                 except BaseError as error:
                     if s3_errors.http_status(error) != _NOT_IMPLEMENTED:
                         raise
                     self._has_conditional_writes = False
-                else:
-                    return True
-            if self._exists(name):
+            if self._bucket.tag_of(name) is not None:
                 return False
-            store.put(name, start, use_multipart=False)
+            self._bucket.put(name, bytes(start), **timeouts)
             return True
+
+    def replace(self, name: str, content: bytes) -> None:
+        with self._translated(name):
+            self._bucket.put(name, content)
 
     def read(self, name: str) -> Generator[bytes]:
         with self._translated(name):
-            for chunk in self._store.get(name).stream(CHUNK_BYTES):
+            for chunk in self._bucket.store.get(name).stream(CHUNK_BYTES):
                 yield bytes(chunk)
 
     def list(self, prefix: str = "", start_after: str = "") -> Generator[StoredObject]:
@@ -86,7 +96,8 @@ class S3Location:
         directory, _, rest = prefix.rpartition("/")
         offset = start_after if start_after > prefix else prefix[:-1] if rest[:-1] else ""
         with self._translated():
-            for each in self._objects(directory, offset):
+            top_level = self.top_level(prefix) if prefix and not directory else None
+            for each in self._objects(directory, offset) if top_level is None else top_level:
                 if each.name > max(prefix, start_after):
                     if not each.name.startswith(prefix):
                         return
@@ -95,19 +106,30 @@ class S3Location:
     def delete(self, *names: str) -> None:
         if names:
             with self._translated():
-                self._store.delete(names)
+                self._bucket.delete(*names)
 
-    def touch(self, name: str) -> None:
-        """Create or replace an empty object."""
-        with self._translated(name):
-            self._store.put(name, b"")
+    def top_level(self, *prefixes: str) -> Sequence[StoredObject] | None:
+        """List these prefixes in one request that sends no segment's name.
+
+        Return None if a subdirectory has one of them.
+        """
+        with self._translated():
+            listing = self._bucket.store.list_with_delimiter()
+        if any(name.startswith(prefixes) for name in listing["common_prefixes"]):
+            return None
+        return [
+            StoredObject(each["path"], each["size"], each["last_modified"].timestamp())
+            for each in sorted(listing["objects"], key=itemgetter("path"))
+            if each["path"].startswith(prefixes)
+        ]
 
     def _objects(self, directory: str, offset: str) -> Iterator[StoredObject]:
         """List to the end. SeaweedFS 4.09 ends a listing of subdirectories after one page."""
         count = PAGE_SIZE
         while count >= PAGE_SIZE:
             count, start = 0, offset
-            for page in self._store.list(directory or None, offset=start or None, chunk_size=500):
+            store = self._bucket.store
+            for page in store.list(directory or None, offset=start or None, chunk_size=500):
                 for each in page:
                     if each["path"] > start:
                         count, offset = count + 1, each["path"]
@@ -125,32 +147,15 @@ class S3Location:
 
         try:
             with self._translated(name):
-                if self._exists(name):
+                if self._bucket.tag_of(name) is not None:
                     return False
-                store = self._connect(PART_SECONDS)
+                store = self._bucket.connect(**_LARGE_UPLOAD)
                 store.put(name, source(), chunk_size=PART_BYTES, max_concurrency=1)
         except Exception:
             if failures:
                 raise failures[0] from None
             raise
         return True
-
-    def _exists(self, name: str) -> bool:
-        try:
-            self._store.head(name)
-        except FileNotFoundError:
-            return False
-        return True
-
-    def _connect(self, idle_seconds: float) -> S3Store:
-        timeouts = {
-            "connect_timeout": timedelta(seconds=CONNECT_SECONDS),
-            "read_timeout": timedelta(seconds=idle_seconds),
-            "timeout": timedelta(days=1),  # a download may take long while it makes progress
-        }
-        retries = {"max_retries": RETRIES, "retry_timeout": timedelta(seconds=idle_seconds)}
-        with self._translated():
-            return connect(self._config, self._address.removeprefix(S3_SCHEME), timeouts, retries)
 
     @contextmanager
     def _translated(self, name: str = "") -> Iterator[None]:
@@ -160,21 +165,5 @@ class S3Location:
             problem, reason = s3_errors.classify(error)
             if problem is Problem.DOWN and self._config.endpoint:
                 reason += f" ({self._config.endpoint})"
-            raise LocationError(problem, f"{self}/{name}".rstrip("/"), reason) from None
-
-
-def connect(config: S3Config, path: str, timeouts: dict[str, timedelta], retries: Any) -> S3Store:  # noqa: ANN401 - obstore has no runtime type
-    """Return a client for ``BUCKET`` or ``BUCKET/PREFIX``. Raises obstore's errors."""
-    bucket, _, prefix = path.partition("/")
-    settings: Any = {"region": config.region, **config.credentials}
-    options: Any = {"allow_http": config.endpoint.startswith("http:"), **timeouts}
-    if config.endpoint:
-        settings["endpoint"] = config.endpoint
-    if options["allow_http"] and config.credentials:
-        # No request uses TLS, so the machine need not have CA certificates.
-        options["allow_invalid_certificates"] = True
-    if config.ca_bundle:
-        options["root_certificate"] = config.ca_bundle
-    return S3Store(
-        bucket, prefix=prefix or None, config=settings, client_options=options, retry_config=retries
-    )
+            address, is_busy = f"{self}/{name}".rstrip("/"), s3_errors.is_busy(error)
+            raise LocationError(problem, address, reason, is_busy=is_busy) from None

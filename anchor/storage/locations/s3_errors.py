@@ -49,6 +49,11 @@ def http_status(error: BaseException) -> int:
     return int(match[1]) if match else 0
 
 
+def is_busy(error: BaseException) -> bool:
+    """Return whether the server has responded that the request should be repeated later."""
+    return http_status(error) in {429, 500, 502, 503, 504}
+
+
 def classify(error: BaseException) -> tuple[Problem, str]:
     """Return the class of an error and its reason."""
     text, status = str(error), http_status(error)

@@ -2,25 +2,23 @@
 
 from __future__ import annotations
 
-from contextlib import closing, contextmanager
+import time
+from contextlib import closing, contextmanager, suppress
 from io import BytesIO
 from itertools import islice
 from typing import TYPE_CHECKING
 
 from anchor.settings import S3_SCHEME
 from anchor.storage.archive.segments import MAX_SEGMENT_BYTES, SegmentError, decode_segment
+from anchor.storage.archive.timelines import MARKER_SECONDS, cluster_of, read_marker
 from anchor.storage.backup.file_format import BackupError
 from anchor.storage.backup.reader import BackupReader
 from anchor.storage.backup.restore import check_protocol
 from anchor.storage.locations import LocationError, Problem, age
-from anchor.storage.replay.catalog import (
-    ArchiveError,
-    candidates,
-    describe_periods,
-    list_catalogs,
-    named,
-)
+from anchor.storage.replay.catalog import ArchiveError, list_catalogs, mark_of
+from anchor.storage.replay.choice import AmbiguousError, candidates, families, named
 from anchor.storage.replay.read_ahead import MAX_OBJECT_BYTES, MAX_OBJECTS, ReadAhead
+from anchor.storage.replay.retries import RetryingLocation
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator, Sequence
@@ -31,6 +29,8 @@ if TYPE_CHECKING:
     from anchor.storage.locations.backups import FullBackup
     from anchor.storage.replay.catalog import Catalog, Target
 
+RUNNING_SECONDS = MARKER_SECONDS + 2  # a running cluster rewrites its marker within this time
+
 
 class UnusableError(ArchiveError):
     """An object is missing, damaged or foreign, or the key is wrong. Another may replace it."""
@@ -39,30 +39,48 @@ class UnusableError(ArchiveError):
 class Archive:
     """A location as it was listed once. ``identities`` are the private keys, if it is encrypted.
 
-    ``cluster_id`` selects a cluster. ``on_read`` is called with the size of each chunk read.
+    ``cluster_id`` selects a cluster or timeline, and ``own_cluster`` is preferred without it.
+    ``on_read`` is called with the size of each chunk read, and ``on_wait`` with the reason for each
+    pause. ``catalogs`` replaces the listing.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - all but one have defaults
         self,
         location: Location,
         identities: Sequence[object] = (),
         *,
         cluster_id: str = "",
+        own_cluster: str = "",
         on_read: Callable[[int], object] = int,
+        on_wait: Callable[[str], object] = str,
+        catalogs: Sequence[Catalog] = (),
     ) -> None:
-        self.location = location
+        self._is_remote = str(location).startswith(S3_SCHEME)
+        self.location = RetryingLocation(location, on_wait) if self._is_remote else location
         self.identities = identities
         self.on_read = on_read
-        self.all_catalogs = list_catalogs(location)
-        self.catalogs = named(self.all_catalogs, cluster_id)
+        self._on_wait = on_wait
+        self._cluster_id = cluster_id
+        self._own_cluster = "" if cluster_id else own_cluster
         # The problem with each unusable object, by the name of a backup or a SegmentName.
         self.unusable: dict[object, str] = {}
         self.undecryptable: set[object] = set()  # those of them that need another key
+        self.deleted: set[object] = set()  # and those that were listed, but no longer exist
         self.intact: set[SegmentName] = set()  # the segments whose checksums were right
         self.warnings: list[str] = []
         self._last_segment: Segment | None = None
-        self._source = ReadAhead(location)
-        self._is_remote = str(location).startswith(S3_SCHEME)
+        self._source = ReadAhead(location, self.location)
+        self._select(catalogs or list_catalogs(self.location))
+
+    def list_again(self) -> None:
+        """Replace the catalogs, because retention has deleted some of their objects."""
+        self.deleted.clear()
+        self._select(list_catalogs(self.location))
+
+    def _select(self, catalogs: Sequence[Catalog]) -> None:
+        location, cluster_id = self.location, self._cluster_id
+        self.all_catalogs = [*catalogs]
+        self.catalogs = named(catalogs, cluster_id)
         if not self.all_catalogs:
             raise ArchiveError(
                 f"{location}: holds no backups named anchor-CLUSTER-TIME-NODE.backup; give the "
@@ -75,20 +93,19 @@ class Archive:
     @property
     def restorable(self) -> list[Catalog]:
         """The selected clusters that have a full backup."""
-        return [each for each in self.catalogs if each.bases or each.singles]
+        return [each for each in self.catalogs if each.backups]
 
     def choose(self, target: Target) -> Catalog:
-        """Return the cluster that a target belongs to."""
+        """Return the timeline that a target belongs to. Raises AmbiguousError."""
         if not self.restorable:
             raise ArchiveError(f"{self.location}: has segments, but no full backup to start from")
-        found = candidates(self.restorable, target)
+        found = self._candidates(target)
+        if len(found) == 1 and self._await_markers(found[0], target):
+            found = self._candidates(target)
         if len(found) > 1:
-            raise ArchiveError(
-                f"{self.location}: {target} may mean {len(found)} clusters; choose one with "
-                f"--cluster-id; the archive has {describe_periods(found)}"
-            )
+            raise AmbiguousError(self.location, target, found)
         for each in self.catalogs:
-            if not each.bases and not each.singles:
+            if not each.backups:
                 self.warn(f"cluster {each.cluster} is ignored, because it has no full backup")
         if others := [each.cluster for each in self.restorable if each is not found[0]]:
             self.warn(
@@ -96,6 +113,42 @@ class Archive:
                 + ", ".join(others)
             )
         return found[0]
+
+    def _candidates(self, target: Target) -> list[Catalog]:
+        family = families(
+            [each for each in self.all_catalogs if each.backups], self._first_revision
+        )
+        return candidates(self.restorable, target, family, self._own_cluster)
+
+    def _first_revision(self, catalog: Catalog) -> int:
+        """Return the first revision of a timeline, or 0 if it is unknown."""
+        oldest = min(catalog.backups, key=lambda each: mark_of(each).time_ms)
+        if oldest.position is not None:
+            started = [catalog.marker.start_revision] if catalog.marker else []
+            return min([oldest.position.revision, *started])
+        with suppress(UnusableError), self.open_backup(oldest) as reader:
+            return reader.header.revision or 0
+        return 0
+
+    def _await_markers(self, chosen: Catalog, target: Target) -> bool:
+        """Find out whether the clusters that seem to have ended just now still run.
+
+        Return whether any marker was read again.
+        """
+        now = time.time()
+        recent = {
+            each: min(RUNNING_SECONDS, each.marker.written_ms / 1000 + RUNNING_SECONDS - now)
+            for each in self.restorable[: self.restorable.index(chosen)]
+            if each.marker and each.marker.written_ms / 1000 + RUNNING_SECONDS > now
+        }
+        if not recent or target.revision is not None or self._own_cluster:
+            return False
+        seconds, names = max(recent.values()), ", ".join(each.cluster for each in recent)
+        self._on_wait(f"waiting {seconds:.0f} s to see whether cluster {names} still runs")
+        time.sleep(seconds)
+        for each in recent:
+            each.marker = read_marker(self.location, each.cluster) or each.marker
+        return True
 
     def warn(self, message: str) -> None:
         """Add a line to ``warnings``, once."""
@@ -109,7 +162,7 @@ class Archive:
             reader = BackupReader(_reader_of(chunks), backup.name)
             check_protocol(reader)
             header, position = reader.header, backup.position
-            if not header.cluster_id.startswith(backup.cluster):
+            if not header.cluster_id.startswith(cluster_of(backup.cluster)):
                 raise BackupError(f"{backup.name}: it is from cluster {header.cluster_id}")
             if position is not None and position.index != header.last_included_index:
                 raise BackupError(f"{backup.name}: it ends at another entry than its name says")
@@ -133,7 +186,7 @@ class Archive:
             with self._checking(name):
                 if segment is None or segment.name != name:
                     segment = self._last_segment = decode_segment(name, self._content(name))
-                if not segment.cluster_id.startswith(cluster_id or name.cluster):
+                if not segment.cluster_id.startswith(cluster_id or cluster_of(name.cluster)):
                     raise SegmentError(f"{name}: it is from cluster {segment.cluster_id}")
         except UnusableError:
             return None
@@ -173,6 +226,7 @@ class Archive:
             if error.problem is not Problem.MISSING:
                 raise
             problem = f"{name}: it was deleted while the archive was read"
+            self.deleted.add(name)
         else:
             return
         self.unusable[name] = problem

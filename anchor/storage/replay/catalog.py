@@ -9,9 +9,10 @@ from itertools import accumulate
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.storage.archive.segment_names import parse_segment_name
+from anchor.storage.archive.segment_names import parse_segment_name, segment_prefix, segments_after
+from anchor.storage.archive.timelines import Marker, list_timelines, read_marker
 from anchor.storage.errors import StorageError
-from anchor.storage.locations.backups import CLUSTER_PREFIX_LENGTH, list_full_backups
+from anchor.storage.locations.backups import list_full_backups, short_id
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterator, Sequence
@@ -86,17 +87,18 @@ def index_of(backup: FullBackup) -> int:
     return 0 if backup.position is None else backup.position.index
 
 
-@dataclass
+@dataclass(eq=False)
 class Catalog:
-    """One cluster's objects. Segments continue the ``bases``, which are in the order of the log.
+    """One timeline's objects. Segments continue the ``bases``, which are in the order of the log.
 
     ``singles`` are the backups that were taken without continuous backup, in the order of time.
     """
 
-    cluster: str
+    cluster: str  # the short ID of the timeline
     bases: list[FullBackup] = field(default_factory=list)
     singles: list[FullBackup] = field(default_factory=list)
     segments: list[SegmentName] = field(default_factory=list)
+    marker: Marker | None = None
     _lowest_firsts: list[int] = field(default_factory=list)  # of the segments from each one on
 
     def sort(self) -> None:
@@ -106,6 +108,23 @@ class Catalog:
         self.segments.sort(key=attrgetter("last_index", "first_index"))
         firsts = (each.first_index for each in reversed(self.segments))
         self._lowest_firsts = [*accumulate(firsts, min)][::-1]
+
+    @property
+    def backups(self) -> list[FullBackup]:
+        return [*self.singles, *self.bases]
+
+    @property
+    def started_ms(self) -> int:
+        """When the timeline began, even if its first objects have expired; 0 without a backup."""
+        times_ms = [mark_of(each).time_ms for each in self.backups]
+        return min(
+            [*times_ms, self.marker.started_ms] if self.marker and times_ms else times_ms, default=0
+        )
+
+    def quiet_until_ms(self, index: int) -> int:
+        """Return a time until which the state is known not to have changed after an entry, or 0."""
+        marker = self.marker
+        return marker.quiet_ms if marker and marker.quiet_index <= index else 0
 
     @property
     def last_index(self) -> int:
@@ -169,7 +188,8 @@ class Catalog:
             following = self.segments_with((mark.entry_index or 0) + 1)
             segment = next((each for each in following if each not in unusable), None)
             if segment is None:
-                return mark
+                quiet_ms = self.quiet_until_ms(mark.entry_index or 0)
+                return mark._replace(time_ms=max(mark.time_ms, quiet_ms))
             revision = max(segment.end_revision, mark.revision or 0)
             mark = Mark(segment.last_index, revision, segment.latest_ms or mark.time_ms)
 
@@ -184,50 +204,41 @@ class Catalog:
 
 
 def list_catalogs(location: Location) -> list[Catalog]:
-    """List a location. The clusters without a full backup come first, then the others by age."""
+    """List a location. The timelines without a full backup come first, then the others by age.
+
+    The backups are listed last: retention deletes only segments that those do not need.
+    """
     found: dict[str, Catalog] = {}
 
     def catalog_of(cluster: str) -> Catalog:
         return found.get(cluster) or found.setdefault(cluster, Catalog(cluster))
 
-    for backup in list_full_backups(location):
-        catalog = catalog_of(backup.cluster)
-        (catalog.singles if backup.position is None else catalog.bases).append(backup)
+    markers = {timeline: read_marker(location, timeline) for timeline in list_timelines(location)}
     for stored in location.list("segments/"):
         if (segment := parse_segment_name(stored.name)) is not None:
             catalog_of(segment.cluster).segments.append(segment)
+    for backup in list_full_backups(location):
+        catalog = catalog_of(backup.cluster)
+        (catalog.singles if backup.position is None else catalog.bases).append(backup)
     for catalog in found.values():
+        catalog.marker = markers.get(catalog.cluster)
         catalog.sort()
-    return sorted(
-        found.values(),
-        key=lambda each: each.span().first.time_ms if each.bases or each.singles else 0,
-    )
+    return sorted(found.values(), key=attrgetter("started_ms"))
 
 
-def named(catalogs: Sequence[Catalog], cluster_id: str) -> list[Catalog]:
-    """Return the clusters with this ID, or with an ID that starts like this."""
-    prefix = cluster_id[:CLUSTER_PREFIX_LENGTH]
-    return [each for each in catalogs if each.cluster.startswith(prefix)]
-
-
-def candidates(catalogs: Sequence[Catalog], target: Target) -> list[Catalog]:
-    """Return the clusters that a target may mean, which is one unless they ran at the same time.
-
-    Each of the ``catalogs`` has a full backup, and they are ordered by age.
-    """
-    if len(catalogs) == 1:
-        return [*catalogs]
-    spans = [(each, each.span()) for each in catalogs]
-    if target.revision is not None:
-        return [
-            each
-            for each, _ in spans
-            if each.bases and (mark_of(each.bases[0]).revision or 0) <= target.revision
-            and target.revision <= each.last_revision
-        ] or [catalogs[-1]]  # fmt: skip
-    time_ms = spans[-1][1].first.time_ms if target.time_us is None else target.time_us / 1000
-    begun = [(each, span) for each, span in spans if span.first.time_ms <= time_ms] or spans[:1]
-    return [each for each, span in begun if time_ms <= span.last.time_ms] or [begun[-1][0]]
+def recent_catalog(location: Location, timeline: str, index: int) -> Catalog:
+    """List only a timeline's newest backup up to an entry, and the segments after it."""
+    backups = [
+        each for each in list_full_backups(location, timeline) if 0 < index_of(each) <= index
+    ]
+    catalog = Catalog(short_id(timeline), sorted(backups, key=mark_of)[-1:])
+    for backup in catalog.bases:
+        listing = location.list(
+            segment_prefix(timeline), segments_after(timeline, index_of(backup))
+        )
+        catalog.segments += filter(None, (parse_segment_name(each.name) for each in listing))
+    catalog.sort()
+    return catalog
 
 
 def describe_periods(catalogs: Sequence[Catalog], unusable: Container[object] = ()) -> str:

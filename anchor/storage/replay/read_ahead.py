@@ -23,8 +23,10 @@ MAX_OBJECTS, MAX_OBJECT_BYTES = 8, 1 << 20
 class ReadAhead:
     """Reads a location. If an early download fails, ``read`` repeats it and raises its error."""
 
-    def __init__(self, location: Location) -> None:
+    def __init__(self, location: Location, retrying: Location | None = None) -> None:
+        """Only ``read`` uses ``retrying``, because a thread that waits would delay the exit."""
         self._location = location
+        self._retrying = retrying or location
         self._pool = ThreadPoolExecutor(MAX_OBJECTS)
         self._downloads: dict[str, Future[bytes | None]] = {}
 
@@ -43,7 +45,7 @@ class ReadAhead:
         if download is not None and (content := download.result()):
             yield content
         else:
-            yield from self._location.read(name)
+            yield from self._retrying.read(name)
 
     def _download(self, name: str) -> bytes | None:
         content = bytearray()

@@ -24,6 +24,7 @@ from anchor.fsm.replay import NO_LIMIT
 from anchor.storage.replay.archive import UnusableError
 from anchor.storage.replay.catalog import (
     LATEST,
+    ArchiveError,
     index_of,
     mark_of,
 )
@@ -39,6 +40,8 @@ if TYPE_CHECKING:
     from anchor.storage.locations.backups import FullBackup
     from anchor.storage.replay.archive import Archive
     from anchor.storage.replay.catalog import Catalog, Target
+
+MAX_LISTINGS = 5
 
 
 class Goal(NamedTuple):
@@ -66,7 +69,25 @@ class Goal(NamedTuple):
 
 @contextmanager
 def state_at(archive: Archive, target: Target = LATEST) -> Iterator[ScratchState]:
-    """Yield the state at a point. Raises ArchiveError, which says what can be reached instead."""
+    """Yield the state at a point. Raises ArchiveError, which says what can be reached instead.
+
+    If retention deletes what the replay needs, it starts again from a newer backup.
+    """
+    with ExitStack() as resources:
+        for listings_left in reversed(range(MAX_LISTINGS)):
+            try:
+                state = resources.enter_context(_state_at(archive, target))
+            except ArchiveError:
+                if not (archive.deleted and listings_left):
+                    raise
+                archive.list_again()
+            else:
+                yield state
+                return
+
+
+@contextmanager
+def _state_at(archive: Archive, target: Target) -> Iterator[ScratchState]:
     catalog = archive.choose(target)
     goal = goal_of(archive, catalog, target)
     singles = _singles_for(catalog, target, goal)

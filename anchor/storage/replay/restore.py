@@ -45,7 +45,8 @@ def restore_archive(
     except OSError as error:
         raise translate_os(error, path) from None
     with state_at(archive, target) as state:
-        revoked = keep_revoked(archive, archive.choose(target), state)
+        catalog = next(each for each in archive.catalogs if each.cluster == state.backup.cluster)
+        revoked = keep_revoked(archive, catalog, state)
         used = max(each.last_revision for each in archive.all_catalogs)
         initial = replace(initial, used_revision=max(used, initial.used_revision))
         name = state.backup.name

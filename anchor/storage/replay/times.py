@@ -32,7 +32,7 @@ class Found(NamedTuple):
 
 
 class _Piece(NamedTuple):
-    """A segment, or the last entry of a backup that no segment has. Times are rounded to ms."""
+    """A segment, or the last entry of a backup that no dated segment has. Times are in whole ms."""
 
     first_index: int
     last_index: int
@@ -66,7 +66,7 @@ def _stretches(catalog: Catalog) -> list[list[_Piece]]:
     ]
     for backup in catalog.bases:
         index, time_us = index_of(backup), mark_of(backup).time_ms * 1000
-        if not catalog.segments_with(index):
+        if not any(each.latest_ms for each in catalog.segments_with(index)):
             pieces.append(_Piece(index, index, time_us, time_us))
     stretches: list[list[_Piece]] = []
     for piece in sorted(pieces, key=attrgetter("first_index", "last_index")):
@@ -131,7 +131,8 @@ class _Search:
         index, catalog = piece.last_index, self.catalog
         while (following := catalog.segments_with(index + 1)) and not following[-1].latest_ms:
             index = following[-1].last_index
-        if following or self.time_us <= self._known_until(piece):
+        until_us = max(self._known_until(piece), catalog.quiet_until_ms(index) * 1000)
+        if following or self.time_us <= until_us:
             return Found(index)
         return Found(index + 1, is_exact=False) if index < catalog.last_index else None
 

@@ -8,6 +8,9 @@ from typing import TYPE_CHECKING
 
 from anchor.storage.archive.segment_names import gap_prefix, parse_gap_name
 from anchor.storage.archive.segments import GapRecord
+from anchor.storage.archive.timelines import cluster_of, number_of
+from anchor.storage.locations import LocationError
+from anchor.storage.locations.backups import list_full_backups
 from anchor.storage.replay.archive import UnusableError
 from anchor.storage.replay.catalog import index_of
 from anchor.storage.replay.rebuild import Goal, replayed
@@ -32,12 +35,13 @@ class Gap:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The result for one cluster. The ``unverified`` objects are encrypted, and no key was given.
+    """The result for one timeline. The ``unverified`` objects are encrypted, and no key was given.
 
     ``cluster_id`` is only the beginning of the ID if no backup could be read.
     """
 
     cluster_id: str
+    timeline: int
     backups: int
     segments: int
     unverified: int
@@ -47,8 +51,8 @@ class Report:
 
 
 def verify(archive: Archive, catalog: Catalog) -> Report:
-    """Verify one cluster's objects."""
-    backups = [*catalog.singles, *catalog.bases]
+    """Verify one timeline's objects. Those that retention deletes meanwhile are no problem."""
+    backups = catalog.backups
     encrypted: list[object] = [each.name for each in backups if each.is_encrypted]
     encrypted += [each for each in catalog.segments if each.is_encrypted]
     locked = set() if archive.identities else set(encrypted)
@@ -57,7 +61,8 @@ def verify(archive: Archive, catalog: Catalog) -> Report:
     for name in locked:
         del archive.unusable[name]
     names = [*(each.name for each in backups), *catalog.segments]
-    problems = [archive.unusable[name] for name in names if name in archive.unusable]
+    expired = _expired(archive, catalog)
+    problems = [archive.unusable[n] for n in names if n in archive.unusable and n not in expired]
     gaps = [*_gaps(archive, catalog)]
     problems += [
         f"the segment with log entries {gap.first_index} to {gap.last_index} is missing"
@@ -68,7 +73,19 @@ def verify(archive: Archive, catalog: Catalog) -> Report:
         problems.append("there is no full backup to start from")
     periods = catalog.periods(archive.unusable)
     counts = len(backups), len(catalog.segments), len(locked)
-    return Report(cluster_id or catalog.cluster, *counts, periods, gaps, problems)
+    timeline = cluster_id or cluster_of(catalog.cluster), number_of(catalog.cluster)
+    return Report(*timeline, *counts, periods, gaps, problems)
+
+
+def _expired(archive: Archive, catalog: Catalog) -> set[object]:
+    """Return the objects that were deleted after the listing, and that a backup has replaced."""
+    if not archive.deleted:
+        return set()
+    remaining = list_full_backups(archive.location, catalog.cluster)
+    newest_index = max([0, *map(index_of, remaining)])
+    expired: set[object] = {each for each in catalog.segments if each.last_index <= newest_index}
+    expired |= {each.name for each in catalog.backups if remaining}
+    return expired & archive.deleted
 
 
 def _read_all(archive: Archive, catalog: Catalog) -> str:
@@ -90,7 +107,11 @@ def _read_all(archive: Archive, catalog: Catalog) -> str:
 
 
 def _gaps(archive: Archive, catalog: Catalog) -> Iterator[Gap]:
-    """Yield the ranges without a segment after the oldest backup."""
+    """Yield the ranges without a segment after the oldest backup.
+
+    A lifecycle rule may delete segments before the backup that they follow. Entries before all
+    segments have therefore expired, if a later backup makes up for them.
+    """
     if not catalog.bases:
         return
     listing = archive.location.list(gap_prefix(catalog.cluster))
@@ -105,7 +126,9 @@ def _gaps(archive: Archive, catalog: Catalog) -> Iterator[Gap]:
         # A full backup may be stored before the segment that leads up to it.
         reason = "they were not uploaded yet" if last == catalog.last_index else None
         if records and records[-1].size_bytes <= MAX_GAP_RECORD_BYTES:
-            with suppress(ValueError):
+            with suppress(ValueError, LocationError):
                 reason = GapRecord.decode(b"".join(archive.location.read(records[-1].name))).reason
-        yield Gap(index, last, reason)
+        is_oldest = not catalog.segments or catalog.segments[0].last_index > last
+        if records or not (is_oldest and index_of(catalog.bases[-1]) >= last):
+            yield Gap(index, last, reason)
         index = last + 1

@@ -146,6 +146,7 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("PUT", "/witness", '{"location":"/w"}', {}, {*ADMINS}),
     ("DELETE", "/witness", "", {}, {*ADMINS}),
     ("POST", "/witness/reset", "", {}, {*ADMINS}),
+    ("POST", "/backup/confirm", "", {}, {*ADMINS}),
     ("GET", "/snapshot", "", {}, {*ADMINS}),
     ("GET", "/sessions", "", {}, {*KNOWN}),
     ("POST", "/sessions", "", {}, {*KNOWN}),

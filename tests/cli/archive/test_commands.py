@@ -48,6 +48,7 @@ def test_info_shows_the_periods_and_what_was_verified(old, anchor):
     assert old.last_segment.name in cluster.pop("problems")[0]
     assert cluster == {
         "cluster_id": old.cluster_id,
+        "timeline": 1,
         "verified": False,
         "backups": 1,
         "segments": 2,

@@ -1,5 +1,6 @@
 """The checks as functions of reports: thresholds, rare states, and every deployment's commands."""
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -24,6 +25,13 @@ from tests.diagnostics.doctor.reports import (
 
 ARCHIVE = {"lag_seconds": 61, "failure": None, "waiting_for": "a full backup"}
 BEHIND = {"node3.unready": {"caught_up": "why"}, "node3.status.applied_index": 2}
+
+
+def checked(**fields):
+    check = {"age_seconds": None, "note": None, "failure": None, "interval_seconds": 86_400}
+    return ARCHIVE | {"lag_seconds": 0, "restore_check": check | fields}
+
+
 PROBLEMS = [
     ("quorum", "FAIL", {"node2": "unreachable", "node3": "unreachable"}),
     ("quorum", "FAIL", {"*.status.leader_id": None}),
@@ -68,6 +76,12 @@ PROBLEMS = [
     ("backups", "FAIL", {"node1.backup.failures": {"command": "why"}}),
     ("archive", "WARN", {"*.status.archive": ARCHIVE}),
     ("archive", "FAIL", {"*.status.archive": ARCHIVE | {"failure": "why"}}),
+    ("backups", "WARN", {"node1.backup.failures": {"retention": "why"}}),
+    ("backups", "FAIL", {"node1.backup.failures": {"location": "why"}}),
+    ("witness", "WARN", PAIR | {"node2.status.witness": witness_field(latency_seconds=1.05)}),
+    ("restore", "FAIL", {"node2.status.archive": checked(failure="why")}),
+    ("restore", "WARN", {"*.status.archive": checked(age_seconds=90_001)}),
+    ("restore", "WARN", {"*.status.archive": checked(), "*.status.uptime_seconds": 3601}),
 ]
 
 
@@ -90,6 +104,13 @@ def test_every_check_is_tested_and_documented():
     manual = (ROOT / "anchor/manual/diagnostics.md").read_text()
     assert {check for check, *_ in PROBLEMS} == CHECKS.keys()
     assert [name for name in CHECKS if f"| `{name}` |" not in manual] == []
+
+
+def test_every_check_is_also_seen_to_fail_on_a_real_cluster():
+    tests = "".join(path.read_text() for path in (ROOT / "tests/diagnostics").rglob("test_*.py"))
+    awaited = re.findall(r'wait_for\([\w.\[\]]+, "(\w+)", "(?:warn|fail)"', tests)
+    inspected = re.findall(r'findings\["(\w+)"\]|steps == \["(\w+)"', tests)
+    assert {*awaited, *map("".join, inspected)} == CHECKS.keys()
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ import pytest
 
 from anchor.security import pki_directory
 from anchor.security.certificates import CERTIFICATE_DAYS
+from tests.cluster.backups.support import await_archived, endpoints, run_cli
 from tests.cluster.harness.clocks import HostClock
 from tests.cluster.harness.secure import new_token, request_as, running_secure_cluster
 from tests.cluster.harness.small_disk import mounted
@@ -29,6 +30,7 @@ from tests.diagnostics.doctor.fixing import (
 )
 from tests.ports import free_ports
 from tests.security.pki import create_pki
+from tests.storage.replay.archives import alter
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -308,3 +310,30 @@ def test_an_archive_that_falls_behind(tmp_path):
         assert node.request("PUT", "/kv/a", b"1")[0] == 200
         apply(wait_for(node, "archive", "warn", "is behind"), cluster, BACKUP_TO=elsewhere)
         wait_for(node, "archive", "pass", "up to date")
+
+
+def test_an_archive_that_does_not_restore_and_a_missing_mount(tmp_path):
+    (location := tmp_path / "backups").mkdir()
+    flags = f"--backup-to={location}", "--backup-continuous", "--backup-verify-every=2s"
+    with running_cluster(tmp_path, 1, *flags) as cluster:
+        [node] = cluster.nodes
+        wait_for(node, "restore", "pass", "a restore succeeded")
+        assert node.request("PUT", "/kv/a", b"1")[0] == 200
+        await_archived(node)
+        alter(segment := max(location.rglob("*.segment")))
+        wait_for(node, "restore", "fail", segment.name)
+        assert b"\nanchor_archive_restore_failing 1" in node.request("GET", "/metrics")[2]
+        status = run_cli("status", "--endpoints", endpoints(cluster))
+        assert "RESTORED" in status.stdout
+        assert "the restore check failed" in status.stderr
+
+        node.stop()
+        location.rename(tmp_path / "unmounted")
+        location.mkdir()
+        node.start()
+        eventually("the node responds", node.status)
+        finding = wait_for(node, "backups", "fail", "no longer has this cluster's earlier backups")
+        assert not [*location.iterdir()]
+        apply(finding, cluster)
+        wait_for(node, "backups", "pass", "the newest backup is")
+        wait_for(node, "restore", "pass", "a restore succeeded")

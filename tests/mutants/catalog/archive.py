@@ -6,8 +6,17 @@ from tests.mutants.mutant import Mutant, Tested
 
 _ARCHIVER = "tests/node/archive/test_archiver.py"
 _FAILURES = "tests/node/archive/test_failures.py"
+_TIMELINES = "tests/node/archive/test_timelines.py"
 
 ARCHIVE = (
+    Mutant(
+        "archive-continues-another-history",
+        "a node that was rolled back appends to the history that it has abandoned",
+        "node/archive/continuity.py",
+        "    if is_contradicted or Verdict.OTHER in",
+        "    return Verdict.SAME\n    if Verdict.OTHER in",
+        Tested(f"{_TIMELINES}::test_rolled_back_node_starts_a_timeline[ahead]"),
+    ),
     Mutant(
         "log-drops-unarchived-entries",
         "a log compaction during an outage of the storage leaves a gap in the archive",
@@ -20,7 +29,7 @@ ARCHIVE = (
         "archive-head-skips-holes",
         "entries count as archived although the segment before them is missing",
         "storage/archive/survey.py",
-        "if name.first_index <= index + 1:",
+        "if name.first_index <= index + (head is not None or not is_needed):",
         "if name.first_index:",
         Tested(f"{_FAILURES}::test_recorded_gap_is_filled_by_a_node_that_has_the_entries"),
     ),
@@ -28,7 +37,7 @@ ARCHIVE = (
         "older-backup-closes-gap",
         "a gap counts as closed by a full backup that precedes it",
         "storage/archive/survey.py",
-        " or self._backups[-1].log_index < self.gap[0]",
+        " or backups[-1].log_index < gap.log_index",
         "",
         Tested(f"{_FAILURES}::test_one_gap_is_recorded_if_no_node_has_the_entries"),
     ),

@@ -7,9 +7,13 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 
 from anchor.fsm import LIMITS_GRACE_SUFFIX, StateMachine, clock_suffix, revisions_suffix
+from anchor.fsm.encoding.batches import wall_suffix
 from anchor.node.archive import worker
 from anchor.node.archive.archiver import Archiver
+from anchor.node.archive.timeline import Peers
 from anchor.node.archive.uploader import Uploader
+from anchor.node.backups.failures import BackupFailures
+from anchor.node.backups.location_memory import LocationMemory
 from anchor.node.backups.options import BackupOptions
 from anchor.node.events import Events
 from anchor.node.snapshots.compaction import Thresholds
@@ -35,7 +39,7 @@ class Storage(DirectoryLocation):
         super().__init__(path)
         self.failing = set()
         self.created = []
-        self.listed = 0
+        self.listed = self.listings = 0
 
     def _check(self, operation):
         if operation in self.failing:
@@ -43,11 +47,18 @@ class Storage(DirectoryLocation):
 
     def create(self, name, chunks):
         self._check("create")
-        self.created.append(name)
+        self._check(name.partition("/")[0])
+        if not name.startswith("timelines/"):
+            self.created.append(name)
         return super().create(name, chunks)
+
+    def replace(self, name, content):
+        self._check("create")
+        super().replace(name, content)
 
     def list(self, prefix="", start_after=""):
         self._check("list")
+        self.listings += 1
         for each in super().list(prefix, start_after):
             self.listed += 1
             yield each
@@ -66,11 +77,9 @@ class Storage(DirectoryLocation):
 class DirectUploader(Uploader):
     """Calls the worker's service in this process."""
 
-    def __init__(self, options, storage, clock):
-        super().__init__(options, CLUSTER, storage.path)
-        self._service = worker.Service(**self._settings)
-        self._service._surveyor._clock = clock
-        self._service._surveyor._location = self._service._writer._location = storage
+    def __init__(self, options, storage):
+        super().__init__(options, storage.path)
+        self._service = worker.Service(storage, options.recipients, str(storage.path))
 
     def _exchange(self, chunks):
         request = json.loads(chunks[0])
@@ -104,7 +113,7 @@ class Member:
         (self.warnings if level == logging.WARNING else self.messages).append(message)
 
     def restart(self):
-        options = BackupOptions(self.storage.path, continuous=True)
+        options = BackupOptions(self.cluster.address or self.storage.path, continuous=True)
         deps = SimpleNamespace(
             backups=options,
             directory=self.directory,
@@ -115,8 +124,14 @@ class Member:
             transport=SimpleNamespace(connected=self.cluster.is_connected),
         )
         clock = self.cluster.clock
-        self.archiver = Archiver(deps, self._require_backup, self._is_caught_up, clock)
-        self.uploader = self.archiver._uploader = DirectUploader(options, self.storage, clock)
+        self.failures = BackupFailures(self.events, options.description)
+        self.memory = LocationMemory(self.directory, options.address, self.failures, clock)
+        backups = SimpleNamespace(
+            require_backup=self._require_backup, location_memory=self.memory, take_soon=None
+        )
+        peers = Peers(self.raft.id, self._is_caught_up, self._is_caught_up, self.cluster.report_of)
+        self.uploader = DirectUploader(options, self.storage)
+        self.archiver = Archiver(deps, backups, peers, clock, self.uploader)
         self.snapshots.archived_index = self.archiver.held_index
 
     def _is_caught_up(self):
@@ -128,7 +143,7 @@ class Member:
 
     def take_backup(self):
         position = Position(self.machine.applied_index, self.machine.revision, 1)
-        name = backup_name(CLUSTER, self.raft.id, datetime.now(UTC), position)
+        name = backup_name(self.archiver.timeline_id, self.raft.id, datetime.now(UTC), position)
         self.storage.create(name, [])
 
     def apply(self, entry):
@@ -157,9 +172,10 @@ class Member:
 class Cluster(ExitStack):
     """Members that apply the same entries."""
 
-    def __init__(self, path, count, *, is_shared=True):
+    def __init__(self, path, count, *, is_shared=True, address="", now=1000.0):
+        """With an ``address``, the members take their directory for that location in S3."""
         super().__init__()
-        self.now = 1000.0
+        self.now, self.address = now, address
         self.entries, self.states = {}, {}
         ids = [f"node{number + 1}" for number in range(count)]
         self.configuration = configuration(*ids)
@@ -178,10 +194,15 @@ class Cluster(ExitStack):
     def is_connected(self, node_id):
         return any(m.raft.id == node_id and m.is_running and m.is_connected for m in self.members)
 
+    def report_of(self, node_id):
+        member = next(each for each in self.members if each.raft.id == node_id)
+        return member.archiver.timeline.report() if self.is_connected(node_id) else {}
+
     def commit(self, content=b""):
         """Commit an entry, which changes nothing by default."""
         self.index += 1
-        entry = Entry(self.index, 1, EntryKind.COMMAND, content + clock_suffix(self.index))
+        stamp = clock_suffix(self.index) + wall_suffix(self.now + self.index / 1000)
+        entry = Entry(self.index, 1, EntryKind.COMMAND, content + stamp)
         self.entries[self.index] = entry
         for member in self.members:
             if member.is_running and member.is_connected and not member.is_slow:

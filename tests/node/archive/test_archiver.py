@@ -139,10 +139,10 @@ def test_listings_do_not_grow_with_the_archive(one):
         one.run(11, writes=True)
         return node.storage.listed - before
 
-    one.run(11, writes=True)
+    one.run(22, writes=True)
     early = objects_listed()
     one.run(100, writes=True)
-    assert objects_listed() <= early + 1 < len(node.uploads) / 2
+    assert objects_listed() <= early + 3 < len(node.uploads) / 2
 
 
 def test_long_outage_keeps_a_bounded_number_of_marks(one, monkeypatch):

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from anchor.fsm import BumpRevision, encode_batch, encode_command
+from anchor.node.archive.continuity import FINGERPRINT_ENTRIES
 from anchor.node.snapshots.compaction import Thresholds
 from tests.node.archive.harness import Cluster
 
@@ -28,7 +28,7 @@ def test_outage_is_reported_once_and_loses_nothing(three, failing):
     three.run(40, writes=True)
     for node in three.members:
         node.compact()
-        assert node.first_index == 3
+        assert node.first_index <= 3
         assert "is behind: cannot" in node.status["failure"]
         assert node.status["lag_seconds"] > 39
         node.storage.failing = set()
@@ -40,7 +40,7 @@ def test_outage_is_reported_once_and_loses_nothing(three, failing):
         assert (len(node.warnings), len(node.messages)) == (1, 1)
         assert node.messages[0].endswith("has caught up")
         node.compact()
-        assert node.first_index > three.index - 5
+        assert node.first_index > three.index - FINGERPRINT_ENTRIES - 2
 
 
 def test_slow_storage_is_reported(one):
@@ -57,13 +57,18 @@ def test_slow_storage_is_reported(one):
 
 def test_segments_shrink_while_uploads_fail(one):
     (node,) = one.members
-    node.storage.failing = {"create"}
+    one.run(3, writes=True)
+    uploaded = len(node.uploads)
+    node.storage.failing = {"segments"}
     one.write(9, LARGE)
     one.run(12)
     node.storage.failing = set()
     one.run(7)
     assert one.is_archived_after()
-    assert len(node.storage.segments()[0].entries) == 1
+    large = [
+        each for each in node.storage.segments()[uploaded:] if len(each.entries[-1].payload) > 1000
+    ]
+    assert len(large) > 3
 
 
 @pytest.mark.parametrize("limit", ["size", "free space"])
@@ -75,7 +80,7 @@ def test_log_is_held_within_a_bound_and_a_backup_closes_the_gap(one, monkeypatch
     node.storage.failing = {"create", "list"}
     one.write(9, LARGE)
     node.compact()
-    assert node.first_index == 3
+    assert node.first_index <= 3
     one.write(3, LARGE)
     one.run(5)
     node.compact()
@@ -148,7 +153,7 @@ def test_another_node_closes_the_gap_of_one_that_died(tmp_path):
 
 
 @pytest.mark.parametrize("writes", [False, True], ids=["idle", "busy"])
-@pytest.mark.parametrize("pattern", ["*", "segments", "anchor-*", "gaps"])
+@pytest.mark.parametrize("pattern", ["*", "segments", "anchor-*"])
 def test_removed_objects_are_noticed(one, pattern, writes):
     (node,) = one.members
     one.run(5, writes=True)
@@ -156,13 +161,14 @@ def test_removed_objects_are_noticed(one, pattern, writes):
     node.compact()
     for path in node.storage.path.glob(pattern):
         shutil.rmtree(path) if path.is_dir() else path.unlink()
-    one.run(12 if writes else 40, writes=writes)
+    one.run(14, writes=writes)
     one.run(3)
     *_, newest = sorted(node.storage.contents("anchor-"), key=index_in)
     assert index_in(newest) > 2
     assert one.is_archived_after(index_in(newest))
     assert is_healthy(node)
-    assert len(node.warnings) == (pattern != "anchor-*")
+    assert sum("has a gap" in each for each in node.warnings) == (pattern != "anchor-*")
+    assert ("location" in node.failures.current) == (pattern != "segments")
 
 
 def index_in(backup_name):
@@ -173,45 +179,26 @@ def test_location_that_was_replaced_by_an_older_copy_is_refilled(one):
     (node,) = one.members
     one.run(10, writes=True)
     node.storage.delete(*node.uploads[-2:])
-    one.run(3)
+    one.run(13)
     assert one.is_archived_after()
     assert node.warnings == []
 
 
-def test_retention_is_not_mistaken_for_a_loss(one):
+@pytest.mark.parametrize("expired", ["anchor- segments/", "segments/", "anchor- gaps/ segments/"])
+def test_retention_and_lifecycle_rules_are_not_mistaken_for_a_loss(one, expired):
     (node,) = one.members
     one.run(10, writes=True)
     one.run(3)
-    old = [*node.storage.contents("anchor-"), *node.uploads]
+    old = [name for prefix in expired.split() for name in node.storage.contents(prefix)]
     node.take_backup()
+    one.run(11)
+    node.compact()
     node.storage.delete(*old)
     node.restart()
     one.run(40)
     assert one.archived() == set()
     assert is_healthy(node)
     assert node.warnings == []
-
-
-def test_recovered_cluster_does_not_continue_the_lost_history(tmp_path):
-    with Cluster(tmp_path, 1) as lost:
-        lost.start()
-        lost.write(10)
-        lost.run(3)
-    shutil.rmtree(tmp_path / "node1")
-    with Cluster(tmp_path, 1) as recovered:
-        (node,) = recovered.members
-        for index in range(2, 6):
-            node.apply(lost.entries[index])
-        recovered.index = 5
-        recovered.commit(encode_batch(0, 0, [encode_command(BumpRevision(10**12))]))
-        recovered.run(10)
-        assert "up to 12 from before this cluster was recovered" in node.status["failure"]
-        assert node.status["lag_seconds"] >= 10
-        recovered.write(7)
-        recovered.run(10)
-        assert node.storage.gap_reasons()[1:] == ["the cluster was recovered"]
-        assert node.uploads == []
-        assert is_healthy(node)
 
 
 def test_segments_leave_the_reserve_of_the_data_disk_free(one):

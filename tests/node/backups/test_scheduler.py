@@ -50,6 +50,10 @@ class Harness:
         self.backups = BackupScheduler(
             self._deps, self.node.snapshots, SimpleNamespace(reserve_bytes=0), lambda: True
         )
+        if self._deps.backups.continuous:
+            self.backups.archive = SimpleNamespace(
+                failure="", timeline_id="c", prepare_backup=lambda _index: "c"
+            )
 
     @property
     def messages(self) -> list[str]:
@@ -125,7 +129,7 @@ def test_required_backup_is_taken_once_whatever_the_schedule(make_harness) -> No
 def test_outage_that_continuous_backup_has_logged_is_not_logged_again(make_harness) -> None:
     harness = make_harness(continuous=True)
     backups = harness.backups
-    backups.is_outage_logged = lambda: True
+    backups.archive.failure = "why"
     harness.directory.rmdir()
     assert not backups._refresh_listing()
     assert "create or mount it" in str(backups.failures)
@@ -135,7 +139,7 @@ def test_outage_that_continuous_backup_has_logged_is_not_logged_again(make_harne
 
     harness.directory.rmdir()
     backups._refresh_listing()
-    backups.is_outage_logged = lambda: False  # the uploads work again, but the listing does not
+    backups.archive.failure = ""  # the uploads work again, but the listing does not
     backups._refresh_listing()
     assert harness.messages == [str(backups.failures)]
 
@@ -149,7 +153,7 @@ def test_backup_during_a_rolling_upgrade_does_not_start_the_archive(make_harness
 
 
 def test_s3_outage_is_logged_once_and_then_backups_resume(make_harness, s3, monkeypatch) -> None:
-    monkeypatch.setattr(scheduler, "REMOTE_RETRY_SECONDS", 0.01)
+    monkeypatch.setattr(scheduler, "LIST_RETRY_SECONDS", 0.01)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
     harness = make_harness(location=s3.address)
     failures = harness.backups.failures
@@ -270,3 +274,40 @@ def test_future_dated_backups_do_not_displace_good_ones(
     harness.run_until(lambda: len(set(old) & set(harness.names)) == 2)
     assert harness.names[:-1] == old[:2]
     assert sum("dated in the future (2, up to" in line for line in harness.messages) == 1
+
+
+def test_backups_continue_if_the_bucket_refuses_deletions(make_harness, mock_s3, tmp_path) -> None:
+    """The command runs once for each backup, although its marker stays."""
+    mock_s3.quirks = {"refuses deletions", "object lock"}
+    command = ("sh", "-c", f'echo "$0" >>{tmp_path}/commands')
+    harness = make_harness(location="s3://bucket/a", keep=1, interval_seconds=1, command=command)
+    harness.run_until(lambda: len(harness.backups._listing.files) == 3)
+    assert list(harness.backups.failures.current) == ["retention"]
+    (warning,) = [each for each in harness.messages if not each.startswith("backed up")]
+    assert "old ones cannot be deleted" in warning
+    commands = (tmp_path / "commands").read_text().split()
+    assert len(commands) == len(set(commands)) == 3
+    mock_s3.quirks = set()
+    harness.run_until(lambda: len(mock_s3.objects) == 1 and not harness.backups.failures.current)
+
+
+def test_backups_pause_on_a_bare_mount_point_until_that_is_confirmed(make_harness) -> None:
+    harness = make_harness()
+    harness.run_until(lambda: harness.backups.newest is not None)
+    harness.directory.rename(harness.directory.with_name("unmounted"))
+    harness.directory.mkdir()
+    harness.restart()
+    harness.run_until(lambda: "location" in harness.backups.failures.current)
+    assert (harness.names, harness.backups._due_job()) == ([], None)
+    assert harness.backups.confirm_location()
+    harness.run_until(lambda: harness.backups.newest is not None)
+    assert not harness.backups.failures.current
+
+
+def test_new_cluster_warns_about_the_data_of_another(make_harness) -> None:
+    harness = make_harness()
+    (harness.directory / "anchor-0badd15c-20250101T000000Z-node1.backup").touch()
+    harness.run_until(lambda: harness.backups.newest is not None)
+    harness.restart()
+    harness.run_until(lambda: harness.backups.newest is not None)
+    assert sum("the data of another cluster (0badd15c)" in each for each in harness.messages) == 1

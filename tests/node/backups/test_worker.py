@@ -36,7 +36,7 @@ def task(tmp_path: Path, state: Path) -> Task:
     for name in ("part", "old", "other"):
         (tmp_path / name).touch()
     return Task(
-        str(tmp_path), NAME, state=str(state), cluster_id="c", node_id="node1",
+        str(tmp_path), NAME, state=str(state), cluster_id="c", timeline="c", node_id="node1",
         created="2026-01-02T12:00:00Z", version="1.2.3", data_directory=str(tmp_path),
         leftovers=("part", "gone"), expired=("old",),
     )  # fmt: skip
@@ -64,8 +64,8 @@ def python(program: str) -> tuple[str, ...]:
 
 def test_backup_is_valid_and_expired_files_are_deleted(task: Task) -> None:
     """It has the format of ``snapshot save``, and the snapshot is left unchanged."""
-    read, made, done = run_and_collect(task)
-    assert (read, done) == ({"read": True}, {"done": True})
+    read, made, retention, done = run_and_collect(task)
+    assert (read, retention, done) == ({"read": True}, {"retention": ""}, {"done": True})
     assert made == {
         "made": {"address": str(task.path), "size_bytes": task.path.stat().st_size, "index": 30}
     }
@@ -138,16 +138,16 @@ def test_backup_does_not_use_the_reserve_of_the_data_disk(task: Task) -> None:
 def test_missing_directory_is_reported_with_its_path(task: Task) -> None:
     (failed,) = run_and_collect(task, location="/gone", leftovers=())
     assert (failed["failed"], failed["reason"]) == ("backup", "No such file or directory")
-    assert failed["output"].startswith("/gone/")
+    assert failed["output"].startswith("/gone")
 
 
 @pytest.mark.system
 def test_retention_failure_is_reported_but_keeps_the_new_backup(task: Task) -> None:
     """Without the report, the directory would fill up unnoticed."""
     (task.path.parent / "folder").mkdir()
-    _, made, failed = run_and_collect(task, expired=("folder",), command=python(""))
+    _, made, retention, done = run_and_collect(task, expired=("folder",), command=python(""))
     assert "made" in made
-    assert (failed["failed"], failed["reason"]) == ("backup", "older backups cannot be removed")
+    assert (retention, done) == ({"retention": "Is a directory"}, {"done": True})
     assert names(task) == {NAME, "folder", "old", "other"}
 
 

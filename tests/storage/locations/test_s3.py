@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -166,3 +167,28 @@ def test_invalid_settings_are_named_without_secrets(variables, message):
     with pytest.raises(ValueError, match=message) as caught:
         S3Config.from_environment(variables)
     assert "-secret" not in str(caught.value)
+
+
+@pytest.mark.parametrize("quirk", ["object lock", "conflicts", "rate limit", "404 for deletions"])
+def test_a_server_with_a_quirk_stores_and_deletes(mock_s3, monkeypatch, quirk):
+    monkeypatch.setattr("anchor.storage.locations.s3_bucket.CONFLICT_PAUSES_SECONDS", (0.001,) * 4)
+    mock_s3.quirks = {quirk}
+    location = open_location("s3://bucket/a")
+    assert [location.create(name, [b"x"]) for name in "aab"] == [True, False, True]
+    location.replace("a", b"y")
+    location.delete("gone", "b")
+    assert mock_s3.objects == {"a/a": b"y"}
+
+
+def test_blank_variables_and_newlines_do_not_reach_the_library(mock_s3, monkeypatch):
+    monkeypatch.setenv("AWS_ENDPOINT_URL", os.environ["AWS_ENDPOINT_URL"] + "\n")
+    monkeypatch.setenv("AWS_ENDPOINT_URL_S3", "")
+    monkeypatch.setenv("AWS_SESSION_TOKEN", "\n")
+    assert open_location("s3://bucket").create("a", [b"x"])
+    assert mock_s3.objects == {"a": b"x"}
+
+
+def test_a_listing_of_backups_is_one_request_without_segments(mock_s3):
+    mock_s3.objects = dict.fromkeys(("anchor-1", ".anchor-2", "segments/a/1", "gaps/a/1"), b"")
+    assert [each.name for each in open_location("s3://bucket").list("anchor-")] == ["anchor-1"]
+    assert mock_s3.listings == [[".anchor-2", "anchor-1"]]

@@ -72,10 +72,10 @@ def test_a_later_backup_extends_the_period_of_an_idle_cluster(old, path):
 
 def test_a_revision_that_a_recovery_skipped_is_outside(old, path):
     old.put(2)
-    old.execute(BumpRevision(5000))
+    old.execute(BumpRevision(10**12))
     old.execute(Write(b"k", b"3"))
     old.segment()
-    assert (value_at(path, Target(2)), value_at(path, Target(5001))) == (2, 3)
+    assert (value_at(path, Target(2)), value_at(path, Target(10**12 + 1))) == (2, 3)
     with pytest.raises(ArchiveError, match="revision 70 is outside"):
         value_at(path, Target(70))
 
@@ -146,11 +146,11 @@ def test_ordinary_backups_are_points_without_segments(path):
 def test_successive_clusters_are_chosen_by_the_point(old, path):
     old.fill((2, 3))
     new = Archived(path, "b" * 32, seconds=START_SECONDS + 100)
-    new.execute(BumpRevision(5000))
+    new.execute(BumpRevision(10**12))
     new.cut = new.position()
     new.backup()
     new.fill((8, 9))
-    targets = Target(), at(2), at(103), Target(3), Target(5001)
+    targets = Target(), at(2), at(103), Target(3), Target(10**12 + 1)
     assert [value_at(path, each) for each in targets] == [9, 2, 8, 3, 8]
     assert value_at(path, cluster_id="aaa") == 3
     with pytest.raises(ArchiveError, match=r"outside .* cluster aaaaaaaa, .* cluster bbbbbbbb"):

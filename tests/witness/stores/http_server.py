@@ -42,9 +42,9 @@ def serving(respond, tls_context=None):
             }.items():
                 self.send_header(name, value)
             self.end_headers()
-            self.wfile.write(body)
+            self.wfile.write(b"" if self.command == "HEAD" else body)
 
-        do_GET = do_PUT = do_POST = do_DELETE = handle_request  # noqa: N815 - the library's names
+        do_GET = do_PUT = do_POST = do_DELETE = do_HEAD = handle_request  # noqa: N815 - the library's names
 
         def log_message(self, *_):
             pass
@@ -76,11 +76,10 @@ class FaultyS3:
     def __call__(self, request):
         if request.command == "PUT":
             return self._put(request)
-        if request.command == "POST":  # deletes several objects
-            key = request.body.partition(b"<Key>")[2].partition(b"</Key>")[0]
-            self.objects.pop(f"{request.path.partition('?')[0].rstrip('/')}/{key.decode()}", None)
+        if request.command == "DELETE":
+            self.objects.pop(request.path, None)
             self._has_deleted = True
-            return 200, {}, b"<DeleteResult><Deleted><Key>%s</Key></Deleted></DeleteResult>" % key
+            return 204, {}, b""
         data = self.objects.get(request.path)
         if self.fault == "serves stale reads":
             data = self._previous.get(request.path) or data

@@ -7,6 +7,7 @@ import threading
 import pytest
 
 from anchor.node.witness.stores import WitnessError
+from anchor.storage.locations import s3_bucket
 from tests.seaweedfs import READER, WRITER, use_environment
 from tests.witness.stores.support import backend
 
@@ -76,3 +77,25 @@ def test_without_credentials_no_request_is_sent(serve, monkeypatch):
     with pytest.raises(WitnessError, match="no credentials for S3; set AWS_ACCESS_KEY_ID"):
         backend("s3://bucket/witness").read()
     assert server.requests == []
+
+
+@pytest.mark.parametrize(
+    "quirk", ["bare etags", "object lock", "conflicts", "rate limit", "404 for deletions"]
+)
+def test_a_server_with_a_quirk_enforces_conditions_all_the_same(mock_s3, monkeypatch, quirk):
+    monkeypatch.setattr(s3_bucket, "CONFLICT_PAUSES_SECONDS", (0.001,) * 4)
+    mock_s3.quirks = {quirk}
+    record = backend("s3://bucket/witness")
+    assert (record.create(b"0"), record.create(b"other")) == (True, False)
+    for data in (b"1", b"2"):
+        tag = record.read().tag
+        assert (record.swap(tag, data), record.swap(tag, b"late")) == (True, False)
+    assert record.read().data == b"2"
+    for _ in range(2):
+        record.delete()
+    assert record.read() is None
+
+
+def test_a_creation_whose_response_was_lost_counts(mock_s3):
+    mock_s3.quirks = {"loses responses"}
+    assert backend("s3://bucket/witness").create(b"0")

@@ -17,6 +17,7 @@ from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail
 from anchor.cli.help import WIDTH
 from anchor.cli.output import ERROR, OK, USAGE, table
+from anchor.node.backups.location_memory import read_remembered
 from anchor.storage import StorageError
 from anchor.storage.backup.recovery import examine, recover, validate_members
 
@@ -111,7 +112,20 @@ def _describe(state: Survivor, witness: WitnessReport | None) -> str:
             ),
             table(("MEMBER", "ADDRESS", "PART", ""), members).rstrip(),
             *(() if witness is None else ("", _wrap(witness.describe()))),
+            *(("", _wrap(advice)) if (advice := _restore_advice(state)) else ()),
         )
+    )
+
+
+def _restore_advice(state: Survivor) -> str:
+    """Offer the archive, which may have the writes that only the lost nodes had."""
+    remembered = read_remembered(state.path)
+    if not any("@" in name for name in remembered.holdings.names):
+        return ""
+    location = printable(remembered.address, 1000)
+    return (
+        f"The cluster has continuous backup. Check 'snapshot info {location}' first: if it "
+        f"has later writes, 'snapshot restore {location}' keeps them, and a recovery does not."
     )
 
 

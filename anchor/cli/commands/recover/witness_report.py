@@ -63,6 +63,11 @@ class WitnessReport:
             return (
                 f"{subject} is fenced: a recovery has been started before. Recover only one node."
             )
+        if self._is_stale(record) and record.holder_ids == (node_id,):
+            return (
+                f"{subject} shows that {node_id} had entry {record.floor[1]}, so its disk was "
+                "rolled back. A recovery LOSES every write that was acknowledged since the copy."
+            )
         if self._is_stale(record):
             holders = [printable(i) for i in record.holder_ids if i != node_id]
             return (

@@ -30,7 +30,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.node.witness.stores import mounts
 from anchor.node.witness.stores.interface import MAX_RECORD_BYTES, Stored, WitnessError
-from anchor.system import fsync
+from anchor.storage.locations.directory import sync_location
+from anchor.system import fsync, shared_directory
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -91,7 +92,7 @@ class DirectoryBackend:
             try:
                 _make_directory(draft)
                 _write_version(draft / _Version(os.urandom(8).hex(), 1).name, data)
-                _sync_directory(draft)
+                sync_location(draft)
                 with suppress(OSError):  # SMB does not rename onto an empty directory
                     self._root.rmdir()
                 draft.rename(self._root)
@@ -101,7 +102,7 @@ class DirectoryBackend:
                 if self._read() is None:
                     raise
                 return False
-            _sync_directory(self._location)
+            sync_location(self._location)
             return True
 
     def swap(self, tag: str, data: bytes) -> bool:
@@ -120,7 +121,7 @@ class DirectoryBackend:
                 if self._has_tag(tag):
                     raise
                 return False
-            _sync_directory(self._root)
+            sync_location(self._root)
         with suppress(OSError):  # the next swap continues
             self._remove_versions_before(new)
         return True
@@ -131,7 +132,7 @@ class DirectoryBackend:
             if self._root.name in (_list(self._location) or ()):
                 with suppress(FileNotFoundError):
                     _discard(self._root)
-                _sync_directory(self._location)
+                sync_location(self._location)
 
     def _has_tag(self, tag: str) -> bool:
         stored = self._read()
@@ -175,7 +176,7 @@ class DirectoryBackend:
             return names, _DAMAGED
         tag = f"{directory.name}:{hashlib.blake2s(data, digest_size=8).hexdigest()}"
         if tag != self._durable_tag:  # its writer may have died before the sync
-            _sync_directory(self._root)
+            sync_location(self._root)
             self._durable_tag = tag
         return names, Stored(data, tag)
 
@@ -227,20 +228,17 @@ def _scratch_name() -> str:
 
 def _make_directory(path: Path) -> None:
     """Create a directory with its parent's permissions, which another host's user may rely on."""
-    path.mkdir()
-    with suppress(OSError):  # SMB mounts may have fixed modes
-        path.chmod(path.parent.stat().st_mode & 0o2777)
+    shared_directory.make_directory(path, path.parent.stat().st_mode & 0o777)
 
 
 def _write_version(directory: Path, data: bytes) -> None:
     _make_directory(directory)
-    with (directory / RECORD_FILE).open("xb") as file:
-        with suppress(OSError):
-            os.fchmod(file.fileno(), directory.stat().st_mode & 0o666)
+    mode = directory.stat().st_mode & 0o666
+    with os.fdopen(shared_directory.create_file(directory / RECORD_FILE, mode), "wb") as file:
         file.write(data)
         file.flush()
         fsync.sync(file.fileno())
-    _sync_directory(directory)
+    sync_location(directory)
 
 
 def _discard(path: Path) -> None:
@@ -253,14 +251,6 @@ def _discard(path: Path) -> None:
     shutil.rmtree(trash, ignore_errors=True)
     with suppress(OSError):
         trash.unlink()
-
-
-def _sync_directory(path: Path) -> None:
-    try:
-        fsync.sync_directory(path)
-    except OSError as error:
-        if error.errno != errno.EINVAL:  # from SMB clients, which cache no directory changes
-            raise
 
 
 @contextmanager

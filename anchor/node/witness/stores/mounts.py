@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from anchor.node.witness.stores.interface import WitnessError
+from anchor.system import shared_directory
 from anchor.system.fsync import sync_directory
 
 FSTAB = Path("/etc/fstab")
@@ -38,7 +39,10 @@ def make_directory(location: Path) -> None:
     if not parent.exists() or not (parent.resolve().is_mount() or any(parent.iterdir())):
         state = "is empty" if parent.exists() else "does not exist"
         raise WitnessError(f"{parent} {state}; mount the shared storage, or create {location}")
-    location.mkdir(exist_ok=True)
+    with suppress(FileExistsError):
+        shared_directory.make_directory(
+            location, 0o770 if shared_directory.is_shared(parent) else 0o700
+        )
     with suppress(OSError):  # not all network file systems support it
         sync_directory(parent)
 

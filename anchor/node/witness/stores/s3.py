@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from contextlib import contextmanager
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
+from obstore.exceptions import BaseError
 
 from anchor.node.witness.stores.interface import (
     MAX_RECORD_BYTES,
@@ -18,7 +18,7 @@ from anchor.node.witness.stores.interface import (
 from anchor.security.s3_config import S3Config
 from anchor.settings import S3_SCHEME
 from anchor.storage.locations import Problem, s3_errors
-from anchor.storage.locations.s3 import connect
+from anchor.storage.locations.s3_bucket import Bucket, is_missing_key
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -41,7 +41,7 @@ class S3Backend:
         # The one retry replaces an idle connection that the server has closed.
         retries = {"max_retries": 1, "retry_timeout": timeout / 2}
         with self._translated():
-            self._store = connect(self._config, bucket, {"timeout": timeout}, retries)
+            self._bucket = Bucket(self._config, bucket, {"timeout": timeout}, retries)
 
     def sibling(self, suffix: str) -> S3Backend:
         return S3Backend(self._location + suffix, self._seconds)
@@ -56,9 +56,9 @@ class S3Backend:
     def read(self) -> Stored | None:
         with self._translated():
             try:
-                result = self._store.get(self._key)
+                result = self._bucket.store.get(self._key)
             except FileNotFoundError as error:
-                if _is_missing_key(error):
+                if is_missing_key(error):
                     return None
                 raise
             if not (tag := result.meta["e_tag"]):
@@ -67,26 +67,24 @@ class S3Backend:
             return Stored(bytes(first_chunk)[:MAX_RECORD_BYTES], tag)
 
     def create(self, data: bytes) -> bool:
-        return self._put(data, "create")
+        with self._translated():
+            return self._bucket.create(self._key, data) or self._holds(data)
 
     def swap(self, tag: str, data: bytes) -> bool:
         # MinIO ignores If-Match if the object is missing, and would recreate a deleted record.
-        return bool(tag) and self.read() is not None and self._put(data, {"e_tag": tag})
+        if not tag or self.read() is None:
+            return False
+        with self._translated():
+            return self._bucket.swap(self._key, data, tag)
 
     def delete(self) -> None:
         with self._translated():
-            self._store.delete(self._key)
+            self._bucket.delete(self._key)
 
-    def _put(self, data: bytes, mode: Any) -> bool:  # noqa: ANN401 - obstore has no runtime type
-        with self._translated():
-            try:
-                self._store.put(self._key, data, mode=mode, use_multipart=False)
-            except (AlreadyExistsError, PreconditionError) as error:
-                # obstore reports every 404 as a failed condition.
-                if s3_errors.http_status(error) == 404 and not _is_missing_key(error):
-                    raise
-                return False
-            return True
+    def _holds(self, data: bytes) -> bool:
+        """Return whether a failed write is the retry of one whose response was lost."""
+        stored = self.read()
+        return stored is not None and stored.data == data
 
     @contextmanager
     def _translated(self) -> Iterator[None]:
@@ -104,8 +102,3 @@ class S3Backend:
             if problem is Problem.DOWN and self._config.endpoint:
                 reason += f" ({self._config.endpoint})"
             raise WitnessError(reason) from None
-
-
-def _is_missing_key(error: Exception) -> bool:
-    """A missing bucket and a proxy without a route respond with 404 too."""
-    return "<Code>NoSuchKey</Code>" in str(error)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+import time
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -44,6 +45,7 @@ class WitnessStore:
         self._lock = Semaphore()
         self._child: ChildProcess | None = None
         self._is_closed = False
+        self.last_seconds = 0.0  # the duration of the last call, without the start of the process
 
     def read(self) -> Stored | None:
         result = self._call("read", self._timeout)
@@ -77,8 +79,10 @@ class WitnessStore:
             if self._is_closed:
                 raise WitnessError("the connection to the storage is closed")
             child = self._running_child()
+            started_at = time.monotonic()
             child.send(_line({"operation": operation, "seconds": seconds, **arguments}))
             response = _receive(child, limit)
+            self.last_seconds = time.monotonic() - started_at
         finally:
             if response is None or self._is_closed:  # the next call must not get a late response
                 self._kill()

@@ -2,7 +2,7 @@
 
 import { stat, toneIcon } from "../../components/display.js";
 import { h } from "../../lib/dom.js";
-import { formatBytes, formatCount, formatMs, formatTime } from "../../lib/format.js";
+import { formatAgo, formatBytes, formatCount, formatMs, formatTime } from "../../lib/format.js";
 
 const STATES = {
   healthy: ["good", "Healthy"],
@@ -42,5 +42,19 @@ function figures(cluster, sample) {
     stat("Revision", statuses.length ? largest((status) => status.revision) : "–"),
     stat("Size on disk", formatBytes(largest((status) => status.disk.directory_bytes ?? 0) || NaN)),
     stat("Sessions", formatCount(largest((status) => status.sessions))),
+    restoreCheck(statuses),
   ];
+}
+
+/** Return when a test restore of the archive last passed, if the cluster makes them. */
+function restoreCheck(statuses) {
+  const checks = statuses.map((status) => status.archive?.restore_check).filter(Boolean);
+  const age = (check) => check.age_seconds ?? Infinity;
+  const [newest] = checks.sort((one, other) => age(one) - age(other));
+  if (!newest) return null;
+  const passed = newest.time ? formatAgo(newest.time) : "Not yet";
+  if (checks.some((check) => check.failure)) {
+    return stat("Restore check", "Failed", newest.time && `Last passed ${passed}`);
+  }
+  return stat("Restore check", passed, newest.method === "checksums" && "Checksums only");
 }

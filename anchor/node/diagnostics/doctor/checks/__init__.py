@@ -37,5 +37,6 @@ CHECKS: Mapping[str, Callable[[Cluster], list[Finding]]] = {
     "certificates": security.check_certificates,
     "backups": backups.check_backups,
     "archive": backups.check_archive,
+    "restore": backups.check_restore,
 }
 """The checks in the order of their findings. Scripts rely on the names."""

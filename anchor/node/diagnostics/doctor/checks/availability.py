@@ -32,10 +32,13 @@ def check_quorum(cluster: Cluster) -> list[Finding]:
     down, witness = cluster.down_voters, cluster.witness
     share = f"{len(cluster.voters) - len(down)} of {counted(len(cluster.voters), 'voter')}"
     if cluster.spare_voters < 0:
-        advice = (
-            f"Check the network to {listed(down)}. Only if disks are lost, recover as "
-            "'help backups' describes. "
-        )
+        remedy = "recover as 'help backups' describes"
+        if cluster.local["status"].get("archive"):
+            remedy = (
+                "restore the archive with 'snapshot restore' if it has later writes than this "
+                f"node, and otherwise {remedy}"
+            )
+        advice = f"Check the network to {listed(down)}. Only if disks are lost, {remedy}. "
         awaited = [i for i in down if witness and i in witness.waiting_for]
         fix = start_fix(cluster, (awaited or down)[0], advice)
         message = f"{node_id} reaches only {share}, which is no quorum"

@@ -1,10 +1,11 @@
-"""Checks the age of the newest backup, and the lag of continuous backup."""
+"""Checks the age of the newest backup, the lag of continuous backup, and that it restores."""
 
 from __future__ import annotations
 
+from operator import itemgetter
 from typing import TYPE_CHECKING
 
-from anchor.node.diagnostics.doctor.deployments import Variable, deployment_of, word
+from anchor.node.diagnostics.doctor.deployments import Variable, client_command, deployment_of, word
 from anchor.node.diagnostics.doctor.findings import Finding, Fix, Result, format_seconds, passed
 from anchor.settings import S3_SCHEME
 
@@ -12,6 +13,8 @@ if TYPE_CHECKING:
     from anchor.node.diagnostics.doctor.cluster import Cluster
 
 GRACE_SECONDS = 600.0  # the time that a backup may take, and a standby's wait before it steps in
+CHECK_GRACE_SECONDS = 3600.0  # the time that a restore check may take
+MAX_KEPT = 100_000
 MAX_ARCHIVE_LAG_SECONDS = 60.0  # as in the alert rules
 
 
@@ -28,7 +31,7 @@ def check_backups(cluster: Cluster) -> list[Finding]:
         return [Finding(Result.WARN, "no backups are scheduled", list(cluster.documents), fix)]
     if problems := [
         Finding(
-            Result.FAIL,
+            Result.WARN if step == "retention" else Result.FAIL,
             f"on {member_id}, {failure}",
             [member_id],
             _repair(cluster, member_id, step, failure),
@@ -61,6 +64,15 @@ def _repair(cluster: Cluster, member_id: str, step: str, failure: str) -> Fix:
     if step == "command":
         advice = f"Set BACKUP_THEN to a command that works. {deployment.restart_advice}"
         return Fix(advice, deployment.restart({"backup-then": Variable("BACKUP_THEN")}))
+    if step == "location":
+        advice = "Mount the storage, or bring the backups back. Only if they are gone for good, run"
+        return Fix(advice, client_command(cluster, "backup", "confirm"))
+    if step == "retention":
+        advice = (
+            "Allow deletions. Or let a lifecycle rule delete old objects, and keep the node from "
+            f"trying. {deployment.restart_advice}"
+        )
+        return Fix(advice, deployment.restart({"backup-keep": str(MAX_KEPT)}))
     location = cluster.documents[member_id]["launch"]["settings"].get("backup-to", S3_SCHEME)
     if not location.startswith(S3_SCHEME) and failure.endswith("create or mount it"):
         advice = f"On the host of {member_id}, mount the directory, or create it as the node's user"
@@ -84,10 +96,41 @@ def check_archive(cluster: Cluster) -> list[Finding]:
         fix = _repair(cluster, failing[0], "archive", "")
         message = f"on {failing[0]}, {archives[failing[0]]['failure']}"
         return [Finding(Result.FAIL if is_late else Result.WARN, message, failing, fix)]
-    if not is_late:
-        return passed(message if lag_seconds else "the archive is up to date")
     if awaited := archives[freshest]["waiting_for"]:
         message += f"; it waits for {awaited}"
+    if not is_late:
+        return passed(message if lag_seconds or awaited else "the archive is up to date")
     deployment = deployment_of(cluster, freshest)
     advice = f"Fix the other findings first. {deployment.restart_advice} if the lag still grows"
     return [Finding(Result.WARN, message, list(archives), Fix(advice, deployment.restart()))]
+
+
+def check_restore(cluster: Cluster) -> list[Finding]:
+    """Fail if the last test restore failed; warn if none has passed for too long."""
+    statuses = {i: each["status"] for i, each in cluster.documents.items()}
+    archives = {i: status["archive"] or {} for i, status in statuses.items()}
+    checks = {i: each["restore_check"] for i, each in archives.items() if each.get("restore_check")}
+    if not checks:
+        return passed("no restore check is scheduled")
+    if failing := [i for i, check in checks.items() if check["failure"]]:
+        advice = "The next full backup replaces damaged objects. To see what can be restored, run"
+        location = cluster.documents[failing[0]]["launch"]["settings"].get("backup-to", "LOCATION")
+        fix = Fix(
+            advice, deployment_of(cluster, failing[0]).subcommand("snapshot", "info", location)
+        )
+        message = f"the archive does not restore: {checks[failing[0]]['failure']}"
+        return [Finding(Result.FAIL, message, failing, fix)]
+    if done := [check for check in checks.values() if check["age_seconds"] is not None]:
+        newest = min(done, key=itemgetter("age_seconds"))
+        seconds, limit = newest["age_seconds"], newest["interval_seconds"] + CHECK_GRACE_SECONDS
+        ago = f"{format_seconds(seconds)} ago"
+        message = f"{ago}, {newest['note']}" if newest["note"] else f"a restore succeeded {ago}"
+    else:
+        seconds, limit = max(statuses[i]["uptime_seconds"] for i in checks), CHECK_GRACE_SECONDS
+        message = f"no restore check has finished in the first {format_seconds(seconds)}"
+    if seconds <= limit:
+        return passed(message)
+    deployment = deployment_of(cluster, min(checks))
+    advice = f"Fix the other findings first. {deployment.restart_advice} if no check follows"
+    fix = Fix(advice, deployment.restart())
+    return [Finding(Result.WARN, f"a restore check is overdue: {message}", list(checks), fix)]

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 SHARED_SETTINGS = (
     "election-timeout", "heartbeat", "max-value-bytes", "max-sessions", "quota-bytes", "history",
     "history-bytes", "remove-dead-after", "backup-to", "backup-continuous", "backup-recipient",
-    "backup-every", "backup-keep",
+    "backup-every", "backup-keep", "backup-verify-every",
 )  # fmt: skip
 """The cluster's behaviour would depend on which member leads or serves if these differed."""
 

@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 
 
 def check_witness(cluster: Cluster) -> list[Finding]:
-    """Warn if the witness fails, is in use, is useless, or differs from ``--witness``."""
+    """Warn if the witness fails, is slow, is in use, is useless, or differs from ``--witness``."""
     if (witness := cluster.witness) is None:
         return _unused_flags(cluster) or passed("the cluster has no witness")
-    checks = (_failures, _degraded, _without_vote, _on_own_disk, _other_flags)
+    checks = (_failures, _slowness, _degraded, _without_vote, _on_own_disk, _other_flags)
     problems = [finding for check in checks for finding in check(cluster, witness)]
     readers = counted(len(_views(cluster, witness)), "member reads", "members read")
     return problems or passed(f"{readers} the witness at {witness.location}")
@@ -82,6 +82,14 @@ def _failures(cluster: Cluster, witness: WitnessStatus) -> list[Finding]:
             fix = Fix(advice, client_command(cluster, "witness", "reset"))
         problems.append(Finding(Result.WARN, message, members, fix, not view.error))
     return problems
+
+
+def _slowness(cluster: Cluster, witness: WitnessStatus) -> list[Finding]:
+    slow = {i: view for i, view in _views(cluster, witness).items() if view.slowness}
+    if not slow or witness.problem:
+        return []
+    message = f"for {listed(slow)}, {witness.slowness}"
+    return [Finding(Result.WARN, message, list(slow), new_witness(cluster, "Use faster storage. "))]
 
 
 def _degraded(cluster: Cluster, witness: WitnessStatus) -> list[Finding]:

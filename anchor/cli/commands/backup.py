@@ -1,0 +1,24 @@
+"""The ``backup confirm`` subcommand."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from anchor.cli.config.value_types import printable
+from anchor.cli.diagnostics.routes import reading
+from anchor.cli.errors import fail
+from anchor.cli.output import ERROR, OK
+
+if TYPE_CHECKING:
+    from anchor.cli.parse.actions import RunSubcommand
+    from anchor.client import Client
+
+
+def confirm(client: Client, _plan: RunSubcommand) -> int:
+    """Let all members accept a backup location that has lost its earlier backups."""
+    document = client.administer("POST", "/backup/confirm")
+    with reading("/backup/confirm"):
+        names = printable(", ".join(document["confirmed"]))
+        missing = [f"{each['id']}: {each['detail']}" for each in document["missing"]]
+    print(f"confirmed on {names}" if names else "no member has found its location changed")
+    return fail("backup confirm", "; ".join(missing), ERROR) if missing else OK

@@ -1,0 +1,138 @@
+"""Schedules the check that the archive restores, and runs ``restore_worker.py`` for it.
+
+The node that writes the marker runs the check, and puts the result into the marker. So all nodes of
+a location report the same result, and a restart neither repeats nor forgets it.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import math
+import shutil
+import signal
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import gevent
+
+from anchor.node.backups.subprocess_io import ChildProcess
+from anchor.storage.archive.timelines import Marker
+from anchor.storage.directory import RESTORE_CHECK_DIRECTORY
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from anchor.node.archive.backlog import Mark
+    from anchor.node.dependencies import NodeDependencies
+
+RETRY_SECONDS = 600.0  # after a failure, unless the interval is shorter
+PROGRESS_TIMEOUT_SECONDS = 900.0  # the process retries for 5 minutes
+NICENESS = 10  # at the lowest priority, even an empty archive takes 30 s on a busy machine
+
+
+class RestoreCheck:
+    """One check at a time: it is ``planned`` for an entry, started, and its result is collected."""
+
+    def __init__(self, deps: NodeDependencies, take_backup: Callable[[], None]) -> None:
+        """``take_backup`` is called once if a failure lasts, to replace the damaged objects."""
+        self._deps = deps
+        self._take_backup = take_backup
+        self._repair_at: float | None = None  # None unless the last check has failed
+        self._interval_seconds = deps.backups.verify_interval_seconds
+        self._scratch = deps.directory.path / RESTORE_CHECK_DIRECTORY
+        self._run: gevent.Greenlet[..., None] | None = None
+        self.planned: Mark | None = None  # the state to restore, once it is archived
+        self.result: dict[str, Any] = {}  # the fields of the marker that have not been written yet
+
+    def status(self, marker: Marker | None) -> dict[str, object] | None:
+        """Return the field ``archive.restore_check`` of ``GET /status``."""
+        if not self._interval_seconds:
+            return None
+        marker = marker or Marker()
+        seconds = marker.passed_ms / 1000
+        passed = datetime.fromtimestamp(seconds, UTC).isoformat(timespec="seconds")
+        return {
+            "time": passed if seconds else None,
+            "age_seconds": round(time.time() - seconds) if seconds else None,
+            "method": marker.passed_method or None,
+            "note": marker.passed_note or None,
+            "failure": marker.check_failure or None,
+            "interval_seconds": self._interval_seconds,
+        }
+
+    def is_due(self, marker: Marker) -> bool:
+        """Return whether a check should be planned. A time in the future is a wrong clock's."""
+        if not self._interval_seconds or self.planned or self.result or self._run:
+            return False
+        seconds = min(self._interval_seconds, RETRY_SECONDS if marker.check_failure else math.inf)
+        return abs(time.time() - marker.checked_ms / 1000) >= seconds
+
+    def start(self, timeline: str) -> None:
+        """Start the planned check in the background."""
+        assert self.planned is not None  # noqa: S101 - the caller has waited for its upload
+        options, directory = self._deps.backups, self._deps.directory
+        request = {
+            "address": str(options.location),
+            "timeline": timeline,
+            "index": self.planned.log_index,
+            "digest": self.planned.digest.hex(),
+            "scratch": str(self._scratch),
+            "reserve_bytes": 2 * directory.reserve_bytes(),
+        }
+        self.planned, self._run = None, gevent.spawn(self._check, request)
+
+    def cancel(self) -> None:
+        """Abandon the check, and its result."""
+        if self._run is not None:
+            self._run.kill(block=False)
+        self.planned, self.result = None, {}
+
+    def remove_scratch(self) -> None:
+        """Delete the restored state, which a crash may have left too. Blocks this greenlet."""
+        if self._scratch.exists():
+            gevent.get_hub().threadpool.apply(shutil.rmtree, (self._scratch, True))
+
+    def _check(self, request: dict[str, Any]) -> None:
+        try:
+            outcome = self._execute(request)
+        finally:
+            self.remove_scratch()
+        now_ms, location = math.floor(time.time() * 1000), self._deps.backups.location
+        if failure := outcome.get("failure"):
+            self.result = {"checked_ms": now_ms, "check_failure": failure}
+            message = f"the restore check of {location} failed: {failure}"
+            self._deps.events.emit("snapshot", message, logging.WARNING)
+            self._repair_at = self._repair_at or time.monotonic() + RETRY_SECONDS
+            if time.monotonic() >= self._repair_at:
+                self._repair_at = math.inf
+                self._take_backup()
+        elif method := outcome.get("method"):  # otherwise retention has overtaken the check
+            self._repair_at = None
+            self.result = {"checked_ms": now_ms, "check_failure": "", "passed_ms": now_ms}
+            self.result |= {"passed_method": method, "passed_note": outcome["note"]}
+            message = f"the restore check of {location} passed at entry {request['index']}"
+            self._deps.events.emit("snapshot", ": ".join(filter(None, (message, outcome["note"]))))
+
+    def _execute(self, request: dict[str, Any]) -> dict[str, str]:
+        """Run the process, and return its last line. The others only show progress."""
+        try:
+            script = Path(__file__).with_name("restore_worker.py")
+            child = ChildProcess(script, json.dumps(request).encode() + b"\n", niceness=NICENESS)
+        except OSError as error:
+            return {"failure": f"cannot start a process: {error.strerror or error}"}
+        output = ""
+        try:
+            for line in child.lines(PROGRESS_TIMEOUT_SECONDS):
+                if line.startswith(b"{"):
+                    outcome: dict[str, str] = json.loads(line)
+                    return outcome
+                output = line.decode(errors="replace").strip() or output  # such as a traceback
+        except gevent.Timeout:
+            return {"failure": "it made no progress"}
+        finally:
+            child.terminate(signal.SIGKILL)
+            child.wait_for_exit(1.0)
+        return {"failure": f"its process exited: {output or 'it was killed'}"}

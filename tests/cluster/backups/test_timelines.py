@@ -1,0 +1,100 @@
+"""A real node whose disk is rolled back or lost, with its archive in S3 or on a FUSE mount."""
+
+import shutil
+import subprocess
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from tests import conda
+from tests.cluster.backups.support import archive_of, await_archived, endpoints, run_cli
+from tests.cluster.processes import running_cluster
+from tests.tiers import UNSUPPORTED
+from tests.waiting import eventually
+
+
+def put(node, value):
+    assert node.request("PUT", "/kv/k", value)[0] == 200
+    await_archived(node)
+
+
+def test_rolled_back_and_lost_disks_leave_every_history_restorable(tmp_path, mock_s3):
+    mock_s3.quirks = {"object lock", "refuses deletions"}
+    location = "s3://bucket/anchor"
+    with running_cluster(tmp_path, 1, f"--backup-to={location}", "--backup-continuous") as cluster:
+        (node,) = cluster.nodes
+        put(node, b"common")
+        cluster_id = node.status()["cluster_id"]
+        node.kill()
+        copy = shutil.copytree(node.directory, tmp_path / "copy")
+        node.start()
+        cluster.wait_until_healthy()
+        put(node, b"abandoned")
+        node.kill()
+        shutil.rmtree(node.directory)
+        copy.rename(node.directory)
+        node.start()
+        cluster.wait_until_healthy()
+        put(node, b"current")
+        assert archive_of(node)["timeline"] == 2
+        assert "recovered or rolled back" in node.log_path.read_text()
+
+        eventually("a restore passes", lambda: archive_of(node)["restore_check"]["time"])
+        put(node, b"again")  # a node lists the location before its first upload
+        listings = len(mock_s3.listings)
+        put(node, b"current")
+        assert len(mock_s3.listings) == listings
+        assert not (node.directory / "restore-check").exists()
+        idle = datetime.now(UTC).isoformat()
+        exported = eventually(
+            "an idle time can be restored",
+            lambda: run_cli("export", "--archive", location, f"--at={idle}").stdout,
+            poll_seconds=2,
+        )
+        assert "current" in exported
+
+        node.lose_disk()
+        cluster.start()
+        await_archived(node)
+        assert f"the data of another cluster ({cluster_id[:8]})" in node.log_path.read_text()
+        asked = run_cli("snapshot", "restore", location, "--id=new", f"--dir={tmp_path}/new")
+        assert (asked.returncode, asked.stderr.startswith("CLUSTER ID")) == (1, True), asked
+        assert "choose one with --cluster-id" in asked.stderr
+        reverted = run_cli(
+            "revert",
+            "k",
+            "--archive",
+            location,
+            f"--to={idle}",
+            "--yes",
+            f"--endpoints={endpoints(cluster)}",
+        )
+        assert "choose one with --cluster-id" in reverted.stderr
+    for selected, value in ((f"{cluster_id}_1", "abandoned"), (cluster_id, "current")):
+        assert value in run_cli("export", "--archive", location, f"--cluster-id={selected}").stdout
+
+
+@pytest.mark.extended
+@pytest.mark.skipif(not Path("/dev/fuse").exists(), reason=f"{UNSUPPORTED}the kernel has no FUSE")
+@pytest.mark.parametrize("cache", ["off", "writes"])
+def test_archive_on_an_rclone_mount(tmp_path, request, cache):
+    remote, mount = tmp_path / "remote", tmp_path / "mount"
+    for directory in (remote, mount):
+        directory.mkdir()
+    options = f"--vfs-cache-mode={cache}", "--vfs-write-back=100ms", f"--cache-dir={tmp_path}/cache"
+    rclone = conda.require_package("rclone") / "rclone"
+    (tmp_path / "fusermount3").symlink_to(shutil.which("fusermount3") or shutil.which("fusermount"))
+    command = [rclone, "mount", "--config=/dev/null", *options, remote, mount]
+    process = subprocess.Popen(command, env={"PATH": str(tmp_path), "HOME": str(tmp_path)})
+    request.addfinalizer(lambda: (process.terminate(), process.wait()))
+    eventually("it is mounted", lambda: process.poll() is not None or mount.is_mount())
+    assert process.poll() is None
+    flags = f"--backup-to={mount}", "--backup-continuous", "--backup-every=3s", "--backup-keep=2"
+    with running_cluster(tmp_path, 1, *flags, "--backup-verify-every=2s") as cluster:
+        (node,) = cluster.nodes
+        for number in range(5):
+            put(node, b"value %d" % number)
+        eventually("a restore passes", lambda: archive_of(node)["restore_check"]["time"])
+        assert '"warning"' not in node.log_path.read_text()
+    eventually("it is uploaded", lambda: "value 4" in run_cli("export", "--archive", remote).stdout)

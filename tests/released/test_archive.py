@@ -1,0 +1,42 @@
+"""Archives, backups and witness records of the first release that has them."""
+
+import pytest
+
+from tests.cluster.backups.support import archive_of, await_archived, run_cli
+from tests.cluster.harness.writers import Writers
+from tests.released.running import restart, run_subcommand
+from tests.released.versions import PROTOCOL_5
+from tests.waiting import eventually
+from tests.witness.pair import Pair
+
+
+@pytest.mark.parametrize("released", [PROTOCOL_5], ids=str)
+def test_rolling_upgrade_keeps_the_witness_and_leaves_no_gap_in_the_archive(tmp_path, sources):
+    (location := tmp_path / "archive").mkdir()
+    flags = f"--backup-to={location}", "--backup-continuous", "--snapshot-entries=40"
+    with Pair(tmp_path, *flags) as pair:
+        for node in pair.nodes:
+            node.sources = sources
+        pair.restore_redundancy()
+        first, second = pair.nodes
+        first.write("old")
+        await_archived(first)
+        old_revision, witness_id = first.status()["revision"], first.witness()["id"]
+        with Writers(pair, 2, "key", pause_seconds=0.05) as writers:
+            for node in (second, first):
+                restart(node, None)
+                pair.restore_redundancy()
+                node.write(f"via-{node.node_id}")
+                await_archived(node)
+        survivor = pair.degrade(first)
+        await_archived(survivor)
+        eventually("a restore passes", lambda: archive_of(survivor)["restore_check"]["time"])
+        assert (archive_of(survivor)["timeline"], survivor.witness()["id"]) == (1, witness_id)
+    assert len([*location.glob("gaps/*/*")]) == 1  # the start of the archive
+    assert run_cli("snapshot", "info", location).stdout.endswith("All of it was verified.\n")
+    assert '"old"' in run_cli("export", "--archive", location, f"--at={old_revision}").stdout
+    for version in (None, sources):
+        exported = run_subcommand(version, "export", "--archive", location).stdout.decode()
+        assert [
+            key for key in (*writers.acknowledged, "degraded") if f'"{key}"' not in exported
+        ] == []
