@@ -227,7 +227,7 @@ def test_hosts_with_different_uids_share_the_witness_and_the_backups(
     )
 
     def is_archived(port: int) -> bool:
-        run(machine, "anchor.pyz", "put", "k", "v", f"--endpoints=localhost:{port}", "--timeout=60")
+        run(machine, PYTHON, pyz, "put", "k", "v", f"--endpoints=localhost:{port}", "--timeout=60")
         status = json.loads(run(machine, "curl", "--silent", f"localhost:{port}/status"))
         archive = status["archive"]
         is_usable = not (archive["waiting_for"] or archive["failure"])

@@ -36,6 +36,7 @@ CHECK_SECONDS = 0.2
 STEP_SECONDS = 1.0  # between steps while this node waits for something
 # Surveys notice deleted objects. Only the node that uploads repeats them.
 SURVEY_SECONDS, REMOTE_SURVEY_SECONDS = 10.0, 300.0
+NO_QUORUM_SURVEY_SECONDS = 60.0
 MAX_RETRY_SECONDS = 4.0
 TARGET_SECONDS = 10.0  # a failure is over once the lag is below this
 SLOW_SECONDS = 30.0  # a lag that counts as a failure even without an error
@@ -247,8 +248,12 @@ class Archiver:
         marker = self.timeline.marker if self.timeline.owns_marker else None
         if marker and self._incomplete_since is None and self.restore_check.is_due(marker):
             self.restore_check.planned = self._backlog.mark()
-        is_due = self._is_upload_near() or self._is_marker_due() or self._is_survey_due()
-        return is_due or bool(self.failure)
+        if self.failure or (self.timeline.is_verified and self._is_upload_near()):
+            return True
+        # Without a quorum the marker stays due and the timeline may stay unverified, for hours.
+        is_recent = self._clock() - self.timeline.surveyed_at < NO_QUORUM_SURVEY_SECONDS
+        is_due = self._is_marker_due() or self._is_survey_due()
+        return is_due and (not is_recent or self._peers.is_caught_up())
 
     # ----------------------------------------------------------------- one step
 

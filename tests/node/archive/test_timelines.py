@@ -191,3 +191,12 @@ def test_three_nodes_stay_within_the_daily_listings_of_the_manual(
         of_archivers = (listings_after(900) - before) * DAY_SECONDS / 900
     of_schedulers = 3 * DAY_SECONDS / REMOTE_LIST_INTERVAL_SECONDS
     assert 0 < of_archivers + of_schedulers <= 1750 < limit
+
+
+def test_nodes_without_a_quorum_list_the_location_only_once_a_minute(tmp_path):
+    with harness.Cluster(tmp_path, 3, address="s3://bucket") as cluster:
+        cluster.start()
+        for node in cluster.members:
+            node.is_connected, node.storage.listings = False, 0
+        cluster.run(100)
+        assert max(node.storage.listings for node in cluster.members) <= 6

@@ -67,7 +67,7 @@ def revert(client: Client, options: RunSubcommand) -> int:
         return revert_to(client, options, None)
     from anchor.cli.archive.source import open_archive_source  # noqa: PLC0415 - loads RocksDB
 
-    own_cluster = str(client.administer("GET", "/members")["cluster_id"])
+    own_cluster = str(client.administer("GET", "/members").get("cluster_id", ""))
     with open_archive_source(options.archive, options.subcommand, own_cluster) as source:
         revision, entries = source.items(prefix_of(options), options.points["to"])
         return revert_to(client, options, Target(revision, entries))
