@@ -8,7 +8,8 @@
 ``python3 -m tests ARGUMENT…``      passes the arguments to pytest instead: paths, -k, -x …
 ``python3 -m tests --environment``  only creates the environment and prints its interpreter's path
 
-Arguments after one of the first five options go to pytest. ``tests/tiers.py`` defines the tiers.
+Arguments after one of these options go to pytest. After ``--all`` they must not select tests.
+``tests/tiers.py`` defines the tiers.
 
 The first run creates a virtual environment below ``.cache/`` from the lock files in ``.build/``: a
 small one for the default tier, and one with all development tools for the other commands. An

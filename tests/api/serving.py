@@ -158,7 +158,7 @@ class Server:
         return children_of(self.process.pid)[0]
 
     def wait_for_log(self, line: str) -> bool:
-        """Wait until the server logs this line at INFO level; return whether it did."""
+        """Wait until the server logs this line at INFO level."""
         return eventually(f"{line!r} is logged", lambda: f"INFO {line}" in self.log, START_SECONDS)
 
     def stop(self, with_signal: signal.Signals = signal.SIGTERM) -> int:

@@ -110,6 +110,8 @@ class ServerProcess(ABC):
 
     def start(self, **environment: str) -> None:
         """Start the server with additional environment variables, without waiting for it."""
+        if self.sources is not None:  # a release starts more processes from four cores on
+            environment.setdefault("ANCHOR_WORKERS", "0")
         self.start_command(self.command_line(), environment, self.sources)
 
     def start_in_shell(self, line: str, environment: Mapping[str, str], cwd: Path) -> None:

@@ -28,7 +28,7 @@ SCENARIOS = Scenarios()
 
 @SCENARIOS.add
 def short(deployment: Deployment) -> str:
-    """Start three pods, kill one, then roll all of them. Short enough for CI."""
+    """Start three pods, kill one, then roll all of them."""
     started = deployment.install()
     with deployment.clients(pause_seconds=0.1) as clients:
         deployment.pod(1).delete(0)

@@ -129,7 +129,7 @@ def wait_for_redundancy(deployment: Deployment) -> None:
 
 
 def lose_each(set_up: Callable[[Kubernetes], Manifest], deployment: Deployment) -> str:
-    """Run two pods with a witness, and lose each. Short enough for CI."""
+    """Run two pods with a witness, and lose each."""
     started = deployment.install(replicas=2, witness=set_up(deployment.kubernetes))
     wait_for_redundancy(deployment)
     deployment.run_cli("witness", "status")

@@ -10,6 +10,7 @@ import pytest
 
 from anchor.fsm import StateMachine
 from anchor.storage import CorruptionError, DataDirectory, StorageError
+from tests.seeds import FIRST_SEED
 from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, fill, opened
 
 if TYPE_CHECKING:
@@ -102,7 +103,7 @@ def test_undamaged_directory_survives(target: Target, tmp_path: Path) -> None:
 def test_flipped_byte_is_rejected_or_harmless(
     target: Target, tmp_path: Path, pattern: str, seed: int
 ) -> None:
-    rng = random.Random(f"{pattern} {seed}")
+    rng = random.Random(f"{pattern} {FIRST_SEED + seed}")
     damaged = rng.choice(files(target, pattern))
     content = bytearray((target.path / damaged).read_bytes())
     content[rng.randrange(len(content))] ^= 1 << rng.randrange(8)

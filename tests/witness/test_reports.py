@@ -6,11 +6,12 @@ import gevent
 import pytest
 
 from anchor.cli.commands import witness as witness_command
+from anchor.node.backups.options import BackupOptions
 from anchor.node.events import Events
 from anchor.node.witness import memory
 from anchor.node.witness.memory import Seen, WitnessMemory
 from anchor.node.witness.reporter import WitnessReporter
-from anchor.node.witness.status import holders_of
+from anchor.node.witness.status import holders_of, lost_survivor_advice
 from anchor.node.witness.stores import UnsafeStorageError
 from anchor.node.witness.vetting import Vetting
 from anchor.raft import Configuration, Witness, WitnessRecord, WitnessState
@@ -27,7 +28,7 @@ def test_each_change_is_reported_once():
         configuration=configuration, witness=core, sole_holders=frozenset(), leader_id=None
     )
     events = Events()
-    reporter = WitnessReporter(raft, events, "")
+    reporter = WitnessReporter(raft, events, "", lost_survivor_advice(BackupOptions()))
     for changes in (
         {},
         {"state": WitnessState.UNREACHABLE, "error": "timed out"},

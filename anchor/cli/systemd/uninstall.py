@@ -37,8 +37,9 @@ def run(_plan: RunUninstall) -> int:
     CACHE.unlink(missing_ok=True)  # a symbolic link if the unit used DynamicUser
     host.systemctl("daemon-reload")
     data_directories = [Path(str(settings.get("dir", DATA_DIRECTORY)))]
+    shared = [Path(str(settings[name])) for name in ("backup-to", "witness") if name in settings]
     for directory in (STATE, *data_directories):
-        _chown_to_root(directory)
+        _chown_to_root(directory, shared)
     # Other hosts may use the backup directory, so all its files keep their owners.
     if not str(settings.get("backup-to", S3_SCHEME)).startswith(S3_SCHEME):
         data_directories.append(Path(str(settings["backup-to"])))
@@ -66,11 +67,11 @@ def _belongs_to_service(directory: Path) -> bool:
         return False
 
 
-def _chown_to_root(directory: Path) -> None:
+def _chown_to_root(directory: Path, shared: list[Path]) -> None:
     """Chown the service's files to root, because a future user could get the same UID."""
     try:
         for path in tree_without_links(directory):
-            if _owner(path) in {NAME, None}:
+            if not any(map(path.is_relative_to, shared)) and _owner(path) in {NAME, None}:
                 with suppress(FileNotFoundError):
                     shutil.chown(path, "root", "root")
     except OSError as error:  # Network storage may be down, or may deny root.

@@ -36,7 +36,7 @@ CHECK_SECONDS = 0.2
 STEP_SECONDS = 1.0  # between steps while this node waits for something
 # Surveys notice deleted objects. Only the node that uploads repeats them.
 SURVEY_SECONDS, REMOTE_SURVEY_SECONDS = 10.0, 300.0
-NO_QUORUM_SURVEY_SECONDS = 60.0
+LONG_WAIT_SECONDS = 60.0
 MAX_RETRY_SECONDS = 4.0
 TARGET_SECONDS = 10.0  # a failure is over once the lag is below this
 SLOW_SECONDS = 30.0  # a lag that counts as a failure even without an error
@@ -71,6 +71,7 @@ class Archiver:
         self.restore_check = RestoreCheck(deps, backups.take_soon)
         self._busy = Semaphore()  # the uploader serves one request at a time
         self._resume_at = -math.inf
+        self._waiting_since = clock()  # the last step that did not begin with a wait
         self._was_started = False  # whether this process has ever seen the archive
         self._incomplete_since: float | None = clock()  # None while a backup precedes the head
         self._retry_seconds = 0.0  # not 0 from an error until the next successful write
@@ -250,10 +251,15 @@ class Archiver:
             self.restore_check.planned = self._backlog.mark()
         if self.failure or (self.timeline.is_verified and self._is_upload_near()):
             return True
-        # Without a quorum the marker stays due and the timeline may stay unverified, for hours.
-        is_recent = self._clock() - self.timeline.surveyed_at < NO_QUORUM_SURVEY_SECONDS
         is_due = self._is_marker_due() or self._is_survey_due()
-        return is_due and (not is_recent or self._peers.is_caught_up())
+        return is_due and self._clock() - self.timeline.surveyed_at >= self._backoff_seconds()
+
+    def _backoff_seconds(self) -> float:
+        """Return the least time between surveys. A node may wait for hours, and S3 charges."""
+        if not self._peers.is_caught_up():
+            return LONG_WAIT_SECONDS
+        has_waited_long = self._clock() - self._waiting_since > LONG_WAIT_SECONDS
+        return LONG_WAIT_SECONDS / 4 if self._is_waiting() and has_waited_long else 0.0
 
     # ----------------------------------------------------------------- one step
 
@@ -282,6 +288,8 @@ class Archiver:
     def _learn(self, *, must_survey: bool) -> None:
         """Find out how far the archive reaches, and ask for a full backup if it needs one."""
         timeline, behind_since = self.timeline, self._clock() - self.lag_seconds
+        if not self._is_waiting() or timeline.surveyed_at == -math.inf or must_survey:
+            self._waiting_since = self._clock()
         earlier_id, earlier_index = timeline.id, self.head.log_index
         was_unreachable, self._is_unreachable = self._is_unreachable, True
         if must_survey or not self._learn_without_survey():

@@ -56,6 +56,7 @@ class Backlog:
         self._log = log
         self._clock = clock
         self._marks: list[Mark] = []
+        self.initial_revision = machine.revision
         self._counters = machine.access_version, machine.session_count
 
     @property

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.node.backups.task import ProgressReporter, serve_parent
+from anchor.settings import S3_SCHEME
 from anchor.storage.archive.checksums import read_checksums
 from anchor.storage.errors import DiskFullError, StorageError
 from anchor.storage.locations import open_location
@@ -23,6 +24,7 @@ from anchor.storage.replay.archive import Archive
 from anchor.storage.replay.catalog import ArchiveError, index_of, recent_catalog
 from anchor.storage.replay.rebuild import Goal, replayed
 from anchor.storage.replay.refusals import obstacle
+from anchor.storage.replay.retries import RetryingLocation
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
@@ -45,12 +47,15 @@ def check(  # noqa: PLR0913, PLR0917 - the fields of the request
 ) -> dict[str, str]:
     """Return the ``method`` with a ``note``, or the ``failure``; nothing if it must be repeated."""
     backups: list[int] = []
+    direct = location
+    if str(direct).startswith(S3_SCHEME):
+        location = RetryingLocation(direct, lambda _: progress())
     try:
         backups = _backup_indexes(location, timeline)
         if backups and min(backups) > index:
             return {}
         catalog = recent_catalog(location, timeline, index)
-        archive = Archive(location, catalogs=[catalog], on_read=lambda _: progress())
+        archive = Archive(direct, catalogs=[catalog], on_read=lambda _: progress())
         chain = _chain(catalog, index)
         if catalog.bases[0].is_encrypted or any(name.is_encrypted for name in chain):
             return _check_checksums(archive, catalog, chain, "the node has no key")
@@ -60,7 +65,7 @@ def check(  # noqa: PLR0913, PLR0917 - the fields of the request
             archive.on_read = lambda _: progress()
             return _check_checksums(archive, catalog, chain, "the disk has no space for a restore")
     except StorageError as error:
-        return {} if _is_overtaken(location, timeline, backups) else {"failure": str(error)}
+        return {} if _is_overtaken(direct, timeline, backups) else {"failure": str(error)}
     return {"method": "restore", "note": ""}
 
 

@@ -195,7 +195,13 @@ class Timeline:
     def write_marker(self, **fields: Any) -> bool:  # noqa: ANN401 - those of ``Marker``
         """Write the marker for the last applied entry; False if another node was faster."""
         mark, now_ms = self._backlog.mark(), math.floor(time.time() * 1000)
-        marker = self.marker or Marker(started_ms=now_ms, start_revision=mark.revision)
+        # The histories have differed since this process started, unless it was restarted meanwhile.
+        first = (
+            min(mark.revision, self._backlog.initial_revision + 1)
+            if self.replaced
+            else mark.revision
+        )
+        marker = self.marker or Marker(started_ms=now_ms, start_revision=first)
         marker = marker._replace(
             node_id=self._peers.own_id,
             written_ms=now_ms,

@@ -41,6 +41,8 @@ class Service:
         self._location = location
         self._data_directory = Path(data_directory)
         self._writer = cache(partial(ArchiveWriter, location, recipients=recipients))
+        # Where objects cannot be overwritten: each stored marker, and its replacement.
+        self._unwritten: dict[Marker | None, Marker | None] = {}
 
     def last_timeline(self, _content: bytes, cluster_id: str) -> int:
         names = {*list_timelines(self._location)}
@@ -51,10 +53,12 @@ class Service:
     def survey(
         self, _content: bytes, timeline: str, known_index: int, dropped_index: int
     ) -> Survey:
-        return survey(self._location, timeline, known_index, dropped_index)
+        found = survey(self._location, timeline, known_index, dropped_index)
+        return found._replace(marker=self._unwritten.get(found.marker, found.marker))
 
     def read_marker(self, _content: bytes, timeline: str) -> Marker | None:
-        return read_marker(self._location, timeline)
+        stored = read_marker(self._location, timeline)
+        return self._unwritten.get(stored, stored)
 
     def write_marker(self, content: bytes, timeline: str, is_first: bool) -> bool:  # noqa: FBT001 - JSON
         self._writer(timeline).flush_checksums()
@@ -63,7 +67,15 @@ class Service:
             return True
         if is_first and read_marker(self._location, timeline) is not None:
             return False
-        self._location.replace(name, content)
+        try:
+            self._location.replace(name, content)
+        except LocationError as error:
+            stored = (
+                read_marker(self._location, timeline) if error.problem is Problem.DENIED else None
+            )
+            if stored is None:
+                raise
+            self._unwritten[stored] = Marker.decode(content)
         return True
 
     def write_entries(  # noqa: PLR0913, PLR0917 - the fields of the request

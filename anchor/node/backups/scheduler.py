@@ -211,6 +211,8 @@ class BackupScheduler:
             self.failures.record_failure("folder", listing, is_silent=is_logged)
             return False
         self._store_listing(listing)
+        if (newest := self.newest) and newest.node_id != self._deps.raft.id:
+            self.failures.record_success("retention")  # it is that node's task now
         if self.failures.record_success("folder"):
             self._deps.events.emit("snapshot", f"{self.options.description} is usable again")
         return True

@@ -25,7 +25,7 @@ from anchor.node.backups.task import REPORT_SECONDS, ProgressReporter, Task, Tas
 from anchor.storage.archive.checksums import write_checksums
 from anchor.storage.backup.writer import Backup
 from anchor.storage.errors import StorageError
-from anchor.storage.locations import LocationError, age, open_location
+from anchor.storage.locations import LocationError, Problem, age, open_location
 from anchor.storage.locations.backups import Position, backup_name
 from anchor.storage.locations.directory import DirectoryLocation
 from anchor.storage.log.stable import Identity
@@ -102,7 +102,8 @@ def delete_expired(task: Task, location: Location, progress: ProgressReporter) -
         location.delete(*expired)
         retention.delete_unneeded_segments(location, task.timeline, task.node_id, progress)
     except LocationError as error:
-        return error.reason
+        # Without expired backups, a lifecycle rule has taken over retention.
+        return "" if error.problem is Problem.DENIED and not expired else error.reason
     except OSError as error:
         return error.strerror or str(error)
     return ""

@@ -84,6 +84,10 @@ def candidates(
     the location has that history, no unrelated cluster is ever the only candidate.
     """
     found = _fitting(catalogs, target, family)
+    unrelated = {*family.values()} - {_family_of(each, family) for each in found}
+    found += (
+        c for c in catalogs if _family_of(c, family) in unrelated and _may_have_run(c, target)
+    )
     own_cluster = short_id(own_cluster)
     if own := [each for each in found if cluster_of(each.cluster) == own_cluster]:
         return own[-1:]
@@ -110,6 +114,14 @@ def _fitting(catalogs: Sequence[Catalog], target: Target, family: dict[str, str]
             for later in begun[position + 1 :]
         )
     ]
+
+
+def _may_have_run(catalog: Catalog, target: Target) -> bool:
+    """Return whether a cluster that lacks a point may have had it before retention."""
+    if target.revision is not None:
+        return not catalog.bases
+    is_whole = any((mark_of(each).revision or 0) <= 1 for each in catalog.bases)
+    return catalog.marker is None and not is_whole
 
 
 def _had_revision(catalog: Catalog, revision: int) -> bool:

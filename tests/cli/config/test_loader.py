@@ -179,7 +179,7 @@ def test_restore_warns_about_the_config_file_and_ignores_its_join_options(tmp_pa
 
 def test_example_unit_restarts_indefinitely() -> None:
     """By default systemd gives up after five quick failures."""
-    unit = configparser.ConfigParser(interpolation=None)
+    unit = configparser.ConfigParser(strict=False, interpolation=None)
     unit.read(ROOT / "examples" / "anchor.service")
     assert unit["Unit"]["StartLimitIntervalSec"] == "0"
     assert unit["Service"]["Restart"] == "on-failure"

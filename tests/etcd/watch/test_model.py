@@ -15,6 +15,7 @@ from anchor.etcd.watch.service import WatchService
 from anchor.node.watch import fan_out, unsynced
 from tests.etcd.watch.client import WatchClient, events_of, open_watch_stream
 from tests.etcd.watch.memory_node import MemoryNode
+from tests.seeds import FIRST_SEED
 
 if TYPE_CHECKING:
     from anchor.etcd import etcd_pb2 as pb
@@ -110,7 +111,7 @@ class CheckedStream:
 @pytest.mark.parametrize("seed", range(20))
 def test_each_watch_receives_exactly_its_events(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Under random creations, cancellations, compactions and slow reads."""
-    rng = random.Random(seed)
+    rng = random.Random(FIRST_SEED + seed)
     monkeypatch.setattr(under_test, "MAX_UNSENT_BYTES", rng.choice([1, 200, 64 << 10]))
     monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", rng.choice([1, 64 << 10]))
     monkeypatch.setattr(fragments, "RESPONSE_BYTES", rng.choice([1, 32 << 10]))

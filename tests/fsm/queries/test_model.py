@@ -35,6 +35,7 @@ from tests.fsm.purging import purging_all_sessions
 from tests.fsm.queries.histories import ALL, History, read_all
 from tests.fsm.stores import stamp_of
 from tests.scale import scaled
+from tests.seeds import FIRST_SEED
 
 pytestmark = pytest.mark.system
 
@@ -161,7 +162,7 @@ def run_one(position):
 @pytest.mark.parametrize("search", ["scan", "chains", "both"])
 @pytest.mark.parametrize("seed", range(scaled(2)))
 def test_queries_agree_with_the_model(seed, search, monkeypatch):
-    rng = random.Random(seed)
+    rng = random.Random(FIRST_SEED + seed)
     if search != "both":
         monkeypatch.setattr(HistorySource, "race", run_one(search == "chains"))
     monkeypatch.setattr(source, "TURN_COST", rng.choice((1, 30)))

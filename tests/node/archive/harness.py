@@ -54,6 +54,8 @@ class Storage(DirectoryLocation):
 
     def replace(self, name, content):
         self._check("create")
+        if "overwrite" in self.failing:
+            raise LocationError(Problem.DENIED, str(self), "it cannot overwrite")
         super().replace(name, content)
 
     def list(self, prefix="", start_after=""):

@@ -207,3 +207,11 @@ def test_segments_leave_the_reserve_of_the_data_disk_free(one):
     one.run(5, writes=True)
     assert "on the disk that also holds the node's data" in node.status["failure"]
     assert node.uploads == []
+
+
+def test_storage_that_refuses_overwrites_gets_every_change(one):
+    (node,) = one.members
+    node.storage.failing = {"overwrite"}
+    assert one.run(25, writes=True) < 5
+    one.run(15)
+    assert (one.is_archived_after(), is_healthy(node), node.warnings) == (True, True, [])

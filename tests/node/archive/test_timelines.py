@@ -200,3 +200,14 @@ def test_nodes_without_a_quorum_list_the_location_only_once_a_minute(tmp_path):
             node.is_connected, node.storage.listings = False, 0
         cluster.run(100)
         assert max(node.storage.listings for node in cluster.members) <= 6
+
+
+def test_revision_from_before_the_new_timeline_began_is_not_taken_from_the_old_one(world):
+    cluster = world.bootstrap(1)
+    put(cluster, b"common")
+    disks = copy_of(cluster)
+    put(cluster, *[b"abandoned"] * 9)
+    put(replace(cluster, disks), *[b"new"] * 5)
+    assert value_at(world, Target(2)) == b"common"
+    with pytest.raises(AmbiguousError):
+        value_at(world, Target(4))

@@ -68,6 +68,7 @@ class FakeNode:
             failure="",
             uploaded_bytes=0,
             recorded_gaps=0,
+            timeline=SimpleNamespace(marker=None),
         )
         self.membership = SimpleNamespace(
             single_node=SimpleNamespace(reason=""),

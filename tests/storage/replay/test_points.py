@@ -168,3 +168,11 @@ def test_clusters_that_ran_at_the_same_time_need_a_choice(old, path):
     assert value_at(path, cluster_id="b" * 32) == 9
     with pytest.raises(ArchiveError, match="has no cluster c, only aaaaaaaa, bbbbbbbb"):
         value_at(path, cluster_id="c")
+
+
+def test_cluster_whose_older_backups_have_expired_remains_a_candidate(old, path):
+    old.fill((2, 3))
+    Archived(path, "b" * 32, seconds=START_SECONDS + 100).backup(continuous=False)
+    for target in at(2), Target(2):
+        with pytest.raises(ArchiveError, match="may mean 2 clusters"):
+            value_at(path, target)

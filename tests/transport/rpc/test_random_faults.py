@@ -12,6 +12,7 @@ import pytest
 
 from anchor.transport.outbox import Outbox
 from anchor.transport.rpc import CallFailed, ClientCall, Connector, OutboxSender, RpcServer
+from tests.seeds import FIRST_SEED
 from tests.transport.grpcio import MANY, ONE
 from tests.transport.rpc.support import LIMIT, echo_methods, soon
 
@@ -25,7 +26,7 @@ class FaultInjector:
     """Makes random calls while the server restarts, connections break and calls are cancelled."""
 
     def __init__(self, seed: int) -> None:
-        self.rng = random.Random(seed)
+        self.rng = random.Random(FIRST_SEED + seed)
         self.ends: list[list[CallFailed | None]] = []
         self.servers: list[RpcServer] = []
         self._serve("127.0.0.1:0")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import re
+import stat
 from contextlib import suppress
 from pathlib import Path
 
@@ -41,7 +42,7 @@ def make_directory(location: Path) -> None:
         raise WitnessError(f"{parent} {state}; mount the shared storage, or create {location}")
     with suppress(FileExistsError):
         shared_directory.make_directory(
-            location, 0o770 if shared_directory.is_shared(parent) else 0o700
+            location, 0o770 if parent.stat().st_mode & stat.S_IWGRP else 0o700
         )
     with suppress(OSError):  # not all network file systems support it
         sync_directory(parent)
