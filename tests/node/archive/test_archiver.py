@@ -139,10 +139,11 @@ def test_listings_do_not_grow_with_the_archive(one):
         one.run(11, writes=True)
         return node.storage.listed - before
 
-    one.run(22, writes=True)
-    early = objects_listed()
-    one.run(100, writes=True)
-    assert objects_listed() <= early + 3 < len(node.uploads) / 2
+    counts = []
+    for _ in range(3):
+        one.run(60, writes=True)
+        counts.append(objects_listed())
+    assert max(counts) <= 16 < len(node.uploads) / 5  # two surveys, of about 10 s of segments
 
 
 def test_long_outage_keeps_a_bounded_number_of_marks(one, monkeypatch):
