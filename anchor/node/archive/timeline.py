@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from anchor.node.backups.location_memory import LocationMemory
     from anchor.storage import DataDirectory
 
-TRUST_SECONDS = 3 * MARKER_SECONDS  # how long a rewritten marker vouches for its node
+TRUST_SECONDS = 3 * MARKER_SECONDS  # how long a rewritten marker shows that its node uploads
 
 
 class Peers(NamedTuple):
