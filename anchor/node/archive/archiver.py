@@ -230,7 +230,7 @@ class Archiver:
     def _is_marker_due(self) -> bool:
         """Return whether it is this node's turn to rewrite the marker, as far as it knows."""
         timeline, check = self.timeline, self.restore_check
-        if check.result or (check.planned and check.planned.log_index <= self.head.log_index):
+        if check.result or check.can_start(self.head.log_index):
             return True
         overdue_seconds = self._clock() - timeline.marker_seen_at - MARKER_SECONDS
         return overdue_seconds >= (0.0 if timeline.owns_marker else self._turns.delay_seconds)
@@ -369,7 +369,7 @@ class Archiver:
         check = self.restore_check
         if not self._write_marker(**quiet):
             return False
-        if check.planned and check.planned.log_index <= self.head.log_index:
+        if check.can_start(self.head.log_index):
             check.start(self.timeline.id)
         return True
 

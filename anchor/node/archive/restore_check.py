@@ -70,6 +70,10 @@ class RestoreCheck:
         seconds = min(self._interval_seconds, RETRY_SECONDS if marker.check_failure else math.inf)
         return abs(time.time() - marker.checked_ms / 1000) >= seconds
 
+    def can_start(self, archived_index: int) -> bool:
+        """Return whether a check is planned, and its entry is archived."""
+        return self.planned is not None and self.planned.log_index <= archived_index
+
     def start(self, timeline: str) -> None:
         """Start the planned check in the background."""
         assert self.planned is not None  # noqa: S101 - the caller has waited for its upload

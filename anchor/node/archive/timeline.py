@@ -148,11 +148,11 @@ class Timeline:
             self.replaced = newest
         else:
             self._switch(newest, number)
-            if verdict is Verdict.UNKNOWN and not self._is_vouched_for(survey):
+            if verdict is Verdict.UNKNOWN and not self._may_continue(survey):
                 self._doubtful_index = survey.head.log_index
             self._accept(survey, is_verified=True)
 
-    def _is_vouched_for(self, survey: Survey) -> bool:
+    def _may_continue(self, survey: Survey) -> bool:
         """Return whether a head that cannot be compared may be continued all the same.
 
         Earlier releases write no marker, and keep no entries before the head.

@@ -201,8 +201,8 @@ class BackupScheduler:
         if not isinstance(listing, str):
             self.location_memory.observe(listing.holdings, started_at)
         if isinstance(listing, str) or self.location_memory.is_paused:
-            is_confirmed = isinstance(listing, str) or "location" in self.failures.current
-            seconds = LIST_RETRY_SECONDS if is_confirmed else CHECK_SECONDS
+            is_reported = isinstance(listing, str) or "location" in self.failures.current
+            seconds = LIST_RETRY_SECONDS if is_reported else CHECK_SECONDS
         self._next_listing_at = time.monotonic() + min(seconds, self.options.interval_seconds)
         if isinstance(listing, str):
             if isinstance(location, str):
