@@ -23,11 +23,11 @@ class MockS3:
 
     def __init__(self):
         self.objects, self.listings, self.quirks = {}, [], set()
-        self.delay_seconds = self.busy_requests = self._writes = 0
+        self.delay_seconds = self.write_delay_seconds = self.busy_requests = self._writes = 0
         self._lock = threading.Lock()
 
     def __call__(self, request):
-        time.sleep(self.delay_seconds)
+        time.sleep(self.delay_seconds + self.write_delay_seconds * (request.command == "PUT"))
         url = urlsplit(request.path)
         key = unquote(url.path).removeprefix("/bucket").removeprefix("/")
         with self._lock:
@@ -47,6 +47,8 @@ class MockS3:
 
     def _put(self, key, request):
         self._writes += 1
+        if "read-only" in self.quirks:
+            return _error(403, "AccessDenied")
         for quirk in self.quirks & _REJECTIONS.keys() if self._writes % 2 else ():
             return _error(*_REJECTIONS[quirk])
         if "object lock" in self.quirks and "x-amz-checksum-sha256" not in request.headers:

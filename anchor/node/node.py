@@ -158,7 +158,7 @@ class Node(Queries):
         )
         self.membership = Membership(loop, deps)
         self.inspection = Inspection(deps.raft, deps.transport)
-        self.inspection.register("status", lambda _parameters: self.status())
+        self.inspection.register("status", self._report_status)
         self._witness: WitnessService | None = None
         self.inspection.register("witness", self._vet_witness)
         self._log_syncer = LogSyncer(deps.directory.log.sync, deps.directory.log)
@@ -293,6 +293,16 @@ class Node(Queries):
 
     def _vet_witness(self, parameters: dict[str, object]) -> dict[str, object]:
         return self.witness.vetting.report(parameters)
+
+    def _report_status(self, parameters: dict[str, object]) -> dict[str, object]:
+        if parameters.get("check_witness"):
+            self.check_witness()
+        return self.status()
+
+    def check_witness(self) -> None:
+        """Test a write to the witness, if there is one. Blocks this greenlet for a short time."""
+        if self._witness is not None:
+            self._witness.write_check.refresh()
 
     def witness_status(self) -> dict[str, object] | None:
         """The ``witness`` field of the status, or None: see :mod:`anchor.node.witness.status`."""

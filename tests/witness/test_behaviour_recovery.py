@@ -152,3 +152,19 @@ def test_a_slow_witness_is_reported_and_still_allows_a_failover(tmp_path, mock_s
         wait_for(follower, "witness", "warn", "for a request, so a failover takes more than")
         status = run_cli("witness", "status", f"--endpoints=127.0.0.1:{follower.http_port}")
         assert "move it to faster storage" in status.stdout
+
+
+def test_a_witness_that_reads_well_but_writes_badly_is_reported(tmp_path, mock_s3):
+    with running_pair(tmp_path, location="s3://bucket/witness") as pair:
+        node, _ = pair.leader_first()
+        command = "witness", "status", f"--endpoints=127.0.0.1:{node.http_port}"
+        mock_s3.quirks.add("read-only")
+        wait_for(node, "witness", "warn", "a test write failed")
+        assert run_cli(*command).returncode == 1
+        assert "a test write failed" in node.log_path.read_text()
+        mock_s3.quirks.clear()
+        mock_s3.write_delay_seconds = 1.05
+        eventually("it is slow", lambda: "move it to faster storage" in run_cli(*command).stdout)
+        mock_s3.write_delay_seconds = 0
+        wait_for(node, "witness", "pass")
+        eventually("the scratch records are gone", lambda: [*mock_s3.objects] == ["witness"])

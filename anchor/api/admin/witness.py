@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from anchor.api.limits import Limits
     from anchor.api.store import Store
 
+REPORT_SECONDS = 3.5  # for a member's view, which includes a test write
+
 
 class _Resource:
     def __init__(self, store: Store, limits: Limits) -> None:
@@ -35,7 +37,7 @@ class WitnessResource(_Resource):
 
     def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
         """Return every member's view, because one may reach the witness and another not."""
-        reports = self._store.inspection.collect("status")
+        reports = self._store.inspection.collect("status", {"check_witness": True}, REPORT_SECONDS)
         members = [
             {"id": report.member_id, "witness": report.document.get("witness")}
             for report in reports

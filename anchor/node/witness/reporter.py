@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from anchor.node.witness.status import holders_of, is_current, waiting_reason
+from anchor.node.witness.status import holders_of, is_current, state_of, waiting_reason
 from anchor.raft import WitnessState
 from anchor.system.quorum import WITNESS_ADVICE, WitnessStatus
 
@@ -39,12 +39,12 @@ class WitnessReporter:
         self._waiting_reason = ""
         self._compared_location = flag_location
 
-    def poll(self, latency_seconds: float | None = None) -> None:
+    def poll(self, latency_seconds: float | None = None, write_error: str = "") -> None:
         """Report what has changed since the last call. Never switches greenlets."""
         self._report_configuration()
         self._report_ignored_flag()
         if self._witness is not None:
-            self._report_state(self._witness.location)
+            self._report_state(self._witness.location, *state_of(self._raft, write_error))
         self._report_holders()
         self._report_waiting()
         slowness = WitnessStatus(latency_seconds=latency_seconds or 0.0).slowness
@@ -79,14 +79,14 @@ class WitnessReporter:
             self._events.emit("membership", message, logging.WARNING, witness="ignored")
         self._compared_location = location
 
-    def _report_state(self, location: str) -> None:
-        before, state = self._state, self._raft.witness.state
+    def _report_state(self, location: str, state: WitnessState, error: str) -> None:
+        before = self._state
         if state in {before, WitnessState.UNKNOWN}:
             return
         self._state = state
         if state is WitnessState.UNREACHABLE:
             message = (
-                f"the witness at {location} is unreachable: {self._raft.witness.error}; "
+                f"the witness at {location} is unreachable: {error}; "
                 "it cannot help with a failover until it is back"
             )
             self._emit(message, logging.WARNING, state.value)

@@ -27,6 +27,7 @@ from anchor.node.witness.slot import StoreSlot
 from anchor.node.witness.status import lost_survivor_advice, witness_status
 from anchor.node.witness.stores import WitnessError
 from anchor.node.witness.vetting import Vetting, record_in
+from anchor.node.witness.write_check import WriteCheck
 from anchor.raft import WitnessRecord, WitnessState
 from anchor.replica.errors import (
     CHANGE_IN_PROGRESS,
@@ -77,8 +78,9 @@ class WitnessService:
         self._reporter = WitnessReporter(
             deps.raft, deps.events, deps.witness_location, lost_survivor_advice(deps.backups)
         )
-        # A change has a store of its own, so that its probe does not delay a failover.
-        self._slots = (for_core, for_changes) = StoreSlot(deps), StoreSlot(deps)
+        # Changes and checks have stores of their own, so that they do not delay a failover.
+        self._slots = (for_core, for_changes, for_checks) = [StoreSlot(deps) for _ in range(3)]
+        self.write_check = WriteCheck(deps.raft, for_checks)
         self.driver = WitnessDriver(loop, for_core, self._observe)
         self.vetting = Vetting(deps.raft, inspection, for_changes)
         self._changes = WitnessChanges(
@@ -86,7 +88,7 @@ class WitnessService:
         )
         self._pending_error = ""
         self._tasks = Group()
-        for task in (self._memory.run, self._watch, self._add_pending):
+        for task in (self._memory.run, self._watch, self._add_pending, self.write_check.run):
             self._tasks.spawn(loop.guard, task)
 
     def stop(self) -> None:
@@ -133,8 +135,16 @@ class WitnessService:
     def status(self) -> dict[str, object] | None:
         """Return the ``witness`` field of ``/status``, or None if there is no witness."""
         return witness_status(
-            self._raft, self._pending, self._pending_error, self.driver.latency_seconds
+            self._raft,
+            self._pending,
+            self._pending_error,
+            self._latency_seconds,
+            self.write_check.error,
         )
+
+    @property
+    def _latency_seconds(self) -> float | None:
+        return max(self.driver.latency_seconds or 0.0, self.write_check.seconds) or None
 
     # ----------------------------------------------------------------- changes
 
@@ -186,7 +196,8 @@ class WitnessService:
             if not self._loop.is_dead and (reason := reason_to_stop(self._deps, core.record)):
                 self._memory.store_now(Seen(core.record, is_rolled_back=False))
                 self._loop.die(reason)
-        self._reporter.poll(self.driver.latency_seconds)
+        self.write_check.forget_unless_readable()
+        self._reporter.poll(self._latency_seconds, self.write_check.error)
 
     def _add_pending(self) -> None:
         """Keep trying to add the pending witness, and report each kind of failure once."""

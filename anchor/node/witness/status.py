@@ -19,18 +19,20 @@ def witness_status(
     pending_location: str = "",
     pending_error: str = "",
     latency_seconds: float | None = None,
+    write_error: str = "",
 ) -> dict[str, object] | None:
     """Return this node's view of the witness, or None if the cluster has and expects none."""
     configuration = raft.configuration
     if (witness := configuration.witness) is None:
         return _pending_status(pending_location, pending_error) if pending_location else None
     record, holders = raft.witness.record, holders_of(raft)
+    state, error = state_of(raft, write_error)
     return {
         "location": witness.location,
         "id": witness.id,
         "votes": configuration.witness_votes,
-        "state": raft.witness.state.value,
-        "error": raft.witness.error or None,
+        "state": state.value,
+        "error": error or None,
         "degraded": bool(holders),
         "holders": holders,
         "waiting_for": list(raft.witness.awaited),
@@ -54,6 +56,13 @@ def _pending_status(location: str, error: str) -> dict[str, object]:
         "term": None,
         "latency_seconds": None,
     }
+
+
+def state_of(raft: Raft, write_error: str) -> tuple[WitnessState, str]:
+    """Return the core's state and error, unless a test write shows that a failover would fail."""
+    if write_error and raft.witness.state is WitnessState.OK:
+        return WitnessState.UNREACHABLE, write_error
+    return raft.witness.state, raft.witness.error
 
 
 def holders_of(raft: Raft) -> list[str]:

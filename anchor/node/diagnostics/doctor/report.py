@@ -51,6 +51,7 @@ class Reporter:
         node, settings = self._node, self._settings
         received_at = time.time()
         fsync_seconds = self._fsync_seconds()
+        node.check_witness()
         configuration = node.raft.configuration
         status = node.status()
         del status["backup"]  # it can quote the output of --backup-then

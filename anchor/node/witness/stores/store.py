@@ -64,6 +64,17 @@ class WitnessStore:
         """Test the storage on a scratch record. Other calls to this store wait meanwhile."""
         self._call("probe", self._setup_timeout)
 
+    def create_scratch(self, suffix: str) -> None:
+        """Send a write for a record beside the real one, whether or not that exists."""
+        self._call("create_scratch", self._timeout, suffix=suffix, data=os.urandom(16).hex())
+
+    def delete_scratch(self, suffix: str) -> None:
+        self._call("delete_scratch", self._timeout, suffix=suffix)
+
+    def start(self) -> None:
+        """Start the child now, so that the next call takes only the storage's time."""
+        self._call("start", self._timeout)
+
     def close(self) -> None:
         """End the child, without waiting. A call in progress ends it when it returns."""
         self._is_closed = True

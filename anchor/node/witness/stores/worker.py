@@ -62,6 +62,10 @@ def _execute(backend: Backend, request: dict[str, Any]) -> object:
             return backend.create(data)
         case "delete":
             backend.delete()
+        case "create_scratch":
+            backend.sibling(request["suffix"]).create(data)
+        case "delete_scratch":
+            backend.sibling(request["suffix"]).delete()
         case "probe":
             backend.prepare()
             probe_backend(backend)
