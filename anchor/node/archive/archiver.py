@@ -58,6 +58,7 @@ class Archiver:
         self.failure = ""
         self.uploaded_bytes = self.recorded_gaps = 0
         self._deps = deps
+        self._is_remote = isinstance(deps.backups.location, str)
         self._backups = backups
         self._peers = peers
         self._clock = clock
@@ -239,8 +240,7 @@ class Archiver:
         return self._incomplete_since is not None or not self.timeline.is_verified
 
     def _is_survey_due(self) -> bool:
-        is_remote = isinstance(self._deps.backups.location, str)
-        interval_seconds = REMOTE_SURVEY_SECONDS if is_remote else SURVEY_SECONDS
+        interval_seconds = REMOTE_SURVEY_SECONDS if self._is_remote else SURVEY_SECONDS
         return self._is_waiting() or self._clock() - self.timeline.surveyed_at >= interval_seconds
 
     def _is_step_due(self) -> bool:
@@ -272,7 +272,10 @@ class Archiver:
                 self._learn(must_survey=self._retry_seconds > 0)
                 has_written = self.timeline.is_verified and self._write()
         except UploadError as error:
-            self._retry_seconds = min(max(STEP_SECONDS, 2 * self._retry_seconds), MAX_RETRY_SECONDS)
+            # Each attempt lists the location, and S3 charges for that even if it rejects writes.
+            is_charged = self._is_remote and not self._is_unreachable
+            max_seconds = LONG_WAIT_SECONDS if is_charged else MAX_RETRY_SECONDS
+            self._retry_seconds = min(max(STEP_SECONDS, 2 * self._retry_seconds), max_seconds)
             self._resume_at = self._clock() + self._retry_seconds
             self._fail(str(error))
             return False

@@ -12,7 +12,7 @@ from anchor.storage.archive.timelines import cluster_of, number_of
 from anchor.storage.locations import LocationError
 from anchor.storage.locations.backups import list_full_backups
 from anchor.storage.replay.archive import UnusableError
-from anchor.storage.replay.catalog import index_of
+from anchor.storage.replay.catalog import index_of, mark_of
 from anchor.storage.replay.rebuild import Goal, replayed
 
 if TYPE_CHECKING:
@@ -22,6 +22,9 @@ if TYPE_CHECKING:
     from anchor.storage.replay.catalog import Catalog, Period
 
 MAX_GAP_RECORD_BYTES = 64 << 10
+MAX_EXPIRY_DELAY_DAYS = 3  # how long a lifecycle rule may take for the objects of one day
+
+_DAY_MS = 86_400_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,11 +110,7 @@ def _read_all(archive: Archive, catalog: Catalog) -> str:
 
 
 def _gaps(archive: Archive, catalog: Catalog) -> Iterator[Gap]:
-    """Yield the ranges without a segment after the oldest backup.
-
-    A lifecycle rule may delete segments before the backup that they follow. Entries before all
-    segments have therefore expired, if a later backup makes up for them.
-    """
+    """Yield the ranges without a segment after the oldest backup, unless they have expired."""
     if not catalog.bases:
         return
     listing = archive.location.list(gap_prefix(catalog.cluster))
@@ -128,7 +127,21 @@ def _gaps(archive: Archive, catalog: Catalog) -> Iterator[Gap]:
         if records and records[-1].size_bytes <= MAX_GAP_RECORD_BYTES:
             with suppress(ValueError, LocationError):
                 reason = GapRecord.decode(b"".join(archive.location.read(records[-1].name))).reason
-        is_oldest = not catalog.segments or catalog.segments[0].last_index > last
-        if records or not (is_oldest and index_of(catalog.bases[-1]) >= last):
+        if records or not _has_expired(catalog, last):
             yield Gap(index, last, reason)
         index = last + 1
+
+
+def _has_expired(catalog: Catalog, last_index: int) -> bool:
+    """Return whether a lifecycle rule explains the missing segments that end with this entry.
+
+    A later backup must make up for them. A rule deletes the oldest segments first, perhaps before
+    the backup that they follow. But it works in daily batches, and in no order within a batch.
+    """
+    later = next((each for each in catalog.bases if index_of(each) >= last_index), None)
+    earlier = [each for each in catalog.segments if each.last_index <= last_index]
+    if later is None or not earlier:
+        return later is not None
+    times_ms = [each.latest_ms for each in earlier if each.latest_ms] or [mark_of(later).time_ms]
+    age_ms = catalog.span().last.time_ms - max(times_ms)
+    return age_ms >= _DAY_MS and max(times_ms) - min(times_ms) <= MAX_EXPIRY_DELAY_DAYS * _DAY_MS

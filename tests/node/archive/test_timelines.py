@@ -202,6 +202,21 @@ def test_nodes_without_a_quorum_list_the_location_only_once_a_minute(tmp_path):
         assert max(node.storage.listings for node in cluster.members) <= 6
 
 
+def test_a_bucket_that_rejects_writes_is_listed_only_once_a_minute(tmp_path):
+    with harness.Cluster(tmp_path, 1, address="s3://bucket") as cluster:
+        cluster.start()
+        (node,) = cluster.members
+        node.storage.failing.add("create")
+        cluster.write(1)
+        cluster.run(70)
+        node.storage.listings = 0
+        cluster.run(120)
+        assert 0 < node.storage.listings <= 8
+        node.storage.failing.clear()
+        cluster.run(65)
+        assert (node.archiver.failure, node.archiver.lag_seconds) == ("", 0)
+
+
 def test_revision_from_before_the_new_timeline_began_is_not_taken_from_the_old_one(world):
     cluster = world.bootstrap(1)
     put(cluster, b"common")

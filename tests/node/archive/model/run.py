@@ -127,8 +127,7 @@ class Run:
             self._check_choice(cluster, self.rng.choice((LATEST, recently)))
         archive = Archive(open_location(world.path))
         for catalog in archive.restorable[-1:]:
-            problems = verify(archive, catalog).problems
-            assert all("is missing" in each for each in problems), problems
+            assert verify(archive, catalog).problems == []
 
     def _check_choice(self, cluster, target):
         keys = keys_in(cluster.leader.disk.store)
