@@ -91,10 +91,10 @@ def run_default_tier(*arguments: str) -> int:
     return run_in_parallel(environment(SMALL), _CORES + 1, "--tier=default", *arguments)
 
 
-def run_tier(tier: str, *arguments: str) -> int:
+def run_tier(tier: str, extra_workers: int, *arguments: str) -> int:
     """Run a later tier with more workers than cores, because its tests wait for other processes."""
     selection = f"--tier={tier}", "-m", "not traced"  # ``--coverage`` runs those
-    return run_in_parallel(environment(), _CORES + 3, *selection, *arguments)
+    return run_in_parallel(environment(), _CORES + extra_workers, *selection, *arguments)
 
 
 def check_coverage(*arguments: str) -> int:
@@ -110,8 +110,8 @@ def check_coverage(*arguments: str) -> int:
 STEPS = {
     "--default": run_default_tier,
     "--coverage": check_coverage,
-    "--system": partial(run_tier, "system"),
-    "--extended": partial(run_tier, "extended"),
+    "--system": partial(run_tier, "system", 4),
+    "--extended": partial(run_tier, "extended", 3),
 }
 
 

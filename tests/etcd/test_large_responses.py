@@ -24,6 +24,7 @@ from anchor.storage import rocks
 from anchor.system import yielding
 from anchor.system.request_context import current_requester
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, materialize, running_node
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -272,9 +273,7 @@ class _Client:
 
 
 def _wait_until(condition: Callable[[], bool]) -> None:
-    with gevent.Timeout(TIMEOUT_SECONDS):
-        while not condition():
-            gevent.sleep(1e-6)
+    eventually("the requests get there", condition, TIMEOUT_SECONDS, 1e-6, gevent.sleep)
 
 
 def test_connections_take_turns_and_cancelled_requests_leave_the_queue(

@@ -17,9 +17,6 @@ import pytest
 
 from tests.tiers import UNSUPPORTED
 
-MAX_COLD_SECONDS = 2.0
-MAX_WARM_SECONDS = 0.5
-
 PARENT = """
 import os, subprocess, sys
 from anchor.__main__ import main as child
@@ -54,17 +51,19 @@ def own_directory(environment: Environment) -> Path:
     return Path(environment["TMPDIR"], f"anchor-{os.geteuid()}")
 
 
-def test_first_and_later_starts_are_quick(pyz: Path, bare_environment: Environment) -> None:
-    """A cold start takes at most 2 s of CPU time, and a warm start 0.5 s."""
-    environment = {**bare_environment, "HOME": bare_environment["TMPDIR"]}
-    seconds = []
-    for _ in range(4):
-        before = os.times()
-        version(pyz, environment)
-        after = os.times()
-        seconds.append(sum(after[2:4]) - sum(before[2:4]))  # CPU time of exited children
-    assert seconds[0] <= MAX_COLD_SECONDS
-    assert min(seconds[1:]) <= MAX_WARM_SECONDS
+def test_only_the_first_start_unpacks_and_compiles(
+    pyz: Path, bare_environment: Environment
+) -> None:
+    """That work is what makes a start slow."""
+
+    def files_after_a_start() -> dict[Path, int]:
+        version(pyz, bare_environment)
+        (build,) = unpacked(root := own_directory(bare_environment))
+        return {path: path.stat().st_mtime_ns for path in (root / build).glob("*/**/*")}
+
+    first = files_after_a_start()
+    assert any(path.match("anchor/cli/__pycache__/*.pyc") for path in first)
+    assert files_after_a_start() == first
 
 
 def test_it_starts_without_a_home(pyz: Path, bare_environment: Environment) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -34,6 +33,7 @@ from tests.transport.snapshot_peers import (
     Source,
     manifest_of,
 )
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -85,10 +85,8 @@ def test_interrupted_transfer_resumes_at_the_receivers_position() -> None:
 
 def wait_for_position(receiver: Receiver, position: SnapshotPosition) -> None:
     """Wait until the sink has reached this position."""
-    deadline = time.monotonic() + 10
-    while not receiver.sinks or receiver.sinks[-1].position < position:
-        assert time.monotonic() < deadline
-        threading.Event().wait(0.005)
+    sinks = receiver.sinks
+    eventually("the sink is there", lambda: sinks and sinks[-1].position >= position, 10, 0.005)
 
 
 def test_file_with_wrong_checksum_never_reaches_the_core() -> None:
