@@ -89,6 +89,11 @@ class Archiver:
         return self.timeline.head
 
     @property
+    def restorable(self) -> Head:
+        """The last entry that is known to be restorable."""
+        return self.timeline.survey.restorable
+
+    @property
     def timeline_id(self) -> str:
         """The timeline that full backups belong to; "" until this node knows it."""
         return self.timeline.id
@@ -104,11 +109,12 @@ class Archiver:
         """Return the field ``archive`` of ``GET /status``."""
         if not self.is_enabled:
             return None
+        point = self.restorable
         return {
             "lag_seconds": round(self.lag_seconds, 1),
             "timeline": number_of(self.timeline.id) if self.timeline.id else None,
-            "index": self.head.log_index or None,
-            "revision": self.head.revision or None,
+            "index": point.log_index or None,
+            "revision": point.revision or None,
             "waiting_for": self._waiting_for(),
             "failure": self.failure or None,
             "restore_check": self.restore_check.status(self.timeline.marker),

@@ -86,6 +86,7 @@ class Timeline:
     def report(self) -> dict[str, object]:
         """Return what ``follow_uploader`` on another node needs."""
         is_usable = self.is_verified and not (self.survey.needs_backup or self.is_doubtful)
+        is_usable &= self.survey.restorable == self.head
         return {"timeline": self.id, "head": self.head} if is_usable else {}
 
     # ----------------------------------------------------------------- without listings

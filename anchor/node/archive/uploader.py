@@ -54,6 +54,7 @@ class Uploader:
         return found._replace(
             head=Head(*found.head),
             last_start=Head(*found.last_start),
+            closing_backup=Head(*found.closing_backup),
             marker=found.marker and Marker(*found.marker),
             holdings=Holdings(tuple(names), modified_at, inode),
         )

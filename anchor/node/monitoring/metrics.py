@@ -177,7 +177,7 @@ def _archive(node: NodeView) -> Iterator[Family]:
     archiver = node.archiver
     if archiver.is_enabled:
         yield family("archive_lag_seconds", archiver.lag_seconds)
-        yield family("archive_revision", archiver.head.revision)
+        yield family("archive_revision", archiver.restorable.revision)
         yield family("archive_failing", bool(archiver.failure))
         yield family("archive_uploaded_bytes_total", archiver.uploaded_bytes)
         yield family("archive_gaps_total", archiver.recorded_gaps)

@@ -59,6 +59,13 @@ class Survey(NamedTuple):
     # These two are about all timelines of the cluster.
     last_timeline: int = 1
     holdings: Holdings = Holdings()
+    closing_backup: Head = NO_HEAD  # the first after the newest gap
+
+    @property
+    def restorable(self) -> Head:
+        """The head, unless that follows a gap and has not reached the backup that closes it."""
+        is_after_gap = self.head.log_index >= self.gap_index
+        return max(self.head, self.closing_backup) if is_after_gap else self.head
 
 
 def survey(location: Location, timeline: str, known_index: int, dropped_index: int) -> Survey:
@@ -100,6 +107,7 @@ def survey(location: Location, timeline: str, known_index: int, dropped_index: i
         marker,
         max([1, *(number_of(each.cluster) for each in in_cluster)]),
         holdings_in(location, objects, cluster_of(timeline)),
+        next((each for each in backups if each.log_index >= gap.log_index), NO_HEAD),
     )
 
 

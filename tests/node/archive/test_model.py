@@ -19,3 +19,7 @@ def test_whatever_is_reported_as_restorable_restores_exactly(tmp_path_factory, s
         counts += run_seed(FIRST_SEED + seed, tmp_path_factory.mktemp("model"))
     assert counts.keys() >= {*WEIGHTS, "questions"}
     assert counts["claims"] > 5 * len(seeds)
+
+
+def test_a_head_between_a_gap_and_the_backup_that_closes_it_is_not_reported(tmp_path):
+    assert run_seed(976584010, tmp_path)["claims"]

@@ -64,7 +64,7 @@ class FakeNode:
         self.archiver = SimpleNamespace(
             is_enabled=True,
             lag_seconds=0.0,
-            head=SimpleNamespace(revision=1),
+            restorable=SimpleNamespace(revision=1),
             failure="",
             uploaded_bytes=0,
             recorded_gaps=0,
