@@ -23,7 +23,6 @@ from anchor.fsm.commands import (
 )
 from anchor.fsm.encoding.commands import command_from_message, stores_value
 from anchor.fsm.encoding.fast_path import COMMAND_TAG, read_writes, varint
-from anchor.fsm.encoding.swaps import read_swaps
 from anchor.fsm.errors import MalformedPayloadError
 from anchor.fsm.fsm_pb2 import Batch as _Batch
 from anchor.fsm.transaction import InvalidTransactionError, Transaction, check_transaction
@@ -158,7 +157,6 @@ def decode_batch(payload: bytes) -> Batch:
 def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
     """Decode a batch. Also return the part that protobuf parsed, as a message and as bytes."""
     writes, begin = read_writes(payload)
-    swaps, begin = read_swaps(payload, begin)
     rest = payload[begin:]
     try:
         message = _Batch.FromString(rest)
@@ -169,7 +167,7 @@ def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
         raise MalformedPayloadError("the batch has fields this version does not know")
     if message.clock_ms > MAX_CLOCK_MS:
         raise MalformedPayloadError(f"the batch's clock of {message.clock_ms} ms is out of range")
-    others = [*swaps, *map(command_from_message, message.commands[:])]
+    others = [*map(command_from_message, message.commands[:])]
     batch = Batch(
         message.origin,
         message.number,

@@ -111,10 +111,7 @@ def _read(data: bytes) -> object:
 
 def _read_by_protobuf(data: bytes) -> object:
     """Decode with protobuf only, as older versions do."""
-    with (
-        mock.patch.object(batches, "read_writes", return_value=([], 0)),
-        mock.patch.object(batches, "read_swaps", return_value=([], 0)),
-    ):
+    with mock.patch.object(batches, "read_writes", return_value=([], 0)):
         return _read(data)
 
 
