@@ -47,7 +47,7 @@ from anchor.raft.entry import EntryKind as LogEntryKind
 from anchor.replica.errors import Compacted, FutureRevision, Overloaded, PartialBatchError
 from anchor.storage import StorageError
 from anchor.storage.backup.file_format import BackupHeader
-from anchor.system.budget import Budget
+from anchor.system.budget import ReclaimingBudget
 from tests.diagnostics.doctor.reports import healthy_report
 from tests.fsm.counting import counter_of, finish
 from tests.fsm.stores import DictStore
@@ -312,7 +312,7 @@ class FakeStore:
         )
 
     def read_caches(self, _key_range: KeyRange) -> ReadCaches:
-        return ReadCaches(self.machine, Budget(0))
+        return ReadCaches(self.machine, ReclaimingBudget(0))
 
     def known_count(self, key_range: KeyRange) -> int | None:
         return counter_of(self.machine, self.records).known_count(key_range)

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from anchor.api.http.responses import Response
     from anchor.api.net.connection_context import ConnectionContext
     from anchor.security.tls import TlsStream
+    from anchor.system.budget import Budget
     from anchor.system.request_trace import Trace
 
 RECEIVE_BYTES = 64 << 10
@@ -304,7 +305,7 @@ class Connection:
         """Wait for memory for a request body of this size; raises Problem."""
         if size > SMALL_BYTES:
             self.deadline = NEVER
-            self.connections.request_budget.acquire(size, self.connections.limits.request_timeout)
+            _reserve(self.connections.request_budget, size, self.connections.limits.request_timeout)
             self.body_bytes = size
 
     def release_body(self) -> None:
@@ -319,7 +320,7 @@ class Connection:
         Raises a Problem if the budget is exhausted: at once, or with ``wait`` after a timeout.
         """
         timeout_seconds = self.connections.limits.send_timeout if wait else 0.0
-        self.connections.response_budget.acquire(size, timeout_seconds)
+        _reserve(self.connections.response_budget, size, timeout_seconds)
         self.reserved_bytes = size
 
     def release_response(self) -> None:
@@ -462,3 +463,9 @@ class Connection:
                     gevent.sleep(SWEEP_SECONDS)
                 # Yield, or a client that keeps sending would starve even the sweeper.
                 gevent.sleep(LINGER_PAUSE_SECONDS)
+
+
+def _reserve(budget: Budget, size: int, timeout_seconds: float) -> None:
+    if not budget.reserve(size, timeout_seconds):
+        detail = "too many large values are in flight on this node; nothing was done"
+        raise Problem(503, "overloaded", detail, retryable=True)

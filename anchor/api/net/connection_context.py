@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from gevent import get_hub
 
-from anchor.api.net.body_budget import BodyBudget
+from anchor.system.budget import Budget
 
 if TYPE_CHECKING:
     from anchor.api.limits import Limits
@@ -43,8 +43,10 @@ class ConnectionContext:
         self.limits = limits
         self.now = 0.0
         self.batch_started_at = 0.0  # of the input that is being handled, on the monotonic clock
-        self.request_budget = BodyBudget(limits.max_bodies_bytes, lambda: self.now)
-        self.response_budget = BodyBudget(limits.max_responses_bytes, lambda: self.now)
+        # A large value costs milliseconds, and several times its size: as a body, as a command and
+        # in a log entry. A request that waits for memory is not read yet.
+        self.request_budget = Budget(limits.max_bodies_bytes, lambda: self.now)
+        self.response_budget = Budget(limits.max_responses_bytes, lambda: self.now)
         self._unflushed: list[Flushable] = []  # connections with a buffered response
         self._unhandled: list[tuple[Receiver, bytes]] = []
 

@@ -53,17 +53,15 @@ class Connections(ConnectionContext):
         return any(connection.serving or connection.has_unsent for connection in self._open)
 
     def sweep(self, elapsed_seconds: float) -> None:
-        """Advance the clock, and expire overdue connections and budget waiters."""
+        """Advance the clock, and expire overdue connections."""
         self._advance_clock(elapsed_seconds)
         self._expire([connection for connection in self._open if connection.deadline <= self.now])
         if len(self) > _CROWDED_SHARE * self.limits.max_connections:
             seconds = self.limits.crowded_idle_timeout
             self._expire([each for each in self._open if each.is_idle_for(seconds)])
-        self.request_budget.expire()
-        if self.response_budget.is_contended:
+        if self.response_budget.waiting:
             stalled = self.now - STALLED_SECONDS
             self._expire([each for each in self._open if each.last_sent_at <= stalled])
-            self.response_budget.expire()
 
     def _expire(self, due: list[Connection]) -> None:
         """Expire connections in small batches, because thousands may time out together."""

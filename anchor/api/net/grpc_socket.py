@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.api.http.responses import Problem
 from anchor.api.net.connection import NEVER, Connection
 
 if TYPE_CHECKING:
@@ -111,16 +110,11 @@ class GrpcSocket:
 
     def reserve_memory(self, size_bytes: int) -> bool:
         """Wait for the request body budget that is shared with HTTP; False on timeout."""
-        try:
-            self._connections.request_budget.acquire(
-                size_bytes, self._connections.limits.request_timeout
-            )
-        except Problem:
-            return False
-        return True
+        connections = self._connections
+        return connections.request_budget.reserve(size_bytes, connections.limits.request_timeout)
 
     def release_memory(self, size_bytes: int) -> None:
         self._connections.request_budget.release(size_bytes)
 
     def is_memory_contended(self) -> bool:
-        return self._connections.request_budget.is_contended
+        return self._connections.request_budget.waiting > 0

@@ -18,7 +18,7 @@ when the client cancels the call or disconnects.
 ``writer.py``           sends responses fairly, at the speed at which the client reads them
 ``response_memory.py``  the memory of responses that clients have not read yet
 ``write_throttle.py``   starts large writes at the speed at which the node completes them
-``budget.py``           memory budgets, and the resources that all connections share
+``resources.py``        the memory budgets that all connections share
 ``call.py``             the state of one call
 ``request_queue.py``    the requests of a streaming call
 ``request_body.py``     the declared length and the gzip compression of requests

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from anchor.etcd.grpc.request_queue import BodyQueue, RequestQueue
+    from anchor.system.budget import Budget
 
 NEVER = math.inf
 EMPTY = memoryview(b"")
@@ -75,3 +76,7 @@ class Call(Stream):
         if self.assembler is None:
             self.assembler = RequestBody()
         return self.assembler.feed(data)
+
+    def reserve(self, budget: Budget, size: int) -> bool:
+        """Wait for a share. Return False, with nothing reserved, if the call ends first."""
+        return not self.is_closed and budget.reserve(size, owner=self)

@@ -42,9 +42,9 @@ from anchor.http2.grpc_status import CallFailed
 from anchor.system.yielding import MIN_SLEEP_SECONDS, YIELD_INTERVAL_SECONDS
 
 if TYPE_CHECKING:
-    from anchor.etcd.grpc.budget import NodeResources
     from anchor.etcd.grpc.call import Call
     from anchor.etcd.grpc.headers import Request, RequestHead
+    from anchor.etcd.grpc.resources import NodeResources
     from anchor.etcd.grpc.socket_protocol import ClientSocket
     from anchor.http2.headers import Headers
 

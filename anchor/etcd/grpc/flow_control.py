@@ -33,7 +33,6 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.grpc.budget import Budget
 from anchor.etcd.grpc.call import NEVER
 from anchor.etcd.grpc.request_body import MAX_REQUEST_BYTES, TOO_LARGE, decompress, decompress_small
 from anchor.etcd.grpc.write_throttle import (
@@ -44,11 +43,12 @@ from anchor.etcd.grpc.write_throttle import (
 )
 from anchor.etcd.grpc.writer import CONTENDED_LAG_SECONDS, MIN_BYTES_PER_SECOND, ResponseWriter
 from anchor.http2.grpc_framing import PREFIX_BYTES
+from anchor.system.budget import Budget
 from anchor.system.yielding import yield_fairly
 
 if TYPE_CHECKING:
-    from anchor.etcd.grpc.budget import NodeResources
     from anchor.etcd.grpc.call import Call
+    from anchor.etcd.grpc.resources import NodeResources
     from anchor.etcd.grpc.socket_protocol import ClientSocket
 
 CONNECTION_WINDOW = 1 << 20
@@ -131,9 +131,9 @@ class ReceiveFlowControl(ResponseWriter):
 
     def _decompress_large(self, call: Call, message: bytes) -> None:
         budget = self.resources.decompressed
-        if not self._decompression_lock.reserve(call, 1):
+        if not call.reserve(self._decompression_lock, 1):
             return
-        is_reserved = budget.reserve(call, MAX_REQUEST_BYTES)  # the real size is not known yet
+        is_reserved = call.reserve(budget, MAX_REQUEST_BYTES)  # the real size is not known yet
         yield_fairly()
         self._decompression_lock.release(1)
         if not is_reserved:
@@ -274,9 +274,9 @@ class ReceiveFlowControl(ResponseWriter):
 
     def _reserve(self, call: Call, size: int) -> bool:
         """Wait for both budgets for as long as the client waits."""
-        if not self._budget.reserve(call, size):
+        if not call.reserve(self._budget, size):
             return False
-        if self._node_budget_lock.reserve(call, 1):
+        if call.reserve(self._node_budget_lock, 1):
             try:
                 while not call.is_closed:
                     if self.client.reserve_memory(size):
@@ -328,7 +328,7 @@ class ReceiveFlowControl(ResponseWriter):
             self.http.set_initial_window(STREAM_WINDOW)
 
     def _may_restore_windows(self) -> bool:
-        return self.held_bytes <= _FAIR_SHARE_BYTES and not self._budget.used_bytes
+        return self.held_bytes <= _FAIR_SHARE_BYTES and not self._budget.used
 
     def _check_uploads(self, seconds: float) -> None:
         earned_seconds, self.received_bytes = self.received_bytes / MIN_BYTES_PER_SECOND, 0

@@ -16,14 +16,14 @@ from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.election_pb2 import LeaderRequest
-from anchor.etcd.grpc.budget import Budget
 from anchor.http2.frames import DEFAULT_FRAME_BYTES
+from anchor.system.budget import Budget
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-    from anchor.etcd.grpc.budget import NodeResources
     from anchor.etcd.grpc.call import Call
+    from anchor.etcd.grpc.resources import NodeResources
 
 CONNECTION_RESPONSE_BYTES = 4 << 20
 CHUNK_BYTES = 64 << 10  # the most that a chunked response has unsent
@@ -51,16 +51,16 @@ class ResponseMemory:
 
     def try_overdraw(self, call: Call, size: int) -> bool:
         """Reserve memory beyond the limits, for a response that cannot be produced again."""
-        if self._node.used_bytes + size > 2 * self._node.limit_bytes:
+        if self._node.used + size > 2 * self._node.limit:
             return False
         self._charge(call, size)
         return True
 
     def reserve(self, call: Call, size: int) -> bool:
         """Wait for memory for a response. Return False if the call ends first."""
-        if not self._connection.reserve(call, size):
+        if not call.reserve(self._connection, size):
             return False
-        if not self._node.reserve(call, size):
+        if not call.reserve(self._node, size):
             self._connection.release(size)
             return False
         call.response_bytes = size

@@ -27,9 +27,9 @@ from anchor.system.yielding import yield_to_loop
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from anchor.etcd.grpc.budget import NodeResources
     from anchor.etcd.grpc.call import Call
     from anchor.etcd.grpc.headers import Request
+    from anchor.etcd.grpc.resources import NodeResources
     from anchor.etcd.grpc.socket_protocol import ClientSocket
     from anchor.http2.connection import Http2Connection
 
@@ -272,7 +272,7 @@ class ResponseWriter:
             return False
         if size > min(call.send_window, http.send_window, _BATCH_BYTES + PREFIX_BYTES):
             return False
-        if call.requests is not None or self.resources.responses.used_bytes > _MAX_BURSTING_BYTES:
+        if call.requests is not None or self.resources.responses.used > _MAX_BURSTING_BYTES:
             return False
         http.use_send_windows(call, size)
         is_first = not output

@@ -10,7 +10,7 @@ from anchor.node.reads.range_cache import RangeCache
 
 if TYPE_CHECKING:
     from anchor.fsm import StateMachine
-    from anchor.system.budget import Budget
+    from anchor.system.budget import ReclaimingBudget
 
 KEEP_SECONDS = 10.0
 """The interval of ``discard_unused``."""
@@ -19,7 +19,7 @@ KEEP_SECONDS = 10.0
 class ReadCaches:
     """The caches of one state machine. ``budget`` limits the encoded ranges."""
 
-    def __init__(self, machine: StateMachine, budget: Budget) -> None:
+    def __init__(self, machine: StateMachine, budget: ReclaimingBudget) -> None:
         self.with_values = RangeCache(machine, budget)
         self.keys_only = RangeCache(machine, budget)
         self.creation_order = CreationOrder(machine)

@@ -6,7 +6,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from anchor.replica.errors import RequestTimeout
-from anchor.system.budget import Budget
+from anchor.system.budget import ReclaimingBudget
 from anchor.system.cgroup_limits import memory_bytes
 from anchor.system.request_context import current_requester
 from anchor.system.yielding import Yielder
@@ -33,9 +33,9 @@ FINAL_STALL_SECONDS, FINAL_SLOW_SECONDS = 5.0, 60.0
 _SHORT_QUEUE, _MIN_STALL_SHARE = 8, 0.02
 
 # One process serves one node, and these limit the memory of the process.
-SCAN_SLOTS = Budget(8)
-CACHE_BYTES = Budget(32 << 20)
-SPARE_BYTES = Budget(min(memory_bytes() // 32, 64 << 20))
+SCAN_SLOTS = ReclaimingBudget(8)
+CACHE_BYTES = ReclaimingBudget(32 << 20)
+SPARE_BYTES = ReclaimingBudget(min(memory_bytes() // 32, 64 << 20))
 """For the range cache, and what scans keep beyond ``MAX_CACHED_BYTES``. Nothing waits for it."""
 
 
@@ -81,8 +81,10 @@ class ReadContext:
         self.yielder = Yielder(is_read=True)
         self.waits = 0  # how often it has waited for a budget, and lost its cache
         self._requester = current_requester.get()
-        self._budget: Budget | None = None
-        self._share: tuple[Budget, int] | None = None  # what it holds, or held until suspended
+        self._budget: ReclaimingBudget | None = None
+        self._share: tuple[ReclaimingBudget, int] | None = (
+            None  # what it holds, or held until suspended
+        )
         self._has_resumed = self._has_spare_bytes = False
         self._idle_since: float | None = None
         self._waited_seconds = 0.0
@@ -150,7 +152,7 @@ class ReadContext:
         """Raise RequestTimeout if the client has given up."""
         check_cancelled(self._requester, others_wait=SCAN_SLOTS.waiting + CACHE_BYTES.waiting > 0)
 
-    def _acquire(self, budget: Budget, size: int) -> None:
+    def _acquire(self, budget: ReclaimingBudget, size: int) -> None:
         self._release()
         if not budget.try_acquire(self, size):
             self._drop_cache()
@@ -207,5 +209,5 @@ class ReadContext:
 
     def _release(self) -> None:
         if self._budget is not None:
-            self._budget.release(self)
+            self._budget.release_share(self)
             self._budget = None

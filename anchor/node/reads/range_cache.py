@@ -20,7 +20,7 @@ from anchor.fsm.mvcc.weighted_keys import WeightedKeys
 if TYPE_CHECKING:
     from anchor.fsm import StateMachine
     from anchor.fsm.mvcc.records import Change
-    from anchor.system.budget import Budget
+    from anchor.system.budget import ReclaimingBudget
 
 MAX_BLOCKS = 8192
 MAX_CHANGED_BYTES = 2 << 20
@@ -51,7 +51,7 @@ class Block(NamedTuple):
 class RangeCache:
     """The blocks of one encoding. Their memory is charged to ``budget``."""
 
-    def __init__(self, machine: StateMachine, budget: Budget) -> None:
+    def __init__(self, machine: StateMachine, budget: ReclaimingBudget) -> None:
         self._machine = machine
         self._budget = budget
         self._starts: list[bytes] = []
@@ -154,7 +154,7 @@ class RangeCache:
     def clear(self) -> None:
         """Free all blocks, and stop recording changes."""
         self._machine.listeners.discard(self)
-        self._budget.release(self)
+        self._budget.release_share(self)
         self._starts, self._blocks, self._used = [], [], set()
         self._changed, self._changed_bytes = WeightedKeys(), 0
 

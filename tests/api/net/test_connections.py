@@ -286,7 +286,7 @@ def test_a_pause_of_the_process_does_not_count_against_clients(connections: Conn
 def test_unread_large_responses_are_limited(connections: Connections) -> None:
     """The next large one is rejected before any byte is sent. Small ones are unaffected."""
     connection, client = connect(connections)
-    connections.response_budget.acquire(60)
+    connections.response_budget.reserve(60)
     with pytest.raises(Problem) as raised:
         connection.send(bytes(70_000))
     assert (raised.value.status, raised.value.code) == (503, "overloaded")

@@ -13,11 +13,11 @@ import pytest
 from gevent import socket
 from gevent.queue import Queue
 
-from anchor.api.net.body_budget import BodyBudget
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.grpc import GrpcServer, flow_control, write_throttle
 from anchor.http2.frames import CANCEL, rst_stream
+from anchor.system.budget import Budget
 from tests.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
@@ -46,7 +46,7 @@ class Server:
     def __init__(self, stack: ExitStack) -> None:
         self.started: list[bytes] = []
         self.outcomes: Queue[EtcdError | None] = Queue()
-        self.bodies = BodyBudget(2 * MIB, lambda: 0.0)
+        self.bodies = Budget(2 * MIB, lambda: 0.0)
         self.grpc = GrpcServer(Mock(spec=["put"], put=self._put), Mock())
         self._stack = stack
 
@@ -57,8 +57,7 @@ class Server:
         return pb.PutResponse()
 
     def _reserve_memory(self, size: int) -> bool:
-        self.bodies.acquire(size, 5.0)
-        return True
+        return self.bodies.reserve(size, 5.0)
 
     def connect(self) -> Client:
         """Return a new client."""
@@ -71,7 +70,7 @@ class Server:
         )
         client_socket.reserve_memory = self._reserve_memory
         client_socket.release_memory = self.bodies.release
-        client_socket.is_memory_contended = lambda: self.bodies.is_contended
+        client_socket.is_memory_contended = lambda: self.bodies.waiting > 0
         client = Client(theirs, MIB)
         self._stack.callback(
             gevent.spawn(self.grpc.serve_connection, client_socket, ours.recv(1000)).get
@@ -143,7 +142,7 @@ def test_a_paused_connection_loses_its_reservations_and_its_queue(server: Server
     paused, healthy = server.connect(), server.connect()
     for stream_id in range(1, 80, 2):
         begin(paused, stream_id, MIB - 100, sent=100)
-    run_until(lambda: server.bodies.is_contended)
+    run_until(lambda: server.bodies.waiting > 0)
     paused.ping()
     rest = begin(healthy, 1, 100_000)
     await_window(healthy, 1)

@@ -35,7 +35,7 @@ def server() -> Iterator[Server]:
     with gevent.Timeout(30):
         yield server
         resources = server.grpc.resources
-        run_until(lambda: resources.responses.used_bytes == resources.unreserved_request_bytes == 0)
+        run_until(lambda: resources.responses.used == resources.unreserved_request_bytes == 0)
 
 
 def test_a_chunk_is_pulled_only_after_the_previous_one_was_sent(server: Server) -> None:
@@ -118,7 +118,7 @@ def test_reads_wait_for_memory_and_displace_only_stalled_responses(server: Serve
         healthy = stack.enter_context(server.client(window=1 << 30))
         healthy.send(healthy.range_call(1, b"1500000") + healthy.range_call(3, b"20000"))
         assert healthy.read_response(3)[0]["grpc-status"] == "0"
-        assert budget.used_bytes <= budget.limit_bytes + 20_000
+        assert budget.used <= budget.limit + 20_000
         server.grpc.sweep(writer.CONTENDED_LAG_SECONDS + 1)
         headers, data = healthy.read_response(1)
         assert (headers["grpc-status"], len(data)) == ("0", 1_500_005)
@@ -133,7 +133,7 @@ def test_a_write_is_never_executed_twice(server: Server) -> None:
             client.send(frame(HEADERS, END_HEADERS, stream_id, block))
             client.send(frame(DATA, END_STREAM, stream_id, message(b"1500000")))
         assert client.read_response(99)[0]["grpc-status"] == "14"
-        assert budget.limit_bytes < budget.used_bytes <= 2 * budget.limit_bytes
+        assert budget.limit < budget.used <= 2 * budget.limit
         client.open_window(79, 2 * MIB)
         assert client.read_response(79)[0]["grpc-status"] == "0"
         assert server.service.executed == 50

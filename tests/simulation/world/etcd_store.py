@@ -19,7 +19,7 @@ from anchor.node.reads.caches import ReadCaches
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.replica.errors import NodeError, Removed
 from anchor.settings import HISTORY_PROTOCOL
-from anchor.system.budget import Budget
+from anchor.system.budget import ReclaimingBudget
 from tests.fsm.counting import counter_of, finish
 from tests.simulation.world.node import TICK_MS
 
@@ -115,7 +115,7 @@ class NodeStore:
         self._node = node
         self._on_crash = on_crash
         machine = self._machine = node.replica.machine
-        self._caches = ReadCaches(machine, Budget(1 << 20))
+        self._caches = ReadCaches(machine, ReclaimingBudget(1 << 20))
         self.member_id = node.id
         self.watches = node.watches
         self.can_read, self.get_as_of = machine.can_read, machine.get_as_of
