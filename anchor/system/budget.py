@@ -20,7 +20,7 @@ from gevent.event import Event
 from anchor.system.request_trace import Queueing
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable
+    from collections.abc import Callable
 
 _RECLAIM_POLL_SECONDS = 0.005
 _CANCELLATION_POLL_SECONDS = 1.0
@@ -33,7 +33,7 @@ class _Waiter:
 
     __slots__ = ("is_granted", "owner", "queue", "size", "wakeup")
 
-    def __init__(self, owner: Hashable, size: int, queue: int) -> None:
+    def __init__(self, owner: object, size: int, queue: int) -> None:
         self.owner = self if owner is None else owner
         self.size = size
         self.queue = queue
@@ -52,7 +52,7 @@ class Budget:
         self.used = 0
         self.waiting = 0  # the number of requests that wait for a share
         self._clock = clock
-        self._queues: OrderedDict[int, OrderedDict[Hashable, _Waiter]] = OrderedDict()
+        self._queues: OrderedDict[int, OrderedDict[object, _Waiter]] = OrderedDict()
 
     @property
     def is_exhausted(self) -> bool:
@@ -64,7 +64,7 @@ class Budget:
         return not self.waiting and (not self.used or self.used + size <= self.limit)
 
     def reserve(
-        self, size: int, timeout_seconds: float = math.inf, *, owner: Hashable = None
+        self, size: int, timeout_seconds: float = math.inf, *, owner: object = None
     ) -> bool:
         """Wait for a share. Return False after the timeout, or if ``owner`` is cancelled."""
         if self.is_available(size):
@@ -84,7 +84,7 @@ class Budget:
             self._queues.move_to_end(waiter.queue)
             self._dequeue(waiter, is_granted=True)
 
-    def cancel(self, owner: Hashable) -> None:
+    def cancel(self, owner: object) -> None:
         """End the owner's ``reserve``, if it is waiting."""
         if self.waiting and (waiter := self._queues[0].get(owner)):
             self._give_up(waiter)

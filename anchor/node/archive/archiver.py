@@ -17,13 +17,14 @@ from anchor.node.archive.continuity import FINGERPRINT_ENTRIES, is_dated
 from anchor.node.archive.restore_check import RestoreCheck
 from anchor.node.archive.timeline import Timeline
 from anchor.node.archive.turns import CHANGE_SECONDS, QUIET_SECONDS, Turns
-from anchor.node.archive.uploader import Uploader, UploadError
+from anchor.node.archive.uploader import Uploader
 from anchor.node.backups.launcher import BackupError
 from anchor.node.snapshots.compaction import max_log_bytes
 from anchor.storage.archive.segments import GapRecord
 from anchor.storage.archive.survey import NO_HEAD, Head
 from anchor.storage.archive.timelines import MARKER_SECONDS, number_of
 from anchor.system import aligned_timers
+from anchor.system.child_process import WorkerError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -158,7 +159,7 @@ class Archiver:
                 is_ready = self.timeline.is_verified and self.head != NO_HEAD
                 if is_ready and ((marker and marker.log_index >= index) or self._write_marker()):
                     return self.timeline.id
-            except UploadError as error:
+            except WorkerError as error:
                 raise BackupError("backup", str(error)) from None
         raise BackupError(
             "backup", f"continuous backup waits for {self._waiting_for() or 'a quorum'}"
@@ -183,7 +184,7 @@ class Archiver:
             while self.head.log_index < self._final_index and self.step():
                 pass
             if self.timeline.has_uploaded and self._deps.backups.recipients:
-                with self._busy, suppress(UploadError):
+                with self._busy, suppress(WorkerError):
                     self._write_marker()  # with the last checksums
         finally:
             self._finished.set()
@@ -277,7 +278,7 @@ class Archiver:
             with self._busy:
                 self._learn(must_survey=self._retry_seconds > 0)
                 has_written = self.timeline.is_verified and self._write()
-        except UploadError as error:
+        except WorkerError as error:
             # Each attempt lists the location, and S3 charges for that even if it rejects writes.
             is_charged = self._is_remote and not self._is_unreachable
             max_seconds = LONG_WAIT_SECONDS if is_charged else MAX_RETRY_SECONDS

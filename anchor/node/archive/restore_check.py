@@ -6,11 +6,9 @@ a location report the same result, and a restart neither repeats nor forgets it.
 
 from __future__ import annotations
 
-import json
 import logging
 import math
 import shutil
-import signal
 import time
 from datetime import UTC, datetime
 from pathlib import Path
@@ -18,9 +16,9 @@ from typing import TYPE_CHECKING, Any
 
 import gevent
 
-from anchor.node.backups.subprocess_io import ChildProcess
 from anchor.storage.archive.timelines import Marker
 from anchor.storage.directory import RESTORE_CHECK_DIRECTORY
+from anchor.system.child_process import Worker, WorkerError, WorkerTimeoutError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -77,16 +75,7 @@ class RestoreCheck:
     def start(self, timeline: str) -> None:
         """Start the planned check in the background."""
         assert self.planned is not None  # noqa: S101 - the caller has waited for its upload
-        options, directory = self._deps.backups, self._deps.directory
-        request = {
-            "address": str(options.location),
-            "timeline": timeline,
-            "index": self.planned.log_index,
-            "digest": self.planned.digest.hex(),
-            "scratch": str(self._scratch),
-            "reserve_bytes": 2 * directory.reserve_bytes(),
-        }
-        self.planned, self._run = None, gevent.spawn(self._check, request)
+        self.planned, self._run = None, gevent.spawn(self._check, timeline, self.planned)
 
     def cancel(self) -> None:
         """Abandon the check, and its result."""
@@ -99,9 +88,9 @@ class RestoreCheck:
         if self._scratch.exists():
             gevent.get_hub().threadpool.apply(shutil.rmtree, (self._scratch, True))
 
-    def _check(self, request: dict[str, Any]) -> None:
+    def _check(self, timeline: str, mark: Mark) -> None:
         try:
-            outcome = self._execute(request)
+            outcome = self._execute(timeline, mark)
         finally:
             self.remove_scratch()
         now_ms, location = math.floor(time.time() * 1000), self._deps.backups.location
@@ -117,26 +106,21 @@ class RestoreCheck:
             self._repair_at = None
             self.result = {"checked_ms": now_ms, "check_failure": "", "passed_ms": now_ms}
             self.result |= {"passed_method": method, "passed_note": outcome["note"]}
-            message = f"the restore check of {location} passed at entry {request['index']}"
+            message = f"the restore check of {location} passed at entry {mark.log_index}"
             self._deps.events.emit("snapshot", ": ".join(filter(None, (message, outcome["note"]))))
 
-    def _execute(self, request: dict[str, Any]) -> dict[str, str]:
-        """Run the process, and return its last line. The others only show progress."""
+    def _execute(self, timeline: str, mark: Mark) -> dict[str, str]:
+        script = Path(__file__).with_name("restore_worker.py")
+        settings = str(self._deps.backups.location), str(self._scratch)
+        worker = Worker("restore", script, settings, niceness=NICENESS)
+        reserve_bytes = 2 * self._deps.directory.reserve_bytes()
+        arguments = timeline, mark.log_index, mark.digest.hex(), reserve_bytes
         try:
-            script = Path(__file__).with_name("restore_worker.py")
-            child = ChildProcess(script, json.dumps(request).encode() + b"\n", niceness=NICENESS)
-        except OSError as error:
-            return {"failure": f"cannot start a process: {error.strerror or error}"}
-        output = ""
-        try:
-            for line in child.lines(PROGRESS_TIMEOUT_SECONDS):
-                if line.startswith(b"{"):
-                    outcome: dict[str, str] = json.loads(line)
-                    return outcome
-                output = line.decode(errors="replace").strip() or output  # such as a traceback
-        except gevent.Timeout:
+            return dict(worker.call("check", arguments, PROGRESS_TIMEOUT_SECONDS))
+        except WorkerTimeoutError:
             return {"failure": "it made no progress"}
+        except WorkerError as error:
+            return {"failure": str(error)}
         finally:
-            child.terminate(signal.SIGKILL)
-            child.wait_for_exit(1.0)
-        return {"failure": f"its process exited: {output or 'it was killed'}"}
+            worker.close(is_hung=True)
+            worker.wait_for_exit(1.0)

@@ -1,20 +1,18 @@
 """The process that restores one entry of a timeline, and compares the digest with the cluster's.
 
-It reads its request as one line of JSON. It writes empty lines while it makes progress, and then
-the outcome as JSON. Without the key or without space, it checks only the chain and the checksums.
+Without the key or without space, it checks only the chain and the checksums.
 """
 
 from __future__ import annotations
 
-import json
+import os
 import shutil
-import sys
 import tempfile
 from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.node.backups.task import ProgressReporter, serve_parent
+from anchor.node.backups.task import ProgressReporter
 from anchor.settings import S3_SCHEME
 from anchor.storage.archive.checksums import read_checksums
 from anchor.storage.errors import DiskFullError, StorageError
@@ -25,6 +23,7 @@ from anchor.storage.replay.catalog import ArchiveError, index_of, recent_catalog
 from anchor.storage.replay.rebuild import Goal, replayed
 from anchor.storage.replay.refusals import obstacle
 from anchor.storage.replay.retries import RetryingLocation
+from anchor.system import child_server
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
@@ -145,31 +144,25 @@ def _check_checksums(
     return {"method": "checksums", "note": note}
 
 
-def main() -> None:
-    """Read a request from stdin and run it."""
-    request = json.loads(sys.stdin.buffer.readline())
-    serve_parent()
-    scratch = Path(request["scratch"])
-    tempfile.tempdir = str(scratch)
-    try:
-        scratch.mkdir(mode=0o700, exist_ok=True)
-        outcome = check(
-            open_location(request["address"]),
-            request["timeline"],
-            request["index"],
-            request["digest"],
-            lambda: shutil.disk_usage(scratch).free - request["reserve_bytes"],
-            ProgressReporter(lambda: _write_line("")),
-        )
-    except (OSError, StorageError) as error:
-        outcome = {"failure": str(error)}
-    _write_line(json.dumps(outcome))
+class Service:
+    """The request of ``restore_check.py``. The restored state is written below ``scratch``."""
 
+    def __init__(self, address: str, scratch: str) -> None:
+        self._location = open_location(address)
+        self._scratch = tempfile.tempdir = scratch
+        Path(scratch).mkdir(mode=0o700, exist_ok=True)
 
-def _write_line(line: str) -> None:
-    sys.stdout.write(f"{line}\n")
-    sys.stdout.flush()
+    def check(self, timeline: str, index: int, digest: str, reserve_bytes: int) -> dict[str, str]:
+        """Return the result of :func:`check`."""
+
+        def spare_bytes() -> int:
+            return shutil.disk_usage(self._scratch).free - reserve_bytes
+
+        progress = ProgressReporter(child_server.report)
+        return check(self._location, timeline, index, digest, spare_bytes, progress)
 
 
 if __name__ == "__main__":
-    main()
+    os.umask(0o077)  # the restored state is as sensitive as the data directory
+    child_server.volunteer_for_oom_killer()
+    child_server.serve(Service, (OSError, StorageError))

@@ -37,7 +37,7 @@ class Peers(NamedTuple):
 
 
 class Timeline:
-    """Calls block this greenlet, and raise UploadError."""
+    """Calls block this greenlet, and raise WorkerError."""
 
     def __init__(  # noqa: PLR0913, PLR0917 - only wiring
         self,

@@ -1,22 +1,18 @@
-"""Sends requests to ``worker.py``, and replaces that process if it hangs or exits."""
+"""Sends requests to ``worker.py``."""
 
 from __future__ import annotations
 
-import json
-import signal
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import gevent
-
-from anchor.node.backups.subprocess_io import ChildProcess
 from anchor.storage.archive.segments import SEGMENT_BYTES
 from anchor.storage.archive.survey import Head, Survey
 from anchor.storage.archive.timelines import Marker
 from anchor.storage.locations.backups import Holdings
+from anchor.system.child_process import Worker, WorkerError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Sequence
 
     from anchor.node.archive.backlog import Cut
     from anchor.node.backups.options import BackupOptions
@@ -26,21 +22,12 @@ TIMEOUT_SECONDS = 20.0
 MIN_SEGMENT_BYTES = 64 << 10
 
 
-class UploadError(Exception):
-    """The location cannot be used. The message is the reason."""
-
-
 class Uploader:
-    """Accesses the location. Methods block the calling greenlet, and raise UploadError."""
+    """Accesses the location. Methods block the calling greenlet, and raise WorkerError."""
 
     def __init__(self, options: BackupOptions, data_directory: Path) -> None:
-        self._settings = {
-            "address": str(options.location),
-            "recipients": options.recipients,
-            "data_directory": str(data_directory),
-        }
-        self._child: ChildProcess | None = None
-        self._lines: Iterator[bytes] | None = None  # None once the child was told to exit
+        settings = str(options.location), options.recipients, str(data_directory)
+        self._worker = Worker("upload", Path(__file__).with_name("worker.py"), settings)
         self.segment_bytes = SEGMENT_BYTES  # lower while the link is too slow for the timeout
 
     def last_timeline(self, cluster_id: str) -> int:
@@ -77,7 +64,7 @@ class Uploader:
         arguments = timeline, after.log_index + 1, revisions, cut.digest.hex(), reserve_bytes
         try:
             size_bytes: int = self._call("write_entries", arguments, cut.chunks)
-        except UploadError:
+        except WorkerError:
             self.segment_bytes = max(MIN_SEGMENT_BYTES, self.segment_bytes // 4)
             raise
         self.segment_bytes = min(SEGMENT_BYTES, self.segment_bytes + self.segment_bytes // 4)
@@ -89,49 +76,12 @@ class Uploader:
 
     def close(self) -> None:
         """Kill the process, without waiting for it. The next request starts another one."""
-        if self._child is not None and self._lines is not None:
-            self._lines = None
-            self._child.terminate(signal.SIGKILL)
+        self._worker.close(is_hung=True)
 
-    def _call(self, method: str, arguments: Sequence[object], content: Sequence[bytes] = ()) -> Any:  # noqa: ANN401 - JSON
-        size_bytes = sum(map(len, content))
-        request = {"method": method, "arguments": arguments, "content_bytes": size_bytes}
+    def _call(
+        self, method: str, arguments: Sequence[object], content: Sequence[bytes] | None = None
+    ) -> Any:  # noqa: ANN401 - JSON
         # One large entry cannot be split, so it needs more time on a slow link.
-        seconds = TIMEOUT_SECONDS * min(max(1, size_bytes // self.segment_bytes), 8)
-        try:
-            with gevent.Timeout(seconds, UploadError("it does not respond")):
-                response = self._exchange([_line(request), *content])
-        except UploadError:
-            self.close()
-            raise
-        if "error" in response:
-            raise UploadError(response["error"])
-        return response["result"]
-
-    def _exchange(self, chunks: Sequence[bytes]) -> dict[str, Any]:
-        if self._child is None or self._lines is None:
-            self._child = self._start()
-            self._lines = self._child.lines(None)
-        for chunk in chunks:
-            self._child.send(chunk)
-        output = ""
-        for line in self._lines:
-            if line.startswith((b'{"result":', b'{"error":')):
-                response: dict[str, Any] = json.loads(line)
-                return response
-            output = line.decode(errors="replace").strip() or output  # such as a traceback
-        raise UploadError(f"the upload process exited{': ' if output else ''}{output}")
-
-    def _start(self) -> ChildProcess:
-        if self._child is not None:
-            # A process that is blocked in the kernel may not exit, and they must not accumulate.
-            self._child.wait_for_exit(None)
-        try:
-            script = Path(__file__).with_name("worker.py")
-            return ChildProcess(script, _line(self._settings), is_urgent=True)
-        except OSError as error:
-            raise UploadError(f"cannot start a process: {error.strerror or error}") from None
-
-
-def _line(document: object) -> bytes:
-    return json.dumps(document).encode() + b"\n"
+        segments = sum(map(len, content or ())) // self.segment_bytes
+        seconds = TIMEOUT_SECONDS * min(max(1, segments), 8)
+        return self._worker.call(method, arguments, seconds, content=content)

@@ -1,15 +1,15 @@
-"""Runs ``worker.py`` in a child process and reads its progress reports."""
+"""Runs the backup tasks, and the listings of S3, in child processes."""
 
 from __future__ import annotations
 
-import json
-import signal
+import time
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import gevent
-
-from anchor.node.backups.subprocess_io import ChildProcess
+from anchor.node.backups.directory import BackupListing, build_listing
+from anchor.storage.locations import StoredObject
+from anchor.system.child_process import PRIORITY, Worker, WorkerError, WorkerTimeoutError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -17,9 +17,7 @@ if TYPE_CHECKING:
     from anchor.node.backups.task import Task
 
 PROGRESS_TIMEOUT_SECONDS = 300.0
-"""A worker that reports no progress for this long is blocked on a hung directory."""
-
-_EXIT_TIMEOUT_SECONDS = 10.0  # how long to wait for the previous worker to exit
+"""A worker that reports no progress for this long is blocked on a hung location."""
 
 
 class BackupError(Exception):
@@ -31,51 +29,51 @@ class BackupError(Exception):
         self.output = output  # the last output of the failed process
 
 
-class BackupLauncher:
-    """Runs one backup task at a time."""
-
-    def __init__(self) -> None:
-        self._previous: ChildProcess | None = None
-
-    def run(
-        self, task: Task, on_report: Callable[[dict[str, Any]], None], *, is_urgent: bool = False
-    ) -> None:
-        """Run the task and pass each progress report to ``on_report``. Raises BackupError."""
-        step = "backup" if task.state else "command"
-        if self._previous is not None and not self._previous.wait_for_exit(_EXIT_TIMEOUT_SECONDS):
-            raise BackupError(step, "the previous backup is still blocked on the location")
-        try:
-            child = ChildProcess(
-                Path(__file__).with_name("worker.py"), task.encode(), is_urgent=is_urgent
-            )
-        except OSError as error:
-            raise BackupError(step, f"cannot start a process: {error.strerror or error}") from None
-        self._previous = child
-        try:
-            _read_reports(child, step, on_report)
-        except gevent.Timeout:
-            child.terminate(signal.SIGKILL)
-            raise BackupError(step, "no progress: the location does not respond") from None
-        except BaseException:
-            child.terminate()
-            raise
-        child.terminate()
-
-
-def _read_reports(
-    child: ChildProcess, step: str, on_report: Callable[[dict[str, Any]], None]
+def run_task(
+    task: Task, on_report: Callable[[dict[str, Any]], object] = len, *, is_urgent: bool = False
 ) -> None:
-    output = ""
-    for line in child.lines(PROGRESS_TIMEOUT_SECONDS):
-        try:
-            report = json.loads(line)
-        except ValueError:  # unexpected output, such as a traceback
-            output = line.decode(errors="replace").strip() or output
-            continue
+    """Run the task and pass each progress report to ``on_report``. Raises BackupError."""
+    step = "backup" if task.state else "command"
+
+    def follow(report: dict[str, Any]) -> None:
+        nonlocal step
         if "failed" in report:
             raise BackupError(report["failed"], report["reason"], report["output"])
-        if "done" in report:
-            return
         step = "command" if "made" in report else step
         on_report(report)
-    raise BackupError(step, "the backup process exited unexpectedly", output)
+
+    try:
+        _call("backup", "run", task.location, asdict(task), on_report=follow, is_urgent=is_urgent)
+    except WorkerTimeoutError:
+        raise BackupError(step, "no progress: the location does not respond") from None
+    except WorkerError as error:
+        raise BackupError(step, error.reason, error.output) from None
+
+
+def list_remote_backups(
+    address: str, timeline: str, node_id: str, *, is_urgent: bool = False
+) -> BackupListing | str:
+    """Return the listing, or the reason why there is none."""
+    found: list[dict[str, Any]] = []
+    try:
+        _call("listing", "list", address, on_report=found.append, is_urgent=is_urgent)
+    except WorkerError as error:
+        return str(error)
+    return build_listing([StoredObject(**each) for each in found], timeline, node_id, time.time())
+
+
+def _call(
+    name: str,
+    method: str,
+    address: str,
+    *arguments: object,
+    on_report: Callable[[dict[str, Any]], object],
+    is_urgent: bool,
+) -> None:
+    """An urgent child has the node's priority, so that a busy machine does not starve it."""
+    script = Path(__file__).with_name("worker.py")
+    worker = Worker(name, script, [address], niceness=0 if is_urgent else PRIORITY)
+    try:
+        worker.call(method, arguments, PROGRESS_TIMEOUT_SECONDS, on_report=on_report)
+    finally:
+        worker.close()

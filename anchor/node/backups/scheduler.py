@@ -14,9 +14,8 @@ import gevent
 from anchor.node.backups.assignment import BackupAssignment
 from anchor.node.backups.directory import BackupListing, list_backups
 from anchor.node.backups.failures import BackupFailures
-from anchor.node.backups.launcher import BackupError, BackupLauncher
+from anchor.node.backups.launcher import BackupError, list_remote_backups, run_task
 from anchor.node.backups.location_memory import LocationMemory
-from anchor.node.backups.remote_listing import list_remote_backups
 from anchor.node.backups.retention import MAX_CLOCK_SKEW_SECONDS
 from anchor.node.backups.task import Task
 from anchor.settings import ARCHIVE_PROTOCOL
@@ -79,7 +78,6 @@ class BackupScheduler:
             # A node that archives to its own directory needs backups there, for retention.
             is_shared=isinstance(options.location, str) or options.continuous,
         )
-        self._launcher = BackupLauncher()
         self._pending_listing: Any = None  # the listing that is running in a native thread
         self._listing = BackupListing()
         self._next_listing_at = self._retry_at = 0.0
@@ -295,7 +293,7 @@ class BackupScheduler:
                 elif "retention" in report:
                     self.failures.record_success("retention")
 
-            self._launcher.run(task, on_report, is_urgent=self._is_required())
+            run_task(task, on_report, is_urgent=self._is_required())
         self.failures.record_success("command")
 
     def _on_backup_written(self, seconds: float, address: str, size_bytes: int, index: int) -> None:
@@ -308,7 +306,7 @@ class BackupScheduler:
         """Retry the post-backup command for the newest backup. Raises BackupError."""
         options = self.options
         task = Task(str(options.location), newest.name, options.command, COMMAND_TIMEOUT_SECONDS)
-        self._launcher.run(task, lambda _facts: None)
+        run_task(task)
         self.failures.record_success("command")
         self._deps.events.emit("snapshot", f"ran {options.command[0]} after {task.address}")
 

@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
-import json
-import os
-import signal
-import threading
 import time
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -62,10 +57,6 @@ class Task:
         """The backup's absolute path or its URL."""
         return f"{self.location}/{self.name}" if self.is_remote else str(self.path)
 
-    def encode(self) -> bytes:
-        """Return the task as one line of JSON."""
-        return json.dumps(asdict(self)).encode() + b"\n"
-
 
 class TaskError(Exception):
     """A step failed. ``reason`` is the same on each attempt; ``output`` holds details that vary."""
@@ -73,21 +64,6 @@ class TaskError(Exception):
     def __init__(self, reason: str, output: str = "") -> None:
         super().__init__(reason)
         self.output = output
-
-
-def serve_parent() -> None:
-    """Make this process exit when its stdin closes, and the OOM killer prefer it to the node."""
-
-    def exit_on_eof() -> None:
-        while os.read(0, 1):
-            pass
-        os.kill(os.getpid(), signal.SIGTERM)
-
-    signal.signal(signal.SIGTERM, signal.SIG_DFL)
-    threading.Thread(target=exit_on_eof, daemon=True).start()
-    with contextlib.suppress(OSError):  # only Linux has it
-        Path("/proc/self/oom_score_adj").write_text("1000")
-    os.umask(0o077)  # a backup is as sensitive as the data directory
 
 
 class ProgressReporter:

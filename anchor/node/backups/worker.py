@@ -1,27 +1,25 @@
-"""The process that writes one backup and runs the post-backup command. ``launcher.py`` starts it.
+"""The process that writes one backup and runs the post-backup command, or lists S3.
 
-It reads a :class:`Task` as one line of JSON and writes reports as JSON lines, about one per second
-while it makes progress. It exits when its stdin closes, so it never outlives the node.
+``launcher.py`` starts it. It reports about once a second while it makes progress.
 """
 
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import signal
 import subprocess
 import sys
 import threading
 import time
-from dataclasses import replace
+from dataclasses import asdict, replace
 from datetime import datetime
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
 from anchor.node.backups import retention, writing
-from anchor.node.backups.directory import marker_name
-from anchor.node.backups.task import REPORT_SECONDS, ProgressReporter, Task, TaskError, serve_parent
+from anchor.node.backups.directory import list_objects, marker_name
+from anchor.node.backups.task import REPORT_SECONDS, ProgressReporter, Task, TaskError
 from anchor.storage.archive.checksums import write_checksums
 from anchor.storage.backup.writer import Backup
 from anchor.storage.errors import StorageError
@@ -30,7 +28,7 @@ from anchor.storage.locations.backups import Position, backup_name
 from anchor.storage.locations.directory import DirectoryLocation
 from anchor.storage.log.stable import Identity
 from anchor.storage.state.database import RocksState
-from anchor.system import gc_tuning
+from anchor.system import child_server, gc_tuning
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -210,18 +208,27 @@ class _OutputTail:
 # --------------------------------------------------------------------- the process
 
 
-def main() -> None:
-    """Read a task from stdin and run it."""
-    gc_tuning.raise_threshold()
-    fields = json.loads(sys.stdin.buffer.readline())
-    serve_parent()
+class Service:
+    """The requests of ``launcher.py``."""
 
-    def report(**values: Any) -> None:  # noqa: ANN401 - JSON
-        sys.stdout.write(f"{json.dumps(values)}\n")
-        sys.stdout.flush()
+    def __init__(self, address: str) -> None:
+        self._address = address
 
-    run_task(Task(**fields), report)
+    def run(self, fields: dict[str, Any]) -> None:
+        """Run a :class:`Task`."""
+        run_task(Task(**fields), child_server.report)
+
+    def list(self) -> None:
+        """Report each backup and hidden file in S3."""
+        from anchor.storage.locations.s3 import S3Location  # noqa: PLC0415 - loads obstore
+
+        for stored in list_objects(S3Location(self._address)):
+            child_server.report(**asdict(stored))
 
 
 if __name__ == "__main__":
-    main()
+    gc_tuning.raise_threshold()
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    os.umask(0o077)  # a backup is as sensitive as the data directory
+    child_server.volunteer_for_oom_killer()
+    child_server.serve(Service, LocationError, lambda error: {"reason": error.reason})

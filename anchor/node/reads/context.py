@@ -205,7 +205,7 @@ class ReadContext:
         self.cached_bytes = self.read_bytes = 0
         if self._has_spare_bytes:
             self._has_spare_bytes = False
-            SPARE_BYTES.release(self)
+            SPARE_BYTES.release_share(self)
 
     def _release(self) -> None:
         if self._budget is not None:

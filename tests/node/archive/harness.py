@@ -24,6 +24,7 @@ from anchor.storage.archive.segments import GapRecord, decode_segment
 from anchor.storage.locations import LocationError, Problem
 from anchor.storage.locations.backups import Position, backup_name
 from anchor.storage.locations.directory import DirectoryLocation
+from anchor.system.child_process import WorkerError
 from tests.fsm.entries import payload, put
 from tests.storage.builders import configuration, opened
 
@@ -83,13 +84,12 @@ class DirectUploader(Uploader):
         super().__init__(options, storage.path)
         self._service = worker.Service(storage, options.recipients, str(storage.path))
 
-    def _exchange(self, chunks):
-        request = json.loads(chunks[0])
-        method = getattr(self._service, request["method"])
+    def _call(self, method, arguments, content=None):
+        arguments = json.loads(json.dumps(arguments)) + ([b"".join(content)] if content else [])
         try:
-            return {"result": method(b"".join(chunks[1:]), *request["arguments"])}
+            return getattr(self._service, method)(*arguments)
         except LocationError as error:
-            return {"error": error.reason}
+            raise WorkerError(error.reason) from None
 
 
 class Member:

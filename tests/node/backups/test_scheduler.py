@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Any, cast
 import gevent
 import pytest
 
-from anchor.node.backups import launcher, scheduler, subprocess_io
+from anchor.node.backups import launcher, scheduler
 from anchor.node.backups.directory import list_backups
 from anchor.node.backups.options import BackupOptions
 from anchor.node.backups.scheduler import BackupScheduler
+from anchor.system import child_process
 from tests.node.snapshots.harness import Member
 from tests.seaweedfs import WRITER
 from tests.storage.builders import opened
@@ -84,7 +85,7 @@ def make_harness(
     monkeypatch.setattr(scheduler, "LIST_INTERVAL_SECONDS", 0.01)
     monkeypatch.setattr(scheduler, "RETRY_SECONDS", 0.01)
     # the lowest priority would starve it during a test run
-    monkeypatch.setattr(subprocess_io, "PRIORITY", 0)
+    monkeypatch.setattr(child_process, "PRIORITY", 0)
     with opened(tmp_path / "d") as directory:
         member = Member(directory)
         member.grow(30)
@@ -245,8 +246,7 @@ def test_worker_without_progress_is_killed_and_its_snapshot_released(
     harness = make_harness()
     harness.run_until(lambda: "backup" in harness.backups.failures.current)
     assert harness.messages == ["backup failed: no progress: the location does not respond"]
-    last = harness.backups._launcher._previous
-    assert last is not None
+    (last,) = (each for each, (script, _) in child_process._exiting.items() if script == silent)
     assert last.wait_for_exit(10)
     assert harness.node.directory.snapshots._holds.total() == 0
 

@@ -26,7 +26,7 @@ def wait_for_exit(pid):
 def running(tmp_path, store):
     opened = store(tmp_path)
     opened.create(b"0")
-    return opened, opened._child._pid
+    return opened, opened._worker._child._pid
 
 
 def test_the_child_loads_no_node_and_holds_no_file_between_calls(running):
@@ -85,8 +85,9 @@ def test_children_that_cannot_be_killed_are_bounded_for_each_location(tmp_path, 
             return False
 
     hung = tmp_path / "hung"
-    blocked = {Blocked(): str(hung) for _ in range(MAX_BLOCKED_PROCESSES)}
-    monkeypatch.setattr("anchor.node.witness.stores.store._killed", blocked)
+    worker = store(hung)._worker
+    blocked = {Blocked(): (worker._script, worker._settings) for _ in range(MAX_BLOCKED_PROCESSES)}
+    monkeypatch.setattr("anchor.system.child_process._exiting", blocked)
     with pytest.raises(WitnessError, match="check the mount"):
         store(hung).read()
     assert store(tmp_path).read() is None

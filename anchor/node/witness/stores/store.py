@@ -1,26 +1,18 @@
-"""Runs the calls to a witness's storage in a child process, one at a time.
-
-A thread that is blocked on a hung mount cannot be stopped, and can keep its process from exiting
-and from releasing the data directory. A child can be killed, or abandoned. It also keeps obstore
-out of the node.
-"""
+"""Runs the calls to a witness's storage in a child process, one at a time."""
 
 from __future__ import annotations
 
-import json
 import os
-import signal
 import time
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-import gevent
 from gevent.lock import Semaphore
 
-from anchor.node.backups.subprocess_io import ChildProcess
 from anchor.node.witness.stores.interface import Stored, UnsafeStorageError, WitnessError
 from anchor.security.witness_location import WitnessCredentials, parse_location
+from anchor.system.child_process import Worker, WorkerBlockedError, WorkerError, WorkerTimeoutError
 
 TIMEOUT_SECONDS = 3.0  # for a read or a swap
 SETUP_SECONDS = 10.0  # for a creation, a deletion, or each request of a probe
@@ -29,7 +21,6 @@ START_SECONDS = 30.0
 MAX_BLOCKED_PROCESSES = 4  # that were killed, but are still blocked in the kernel
 
 _GRACE_SECONDS = 1.0  # lets the child report its own timeout, which says more
-_killed: dict[ChildProcess, str] = {}  # with their locations; a store may be opened many times
 
 
 class WitnessStore:
@@ -39,11 +30,12 @@ class WitnessStore:
         self, location: str, credentials: WitnessCredentials, cluster_id: str, timeout: float
     ) -> None:
         self.location = location
-        self._settings = [os.getpid(), location, asdict(credentials), cluster_id]
+        script = Path(__file__).with_name("worker.py")
+        settings = location, asdict(credentials), cluster_id
+        self._worker = Worker("witness", script, settings, max_blocked=MAX_BLOCKED_PROCESSES)
         self._timeout = timeout
         self._setup_timeout = max(timeout, SETUP_SECONDS)
         self._lock = Semaphore()
-        self._child: ChildProcess | None = None
         self._is_closed = False
         self.last_seconds = 0.0  # the duration of the last call, without the start of the process
 
@@ -52,10 +44,10 @@ class WitnessStore:
         return None if result is None else Stored(bytes.fromhex(result[0]), result[1])
 
     def create(self, data: bytes) -> bool:
-        return bool(self._call("create", self._setup_timeout, data=data.hex()))
+        return bool(self._call("create", self._setup_timeout, data.hex()))
 
     def swap(self, tag: str, data: bytes) -> bool:
-        return bool(self._call("swap", self._timeout, tag=tag, data=data.hex()))
+        return bool(self._call("swap", self._timeout, tag, data.hex()))
 
     def delete(self) -> None:
         self._call("delete", self._setup_timeout)
@@ -66,10 +58,10 @@ class WitnessStore:
 
     def create_scratch(self, suffix: str) -> None:
         """Send a write for a record beside the real one, whether or not that exists."""
-        self._call("create_scratch", self._timeout, suffix=suffix, data=os.urandom(16).hex())
+        self._call("create_scratch", self._timeout, suffix, os.urandom(16).hex())
 
     def delete_scratch(self, suffix: str) -> None:
-        self._call("delete_scratch", self._timeout, suffix=suffix)
+        self._call("delete_scratch", self._timeout, suffix)
 
     def start(self) -> None:
         """Start the child now, so that the next call takes only the storage's time."""
@@ -79,52 +71,32 @@ class WitnessStore:
         """End the child, without waiting. A call in progress ends it when it returns."""
         self._is_closed = True
         if not self._lock.locked():
-            self._kill()
+            self._worker.close(is_hung=True)
 
-    def _call(self, operation: str, seconds: float, **arguments: str) -> Any:  # noqa: ANN401 - JSON
-        limit = PROBE_SECONDS if operation == "probe" else seconds + _GRACE_SECONDS
+    def _call(self, method: str, seconds: float, *arguments: str) -> Any:  # noqa: ANN401 - JSON
+        limit = PROBE_SECONDS if method == "probe" else seconds + _GRACE_SECONDS
         if not self._lock.acquire(timeout=limit):
             raise WitnessError("the storage has not responded to an earlier request")
-        response = None
         try:
             if self._is_closed:
                 raise WitnessError("the connection to the storage is closed")
-            child = self._running_child()
+            if not self._worker.is_running:
+                self._worker.call("start", [seconds], START_SECONDS)
             started_at = time.monotonic()
-            child.send(_line({"operation": operation, "seconds": seconds, **arguments}))
-            response = _receive(child, limit)
+            result = self._worker.call(method, [seconds, *arguments], limit)
             self.last_seconds = time.monotonic() - started_at
+        except WorkerTimeoutError:
+            raise WitnessError(f"the storage did not respond within {limit:g} s") from None
+        except WorkerBlockedError:
+            raise WitnessError("the storage does not respond; check the mount") from None
+        except WorkerError as error:
+            is_unsafe = error.fields.get("is_unsafe")
+            raise (UnsafeStorageError if is_unsafe else WitnessError)(str(error)) from None
         finally:
-            if response is None or self._is_closed:  # the next call must not get a late response
-                self._kill()
+            if self._is_closed:
+                self._worker.close(is_hung=True)
             self._lock.release()
-        if "error" in response:
-            raise (UnsafeStorageError if response["is_unsafe"] else WitnessError)(response["error"])
-        return response["result"]
-
-    def _running_child(self) -> ChildProcess:
-        if self._child is not None and not self._child.wait_for_exit(0):
-            return self._child
-        self._kill()
-        for child in list(_killed):
-            if child.wait_for_exit(0):
-                _killed.pop(child, None)
-        alive = [child for child, location in _killed.items() if location == self.location]
-        if len(alive) >= MAX_BLOCKED_PROCESSES and not alive[-1].wait_for_exit(_GRACE_SECONDS):
-            raise WitnessError("the storage does not respond; check the mount")
-        try:
-            worker = Path(__file__).with_name("worker.py")
-            self._child = ChildProcess(worker, _line(self._settings), is_urgent=True)
-        except OSError as error:
-            raise WitnessError(f"cannot start a process: {error.strerror or error}") from None
-        _receive(self._child, START_SECONDS)
-        return self._child
-
-    def _kill(self) -> None:
-        if self._child is not None:
-            self._child.terminate(signal.SIGKILL)
-            _killed[self._child] = self.location
-            self._child = None
+        return result
 
 
 def open_store(
@@ -148,22 +120,3 @@ def open_store(
 def probe(store: WitnessStore) -> None:
     """Raise UnsafeStorageError if the storage ignores or races conditional writes."""
     store.probe()
-
-
-def _line(value: object) -> bytes:
-    return json.dumps(value).encode() + b"\n"
-
-
-def _receive(child: ChildProcess, seconds: float) -> dict[str, Any]:
-    output = ""
-    try:
-        for line in child.lines(seconds):
-            if line.startswith(b"{"):
-                response: dict[str, Any] = json.loads(line)
-                return response
-            output = line.decode(errors="replace").strip() or output  # such as a traceback
-    except gevent.Timeout as timeout:
-        if timeout.seconds != seconds:  # the caller's own
-            raise
-        raise WitnessError(f"the storage did not respond within {seconds:g} s") from None
-    raise WitnessError(f"the process that accesses the storage exited: {output or 'it was killed'}")

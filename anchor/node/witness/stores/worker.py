@@ -1,12 +1,7 @@
-"""The child process of a ``WitnessStore``.
-
-It reads its settings and then requests from stdin, and responds to each on stdout. Every message is
-one line of JSON.
-"""
+"""The child process of a ``WitnessStore``."""
 
 from __future__ import annotations
 
-import json
 import sys
 from functools import cache, partial
 from pathlib import Path
@@ -24,7 +19,7 @@ from anchor.node.witness.stores.interface import UnsafeStorageError, WitnessErro
 from anchor.node.witness.stores.probing import probe_backend
 from anchor.security.witness_location import WitnessCredentials
 from anchor.settings import S3_SCHEME
-from anchor.system.process_exit import die_with_parent
+from anchor.system import child_server
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -49,47 +44,43 @@ def load_backend(
     return partial(ClusterBackend, location, credentials, cluster_id)
 
 
-def _execute(backend: Backend, request: dict[str, Any]) -> object:
-    data = bytes.fromhex(request.get("data", ""))
-    match request["operation"]:
-        case "read":
-            stored = backend.read()
-            return None if stored is None else [stored.data.hex(), stored.tag]
-        case "swap":
-            return backend.swap(request["tag"], data)
-        case "create":
-            backend.prepare()
-            return backend.create(data)
-        case "delete":
-            backend.delete()
-        case "create_scratch":
-            backend.sibling(request["suffix"]).create(data)
-        case "delete_scratch":
-            backend.sibling(request["suffix"]).delete()
-        case "probe":
-            backend.prepare()
-            probe_backend(backend)
-    return None
+class Service:
+    """The calls of a ``WitnessStore``. Each has a timeout, and data is hexadecimal."""
 
+    def __init__(self, location: str, credentials: dict[str, Any], cluster_id: str) -> None:
+        self._backend = cache(load_backend(location, WitnessCredentials(**credentials), cluster_id))
 
-def _respond(**fields: object) -> None:
-    sys.stdout.write(f"{json.dumps(fields)}\n")
-    sys.stdout.flush()
+    def start(self, _seconds: float) -> None:
+        """Do nothing. The response shows that the backend is loaded."""
 
+    def read(self, seconds: float) -> tuple[str, str] | None:
+        stored = self._backend(seconds).read()
+        return None if stored is None else (stored.data.hex(), stored.tag)
 
-def main() -> None:
-    """Serve requests until stdin is closed."""
-    parent, location, credentials, cluster_id = json.loads(sys.stdin.buffer.readline())
-    die_with_parent(parent)
-    backend_for = cache(load_backend(location, WitnessCredentials(**credentials), cluster_id))
-    _respond(result=None)
-    for line in sys.stdin.buffer:
-        request = json.loads(line)
-        try:
-            _respond(result=_execute(backend_for(request["seconds"]), request))
-        except WitnessError as error:
-            _respond(error=str(error), is_unsafe=isinstance(error, UnsafeStorageError))
+    def swap(self, seconds: float, tag: str, data: str) -> bool:
+        return self._backend(seconds).swap(tag, bytes.fromhex(data))
+
+    def create(self, seconds: float, data: str) -> bool:
+        self._backend(seconds).prepare()
+        return self._backend(seconds).create(bytes.fromhex(data))
+
+    def delete(self, seconds: float) -> None:
+        self._backend(seconds).delete()
+
+    def create_scratch(self, seconds: float, suffix: str, data: str) -> None:
+        self._backend(seconds).sibling(suffix).create(bytes.fromhex(data))
+
+    def delete_scratch(self, seconds: float, suffix: str) -> None:
+        self._backend(seconds).sibling(suffix).delete()
+
+    def probe(self, seconds: float) -> None:
+        self._backend(seconds).prepare()
+        probe_backend(self._backend(seconds))
 
 
 if __name__ == "__main__":
-    main()
+    child_server.serve(
+        Service,
+        WitnessError,
+        lambda error: {"reason": str(error), "is_unsafe": isinstance(error, UnsafeStorageError)},
+    )

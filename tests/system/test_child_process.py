@@ -8,19 +8,12 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.backups import subprocess_io
-from anchor.node.backups.subprocess_io import ChildProcess
+from anchor.system.child_process import ChildProcess
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 pytestmark = pytest.mark.system
-
-
-@pytest.fixture(autouse=True)
-def _ordinary_priority(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The lowest priority would starve the child during a test run."""
-    monkeypatch.setattr(subprocess_io, "PRIORITY", 0)
 
 
 def test_slow_reader_does_not_block_the_hub(tmp_path: Path) -> None:
@@ -32,8 +25,8 @@ def test_slow_reader_does_not_block_the_hub(tmp_path: Path) -> None:
         "print(len(sys.stdin.readline()))"
     )
     gevent.spawn(start_signal.touch)
-    child = ChildProcess(path, b"x" * 200_000 + b"\n")
-    assert list(child.lines(60.0)) == [b"200001"]
+    child = ChildProcess(path, b"x" * 200_000 + b"\n", 0)
+    assert list(child.lines) == [b"200001"]
     child.terminate()
     assert child.wait_for_exit(10.0)
 
@@ -44,8 +37,8 @@ def test_child_inherits_no_descriptors(tmp_path: Path) -> None:
     path.write_text("import os; print(sorted(map(int, os.listdir('/dev/fd')))[:-1])")
     inherited = os.dup(0)
     os.set_inheritable(inherited, True)
-    child = ChildProcess(path, b"\n")
-    output = list(child.lines(60.0))
+    child = ChildProcess(path, b"\n", 0)
+    output = list(child.lines)
     child.terminate()
     os.close(inherited)
     assert output == [b"[0, 1, 2]"]
