@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from anchor.fsm import Compact
-from anchor.node.backups.options import BackupOptions
+from anchor.node.backups.host import BackupOptions, Host
 from anchor.node.sync import Signal
 from anchor.security.witness_location import WitnessCredentials
 from anchor.settings import NEWEST_PROTOCOL
@@ -64,3 +64,17 @@ class NodeDependencies:
     witness_location: str = ""  # from ``--witness``
     witness_credentials: WitnessCredentials = field(default_factory=WitnessCredentials)
     work_signal: Signal = field(default_factory=Signal)  # wakes the loop that runs the replica
+
+    @property
+    def backup_host(self) -> Host:
+        """The parts that :mod:`anchor.backup` needs."""
+        return Host(
+            self.backups,
+            self.directory,
+            self.raft,
+            self.machine,
+            self.transport,
+            self.events,
+            self.version,
+            self.thresholds.size_bytes,
+        )

@@ -226,12 +226,12 @@ class Node(Queries):
             round(deps.election_timeout_seconds * 1000),
         )
         self.backup_scheduler = BackupScheduler(
-            deps, self.snapshots, self.space, lambda: is_up_to_date(self.health())
+            deps.backup_host, self.snapshots.take, lambda: is_up_to_date(self.health())
         )
         peers = Peers(
             self.raft.id, lambda: is_caught_up(self.health()), self._catch_up_now, self._archive_of
         )
-        self._archiver = Archiver(deps, self.backup_scheduler, peers)
+        self._archiver = Archiver(deps.backup_host, self.backup_scheduler, peers)
         self.snapshots.archived_index = self._archiver.held_index
         self.backup_scheduler.archive = self._archiver if self._archiver.is_enabled else None
         self.inspection.register("archive", lambda _parameters: self._archiver.timeline.report())

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.fsm import Compact
-from anchor.node.backups.options import BackupOptions
+from anchor.node.backups.host import BackupOptions
 from anchor.node.bootstrap import stale_directory
 from anchor.node.bootstrap.expect import cluster_id_of
 from anchor.node.dependencies import JoinOptions, NodeDependencies

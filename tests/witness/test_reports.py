@@ -6,7 +6,7 @@ import gevent
 import pytest
 
 from anchor.cli.commands import witness as witness_command
-from anchor.node.backups.options import BackupOptions
+from anchor.node.backups.host import BackupOptions
 from anchor.node.events import Events
 from anchor.node.witness import memory
 from anchor.node.witness.memory import Seen, WitnessMemory

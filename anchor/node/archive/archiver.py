@@ -19,10 +19,10 @@ from anchor.node.archive.timeline import Timeline
 from anchor.node.archive.turns import CHANGE_SECONDS, QUIET_SECONDS, Turns
 from anchor.node.archive.uploader import Uploader
 from anchor.node.backups.launcher import BackupError
-from anchor.node.snapshots.compaction import max_log_bytes
 from anchor.storage.archive.segments import GapRecord
 from anchor.storage.archive.survey import NO_HEAD, Head
 from anchor.storage.archive.timelines import MARKER_SECONDS, number_of
+from anchor.storage.log.sizes import max_log_bytes
 from anchor.system import aligned_timers
 from anchor.system.child_process import WorkerError
 
@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.node.archive.timeline import Peers
+    from anchor.node.backups.host import Host
     from anchor.node.backups.scheduler import BackupScheduler
-    from anchor.node.dependencies import NodeDependencies
 
 CHECK_SECONDS = 0.2
 STEP_SECONDS = 1.0  # between steps while this node waits for something
@@ -49,28 +49,28 @@ class Archiver:
 
     def __init__(
         self,
-        deps: NodeDependencies,
+        host: Host,
         backups: BackupScheduler,
         peers: Peers,
         clock: Callable[[], float] = time.monotonic,
         uploader: Uploader | None = None,
     ) -> None:
-        self.is_enabled = deps.backups.continuous
+        self.is_enabled = host.backups.continuous
         self.failure = ""
         self.uploaded_bytes = self.recorded_gaps = 0
-        self._deps = deps
-        self._is_remote = isinstance(deps.backups.location, str)
+        self._host = host
+        self._is_remote = isinstance(host.backups.location, str)
         self._backups = backups
         self._peers = peers
         self._clock = clock
-        directory = deps.directory
-        self._backlog = Backlog(deps.machine, directory.log, clock)
-        self._turns = Turns(deps.raft, deps.transport, peers.is_caught_up, clock)
-        self._uploader = uploader or Uploader(deps.backups, directory.path)
+        directory = host.directory
+        self._backlog = Backlog(host.machine, directory.log, clock)
+        self._turns = Turns(host.raft, host.transport, peers.is_caught_up, clock)
+        self._uploader = uploader or Uploader(host.backups, directory.path)
         self.timeline = Timeline(
             directory, self._backlog, self._uploader, peers, backups.location_memory, clock
         )
-        self.restore_check = RestoreCheck(deps, backups.take_soon)
+        self.restore_check = RestoreCheck(host, backups.take_soon)
         self._busy = Semaphore()  # the uploader serves one request at a time
         self._resume_at = -math.inf
         self._waiting_since = clock()  # the last step that did not begin with a wait
@@ -122,7 +122,7 @@ class Archiver:
         }
 
     def _waiting_for(self) -> str | None:
-        if self._deps.raft.is_removed or not self._deps.machine.applied_index:
+        if self._host.raft.is_removed or not self._host.machine.applied_index:
             return "this node to join a cluster"
         if not self._can_archive:
             return "protocol 5, which is enabled once all members support it"
@@ -136,10 +136,10 @@ class Archiver:
 
     def held_index(self) -> int:
         """Return the last entry that the log may drop."""
-        directory, dropped_index = self._deps.directory, self._backlog.dropped_index
+        directory, dropped_index = self._host.directory, self._backlog.dropped_index
         if self.is_enabled and self._can_archive:
             index = self.head.log_index if self.timeline.id else dropped_index
-            max_bytes = HELD_THRESHOLDS * self._deps.thresholds.size_bytes
+            max_bytes = HELD_THRESHOLDS * self._host.snapshot_bytes
             max_bytes = min(max_bytes, max_log_bytes(directory.spare_bytes()))
             for held in (max(dropped_index, index - FINGERPRINT_ENTRIES), index - 1, index):
                 is_in_log = dropped_index <= held <= index
@@ -183,7 +183,7 @@ class Archiver:
             self._resume_at = -math.inf
             while self.head.log_index < self._final_index and self.step():
                 pass
-            if self.timeline.has_uploaded and self._deps.backups.recipients:
+            if self.timeline.has_uploaded and self._host.backups.recipients:
                 with self._busy, suppress(WorkerError):
                     self._write_marker()  # with the last checksums
         finally:
@@ -210,7 +210,7 @@ class Archiver:
     @property
     def _can_archive(self) -> bool:
         """Whether the state has protocol 5. Earlier entries cannot be replayed exactly."""
-        return self._deps.machine.limits_grace and not self._deps.raft.is_removed
+        return self._host.machine.limits_grace and not self._host.raft.is_removed
 
     @property
     def _can_continue(self) -> bool:
@@ -348,7 +348,7 @@ class Archiver:
         return has_renewed or (self._retry_seconds > 0 and self._write_marker())
 
     def _upload(self) -> bool:
-        timeline, directory = self.timeline, self._deps.directory
+        timeline, directory = self.timeline, self._host.directory
         cut = self._backlog.cut(self.head, self._uploader.segment_bytes)
         if cut is None or not timeline.is_verified:
             return False
@@ -406,7 +406,7 @@ class Archiver:
         if not (is_due and self._peers.is_caught_up() and self._write_marker()):
             return False
         created = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        record = GapRecord(reason, self._deps.raft.id, created, mark.revision)
+        record = GapRecord(reason, self._host.raft.id, created, mark.revision)
         self._uploader.write_gap(timeline.id, mark.log_index, record)
         self._report_start(replaced, record)
         # The log is held from here on, and the next survey asks for the backup.
@@ -417,7 +417,7 @@ class Archiver:
     # ----------------------------------------------------------------- events
 
     def _report_start(self, replaced: str, record: GapRecord) -> None:
-        location, revision = self._deps.backups.location, record.revision
+        location, revision = self._host.backups.location, record.revision
         if replaced:
             message = (
                 f"timeline {number_of(replaced)} of the archive in {location} has changes that "
@@ -438,7 +438,7 @@ class Archiver:
     def _fail(self, reason: str) -> None:
         """Record a failure. Only the first one is logged, until the archive has caught up."""
         is_first = not self.failure
-        self.failure = f"continuous backup to {self._deps.backups.location} is behind: {reason}"
+        self.failure = f"continuous backup to {self._host.backups.location} is behind: {reason}"
         if is_first:
             self._emit(self.failure, logging.WARNING)
 
@@ -448,7 +448,7 @@ class Archiver:
             self._fail("the uploads work again, but no full backup precedes them yet")
         else:
             self.failure = ""
-            self._emit(f"continuous backup to {self._deps.backups.location} has caught up")
+            self._emit(f"continuous backup to {self._host.backups.location} has caught up")
 
     def _emit(self, message: str, level: int = logging.INFO) -> None:
-        self._deps.events.emit("snapshot", message, level, archived_index=self.head.log_index)
+        self._host.events.emit("snapshot", message, level, archived_index=self.head.log_index)

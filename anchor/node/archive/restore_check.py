@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.node.archive.backlog import Mark
-    from anchor.node.dependencies import NodeDependencies
+    from anchor.node.backups.host import Host
 
 RETRY_SECONDS = 600.0  # after a failure, unless the interval is shorter
 PROGRESS_TIMEOUT_SECONDS = 900.0  # the process retries for 5 minutes
@@ -34,13 +34,13 @@ NICENESS = 10  # at the lowest priority, even an empty archive takes 30 s on a b
 class RestoreCheck:
     """One check at a time: it is ``planned`` for an entry, started, and its result is collected."""
 
-    def __init__(self, deps: NodeDependencies, take_backup: Callable[[], None]) -> None:
+    def __init__(self, host: Host, take_backup: Callable[[], None]) -> None:
         """``take_backup`` is called once if a failure lasts, to replace the damaged objects."""
-        self._deps = deps
+        self._host = host
         self._take_backup = take_backup
         self._repair_at: float | None = None  # None unless the last check has failed
-        self._interval_seconds = deps.backups.verify_interval_seconds
-        self._scratch = deps.directory.path / RESTORE_CHECK_DIRECTORY
+        self._interval_seconds = host.backups.verify_interval_seconds
+        self._scratch = host.directory.path / RESTORE_CHECK_DIRECTORY
         self._run: gevent.Greenlet[..., None] | None = None
         self.planned: Mark | None = None  # the state to restore, once it is archived
         self.result: dict[str, Any] = {}  # the fields of the marker that have not been written yet
@@ -93,11 +93,11 @@ class RestoreCheck:
             outcome = self._execute(timeline, mark)
         finally:
             self.remove_scratch()
-        now_ms, location = math.floor(time.time() * 1000), self._deps.backups.location
+        now_ms, location = math.floor(time.time() * 1000), self._host.backups.location
         if failure := outcome.get("failure"):
             self.result = {"checked_ms": now_ms, "check_failure": failure}
             message = f"the restore check of {location} failed: {failure}"
-            self._deps.events.emit("snapshot", message, logging.WARNING)
+            self._host.events.emit("snapshot", message, logging.WARNING)
             self._repair_at = self._repair_at or time.monotonic() + RETRY_SECONDS
             if time.monotonic() >= self._repair_at:
                 self._repair_at = math.inf
@@ -107,13 +107,13 @@ class RestoreCheck:
             self.result = {"checked_ms": now_ms, "check_failure": "", "passed_ms": now_ms}
             self.result |= {"passed_method": method, "passed_note": outcome["note"]}
             message = f"the restore check of {location} passed at entry {mark.log_index}"
-            self._deps.events.emit("snapshot", ": ".join(filter(None, (message, outcome["note"]))))
+            self._host.events.emit("snapshot", ": ".join(filter(None, (message, outcome["note"]))))
 
     def _execute(self, timeline: str, mark: Mark) -> dict[str, str]:
         script = Path(__file__).with_name("restore_worker.py")
-        settings = str(self._deps.backups.location), str(self._scratch)
+        settings = str(self._host.backups.location), str(self._scratch)
         worker = Worker("restore", script, settings, niceness=NICENESS)
-        reserve_bytes = 2 * self._deps.directory.reserve_bytes()
+        reserve_bytes = 2 * self._host.directory.reserve_bytes()
         arguments = timeline, mark.log_index, mark.digest.hex(), reserve_bytes
         try:
             return dict(worker.call("check", arguments, PROGRESS_TIMEOUT_SECONDS))

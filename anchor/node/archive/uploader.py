@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.node.archive.backlog import Cut
-    from anchor.node.backups.options import BackupOptions
+    from anchor.node.backups.host import BackupOptions
     from anchor.storage.archive.segments import GapRecord
 
 TIMEOUT_SECONDS = 20.0

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.events import Events
+    from anchor.node.backups.host import EventLog
 
 _MESSAGES = {
     "folder": "cannot use {location}: {reason}",
@@ -26,7 +26,7 @@ class BackupFailures:
     """The current backup failures of one node."""
 
     def __init__(
-        self, events: Events, location: str, clock: Callable[[], float] = time.time
+        self, events: EventLog, location: str, clock: Callable[[], float] = time.time
     ) -> None:
         self._events = events
         self._location = location

@@ -29,9 +29,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from anchor.node.backups.directory import BackupFile
-    from anchor.node.dependencies import NodeDependencies
-    from anchor.node.diskspace.monitor import DiskSpaceMonitor
-    from anchor.node.snapshots.snapshots import SnapshotManager
+    from anchor.node.backups.host import HeldSnapshot, Host
 
 CHECK_SECONDS = 1.0  # interval between checks for a due backup
 LIST_INTERVAL_SECONDS = 60.0  # interval between directory listings
@@ -58,21 +56,19 @@ class BackupScheduler:
 
     def __init__(
         self,
-        deps: NodeDependencies,
-        snapshots: SnapshotManager,
-        space: DiskSpaceMonitor,
+        host: Host,
+        take_snapshot: Callable[[], HeldSnapshot],
         is_up_to_date: Callable[[], bool],
     ) -> None:
-        self.options = options = deps.backups
-        self.failures = BackupFailures(deps.events, options.description)
-        self.location_memory = LocationMemory(deps.directory, options.address, self.failures)
+        self.options = options = host.backups
+        self.failures = BackupFailures(host.events, options.description)
+        self.location_memory = LocationMemory(host.directory, options.address, self.failures)
         self.archive: ContinuousBackup | None = None  # set by the node, if that is enabled
-        self._snapshots = snapshots
-        self._space = space
-        self._deps = deps
+        self._take_snapshot = take_snapshot
+        self._host = host
         self._assignment = BackupAssignment(
-            deps.raft,
-            deps.transport,
+            host.raft,
+            host.transport,
             is_up_to_date,
             options.interval_seconds,
             # A node that archives to its own directory needs backups there, for retention.
@@ -93,12 +89,12 @@ class BackupScheduler:
 
     @property
     def _cluster_id(self) -> str:
-        return self._deps.directory.identity.cluster_id
+        return self._host.directory.identity.cluster_id
 
     @property
     def _is_base(self) -> bool:
         """Whether segments continue a backup. Entries before protocol 5 do not replay exactly."""
-        return self.archive is not None and self._deps.machine.limits_grace
+        return self.archive is not None and self._host.machine.limits_grace
 
     @property
     def _timeline(self) -> str:
@@ -165,20 +161,20 @@ class BackupScheduler:
         # The first backup of an archive must follow its start, so the archiver asks for that one.
         awaits_archive = (
             self.options.continuous
-            and self._deps.raft.cluster_supports(ARCHIVE_PROTOCOL)
+            and self._host.raft.cluster_supports(ARCHIVE_PROTOCOL)
             and not newest
         )
         is_scheduled = self._assignment.is_due(self._listing, time.time()) and not awaits_archive
         if is_scheduled or self._is_required() or self._is_requested:
             return self._take_backup
         if newest is not None and newest.command_pending and self.options.command:
-            is_own = newest.node_id == self._deps.raft.id
+            is_own = newest.node_id == self._host.raft.id
             return partial(self._run_command, newest) if is_own else None
         return None
 
     def _is_required(self) -> bool:
         index = self._required_index
-        return 0 < index <= self._deps.raft.last_applied and not self._listing.includes(index)
+        return 0 < index <= self._host.raft.last_applied and not self._listing.includes(index)
 
     # ----------------------------------------------------------------- listing the location
 
@@ -192,7 +188,7 @@ class BackupScheduler:
         if isinstance(location, str):
             is_urgent, seconds = self.options.continuous, REMOTE_LIST_INTERVAL_SECONDS
             listing = list_remote_backups(
-                location, timeline, self._deps.raft.id, is_urgent=is_urgent
+                location, timeline, self._host.raft.id, is_urgent=is_urgent
             )
         else:
             listing, seconds = self._list_directory(location, timeline), LIST_INTERVAL_SECONDS
@@ -209,16 +205,16 @@ class BackupScheduler:
             self.failures.record_failure("folder", listing, is_silent=is_logged)
             return False
         self._store_listing(listing)
-        if (newest := self.newest) and newest.node_id != self._deps.raft.id:
+        if (newest := self.newest) and newest.node_id != self._host.raft.id:
             self.failures.record_success("retention")  # it is that node's task now
         if self.failures.record_success("folder"):
-            self._deps.events.emit("snapshot", f"{self.options.description} is usable again")
+            self._host.events.emit("snapshot", f"{self.options.description} is usable again")
         return True
 
     def _list_directory(self, directory: Path, timeline: str) -> BackupListing | str:
         """Return the listing, or the reason why there is none."""
         if self._pending_listing is None:
-            call = partial(_list_or_error, directory, timeline, self._deps.raft.id)
+            call = partial(_list_or_error, directory, timeline, self._host.raft.id)
             self._pending_listing = gevent.get_hub().threadpool.spawn(call)
         self._pending_listing.wait(LIST_TIMEOUT_SECONDS)
         if not self._pending_listing.ready():
@@ -237,15 +233,15 @@ class BackupScheduler:
                 f"found backups that are dated in the future ({len(new)}, up to {max(new)}); they "
                 "count as the oldest and are deleted first. Check the clocks of all nodes"
             )
-            self._deps.events.emit("snapshot", warning, logging.WARNING)
-        others = listing.other_clusters - {short_id(self._deps.directory.identity.succeeds)}
+            self._host.events.emit("snapshot", warning, logging.WARNING)
+        others = listing.other_clusters - {short_id(self._host.directory.identity.succeeds)}
         if others - earlier.other_clusters and not listing.holdings.names:
             warning = (
                 f"{self.options.description} holds the data of another cluster "
                 f"({', '.join(sorted(others))}), and none of this one. If this node has lost its "
                 "disk, stop it and run 'snapshot restore' with --cluster-id"
             )
-            self._deps.events.emit("snapshot", warning, logging.WARNING)
+            self._host.events.emit("snapshot", warning, logging.WARNING)
 
     # ----------------------------------------------------------------- running tasks
 
@@ -255,7 +251,7 @@ class BackupScheduler:
         started_at, now = time.monotonic(), datetime.now(UTC)
         is_base, timeline = self._is_base, self._listed_timeline
         try:
-            held = self._snapshots.take()
+            held = self._take_snapshot()
         except DiskFullError as error:
             raise BackupError("backup", str(error)) from None
         with held:
@@ -266,19 +262,19 @@ class BackupScheduler:
             encrypted = bool(options.recipients)
             task = Task(
                 str(options.location),
-                backup_name(timeline, self._deps.raft.id, now, encrypted=encrypted),
+                backup_name(timeline, self._host.raft.id, now, encrypted=encrypted),
                 options.command,
                 COMMAND_TIMEOUT_SECONDS,
                 state=str(held.snapshot.path / STATE),
                 cluster_id=self._cluster_id,
                 timeline=timeline,
-                node_id=self._deps.raft.id,
+                node_id=self._host.raft.id,
                 created=now.strftime("%Y-%m-%dT%H:%M:%SZ"),
-                version=self._deps.version,
+                version=self._host.version,
                 recipients=options.recipients,
                 time_ms=time_ms,
-                data_directory=str(self._deps.directory.path),
-                reserve_bytes=2 * self._space.reserve_bytes,
+                data_directory=str(self._host.directory.path),
+                reserve_bytes=2 * self._host.directory.reserve_bytes(),
                 leftovers=self._listing.leftovers,
                 expired=self._listing.expired_names(options.keep),
             )
@@ -300,7 +296,7 @@ class BackupScheduler:
         self.failures.record_success("backup")
         self._is_requested = False
         message = f"backed up all data as of entry {index} to {address} in {seconds:.1f} s"
-        self._deps.events.emit("snapshot", message, backup=address, size_bytes=size_bytes)
+        self._host.events.emit("snapshot", message, backup=address, size_bytes=size_bytes)
 
     def _run_command(self, newest: BackupFile) -> None:
         """Retry the post-backup command for the newest backup. Raises BackupError."""
@@ -308,7 +304,7 @@ class BackupScheduler:
         task = Task(str(options.location), newest.name, options.command, COMMAND_TIMEOUT_SECONDS)
         run_task(task)
         self.failures.record_success("command")
-        self._deps.events.emit("snapshot", f"ran {options.command[0]} after {task.address}")
+        self._host.events.emit("snapshot", f"ran {options.command[0]} after {task.address}")
 
 
 def _list_or_error(directory: Path, timeline: str, node_id: str) -> BackupListing | str:

@@ -27,7 +27,7 @@ _T = TypeVar("_T")
 
 Steps: TypeAlias = "Generator[None, None, _T]"
 ReadKeys: TypeAlias = "Callable[[bytes, bytes, int], tuple[list[bytes], bool]]"
-"""Reads the machine's stored keys, as :func:`anchor.storage.state.key_scan.scan_keys` does."""
+"""Reads the machine's stored keys, as :func:`anchor.storage.state.view.scan_keys` does."""
 
 # The background task works for a millisecond at a time. It then pauses, for longer if entries are
 # being applied, so that it takes 1% of the time from writes.

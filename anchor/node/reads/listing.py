@@ -23,7 +23,7 @@ from anchor.fsm import (
 )
 from anchor.node.reads.filters import KeysContaining, KeysInRanges
 from anchor.storage import StorageError
-from anchor.storage.backup.writer import StateView
+from anchor.storage.state.view import StateView
 from anchor.system.yielding import YIELD_INTERVAL_SECONDS, Yielder, yield_to_loop
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from anchor.fsm import StateMachine
 from anchor.replica.errors import Stopping
 from anchor.storage import StorageError
-from anchor.storage.backup.writer import StateView
+from anchor.storage.state.view import StateView
 from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:

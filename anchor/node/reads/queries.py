@@ -37,8 +37,7 @@ from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.node.requests.blocking import BlockingCalls
 from anchor.node.snapshots.backups import BackupStream, Downloads
 from anchor.replica.errors import Compacted, FutureRevision, Stopping
-from anchor.storage.backup.writer import StateView
-from anchor.storage.state.key_scan import scan_keys
+from anchor.storage.state.view import StateView, scan_keys
 from anchor.system import aligned_timers
 from anchor.system.request_context import current_requester
 from anchor.system.request_trace import Queueing

@@ -10,6 +10,8 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from anchor.storage.log.sizes import max_log_bytes
+
 if TYPE_CHECKING:
     from anchor.raft import Configuration
 
@@ -17,16 +19,6 @@ if TYPE_CHECKING:
 # catch up without a snapshot.
 TAIL_SHARE = 0.25
 _SPREAD = 0.25  # of the byte threshold
-FREE_SPACE_DIVISOR = 8  # the log may use 1/N of the free space above the reserve
-MIN_LOG_BYTES = 1 << 20
-
-
-def max_log_bytes(spare_bytes: int) -> int:
-    """Return the size limit of the log for this much free space above the reserve.
-
-    A log that grew into the reserve would cause writes to be rejected needlessly.
-    """
-    return max(MIN_LOG_BYTES, spare_bytes // FREE_SPACE_DIVISOR)
 
 
 @dataclass(frozen=True, slots=True)

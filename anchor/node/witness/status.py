@@ -10,7 +10,7 @@ from anchor.system.quorum import PENDING
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.node.backups.options import BackupOptions
+    from anchor.node.backups.host import BackupOptions
     from anchor.raft import Raft
 
 

@@ -4,117 +4,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from rocksdict import ReadOptions
-
-from anchor.fsm import LiveKeys, StateMachine, load_revocations, records_without_history
+from anchor.fsm import StateMachine, records_without_history
 from anchor.raft import Configuration
-from anchor.storage import rocks
 from anchor.storage.backup.file_format import BackupHeader, encode_backup
-from anchor.storage.errors import StorageError, translate
-from anchor.storage.state import separation
+from anchor.storage.errors import StorageError
+from anchor.storage.state.view import StateView
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Iterator
 
     from anchor.storage.log.stable import Identity
     from anchor.storage.state.database import RocksState
-
-
-class _StoredRecords:
-    """All records of a state at one moment, read through RocksDB iterators."""
-
-    def __init__(self, state: RocksState, *, fill_cache: bool) -> None:
-        self._path = state.path
-        self.keys_only = False
-        self._gaps: dict[bytes, tuple[bytes, bytes | None]] = {}  # by the first byte of the keys
-        options = ReadOptions() if fill_cache else rocks.scan_options()
-        try:
-            self._iterator = state.family().iter(options)
-            self._bodies = state.family().iter(options) if state.has_stubs else None
-        except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
-            raise translate(error, self._path) from None
-
-    def get(self, key: bytes) -> bytes | None:
-        """Return a key's record, and remember the range without keys that a miss reveals.
-
-        A miss steps over RocksDB's tombstones up to the next key. After 100,000 deletions that
-        takes 10 ms, and readers of the history look up each of those keys in turn.
-        """
-        start, end = self._gaps.get(key[:1], (b"", b""))
-        if start <= key and (end is None or key < end):
-            return None
-        found_key, record = next(self.iterate(key), (b"", b""))
-        if found_key == key:
-            return record
-        self._gaps[key[:1]] = key, found_key or self._iterator.key()
-        return None
-
-    def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        if self._bodies is None:
-            return rocks.iterate(self._iterator, self._path, prefix, start)
-        start = max(start, separation.AFTER_BODIES)
-        items = rocks.iterate(self._iterator, self._path, prefix, start)
-        if self.keys_only:
-            return separation.with_headers(items)
-        return separation.with_bodies(items, self._bodies, self._path)
-
-    def close(self) -> None:
-        del self._iterator, self._bodies
-
-
-class StateView:
-    """A read-only ``fsm.StateStore`` that shows the state as it was when the view was opened.
-
-    It wraps a RocksDB iterator, because the binding's snapshots iterate over the current data
-    when given read options. A view does not block writes, but pins its data on disk until it is
-    closed. Use it from one thread at a time, for one iteration at a time.
-
-    It hides the keys of ended sessions that are not purged yet. An iteration may skip many of
-    them, and calls ``on_skip`` for each, so that the caller can yield. ``fill_cache`` is for
-    reads that clients repeat: it keeps the blocks in the block cache.
-    """
-
-    def __init__(
-        self,
-        state: RocksState,
-        on_skip: Callable[[bytes], object] = len,
-        *,
-        fill_cache: bool = False,
-    ) -> None:
-        self.path = state.path
-        self._records = _StoredRecords(state, fill_cache=fill_cache)
-        self._live = LiveKeys(self._records, load_revocations(self._records), on_skip)
-        state.views.add(self)
-        self._views = state.views
-
-    def get(self, key: bytes) -> bytes | None:
-        """Return the record at ``key``, or None."""
-        return self._live.get(key)
-
-    def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        """Return the records at these keys."""
-        return [self.get(key) for key in keys]
-
-    def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
-        return self._live.iterate(prefix, start)
-
-    def scan(self, start: bytes, *, keys_only: bool = False) -> Iterator[tuple[bytes, bytes]]:  # noqa: ARG002
-        """Yield all keys from ``start`` on, in order, with their records."""
-        return self.iterate(b"", start)
-
-    def set_keys_only(self, *, keys_only: bool) -> None:
-        """Choose whether later reads may cut the records of keys short, after their headers."""
-        self._records.keys_only = keys_only
-
-    def write(self, changes: Mapping[bytes, bytes | None]) -> None:  # noqa: ARG002
-        """Raise StorageError, because a view is read-only."""
-        raise StorageError(f"{self.path}: a view of the state is read-only")
-
-    def close(self) -> None:
-        """Release the iterator."""
-        self._records.close()
-        self._views.discard(self)
 
 
 def backup_header(

@@ -6,6 +6,17 @@ from collections import deque
 
 _MARK_BYTES = 64 << 10
 
+FREE_SPACE_DIVISOR = 8  # the log may use 1/N of the free space above the reserve
+MIN_LOG_BYTES = 1 << 20
+
+
+def max_log_bytes(spare_bytes: int) -> int:
+    """Return the size limit of the log for this much free space above the reserve.
+
+    A log that grew into the reserve would cause writes to be rejected needlessly.
+    """
+    return max(MIN_LOG_BYTES, spare_bytes // FREE_SPACE_DIVISOR)
+
 
 class LogSizes:
     """Records the log's last index every 64 KiB, which takes a few KiB of memory in total."""

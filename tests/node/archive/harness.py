@@ -13,8 +13,8 @@ from anchor.node.archive.archiver import Archiver
 from anchor.node.archive.timeline import Peers
 from anchor.node.archive.uploader import Uploader
 from anchor.node.backups.failures import BackupFailures
+from anchor.node.backups.host import BackupOptions
 from anchor.node.backups.location_memory import LocationMemory
-from anchor.node.backups.options import BackupOptions
 from anchor.node.events import Events
 from anchor.node.snapshots.compaction import Thresholds
 from anchor.node.snapshots.snapshots import SnapshotManager
@@ -122,7 +122,7 @@ class Member:
             events=self.events,
             machine=self.machine,
             raft=self.raft,
-            thresholds=THRESHOLDS,
+            snapshot_bytes=THRESHOLDS.size_bytes,
             transport=SimpleNamespace(connected=self.cluster.is_connected),
         )
         clock = self.cluster.clock

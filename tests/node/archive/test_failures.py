@@ -75,7 +75,7 @@ def test_segments_shrink_while_uploads_fail(one):
 def test_log_is_held_within_a_bound_and_a_backup_closes_the_gap(one, monkeypatch, limit):
     (node,) = one.members
     if limit == "free space":
-        node.archiver._deps.thresholds = Thresholds(8, 1 << 30)
+        node.archiver._host.snapshot_bytes = 1 << 30
         monkeypatch.setattr(node.directory, "spare_bytes", lambda: 8 << 20)
     node.storage.failing = {"create", "list"}
     one.write(9, LARGE)

@@ -9,7 +9,7 @@ import pytest
 
 from anchor.node.archive import uploader as uploader_module
 from anchor.node.archive.uploader import Uploader
-from anchor.node.backups.options import BackupOptions
+from anchor.node.backups.host import BackupOptions
 from anchor.storage.archive.segment_names import gap_name
 from anchor.storage.archive.segments import GapRecord
 from anchor.storage.archive.survey import Head

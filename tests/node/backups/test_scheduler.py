@@ -12,7 +12,7 @@ import pytest
 
 from anchor.node.backups import launcher, scheduler
 from anchor.node.backups.directory import list_backups
-from anchor.node.backups.options import BackupOptions
+from anchor.node.backups.host import BackupOptions
 from anchor.node.backups.scheduler import BackupScheduler
 from anchor.system import child_process
 from tests.node.snapshots.harness import Member
@@ -48,9 +48,7 @@ class Harness:
 
     def restart(self) -> None:
         """Create a new scheduler, as after a restart."""
-        self.backups = BackupScheduler(
-            self._deps, self.node.snapshots, SimpleNamespace(reserve_bytes=0), lambda: True
-        )
+        self.backups = BackupScheduler(self._deps, self.node.snapshots.take, lambda: True)
         if self._deps.backups.continuous:
             self.backups.archive = SimpleNamespace(
                 failure="", timeline_id="c", prepare_backup=lambda _index: "c"

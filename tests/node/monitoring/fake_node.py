@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from anchor.node.backups.failures import BackupFailures
-from anchor.node.backups.options import BackupOptions
+from anchor.node.backups.host import BackupOptions
 from anchor.node.events import Events
 from anchor.node.monitoring.health import Check, run_checks
 from anchor.node.monitoring.metrics import Family, collect_metrics

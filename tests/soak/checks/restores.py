@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from anchor.client import Client, ClientError
 from anchor.fsm import KEY_PREFIX, decode_value
 from anchor.storage import DataDirectory
-from anchor.storage.backup.writer import StateView
+from anchor.storage.state.view import StateView
 from tests.cli.processes import run
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 from tests.waiting import eventually

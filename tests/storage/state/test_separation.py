@@ -11,8 +11,8 @@ from anchor.fsm import prefix_end
 from anchor.fsm.encoding.records import CONFIGURATION_KEY, MAX_HEADER_BYTES, encode_configuration
 from anchor.fsm.store import ChangesWithGaps
 from anchor.storage import CorruptionError, RocksState
-from anchor.storage.backup.writer import StateView
 from anchor.storage.state.separation import BODY_PREFIX, MIN_SEPARATED_BYTES, with_bodies
+from anchor.storage.state.view import StateView
 from tests.storage.builders import configuration
 
 LARGE = b"\x02" + b"v" * MIN_SEPARATED_BYTES

@@ -3,8 +3,8 @@
 from contextlib import closing
 
 from anchor.storage import rocks
-from anchor.storage.backup.writer import StateView
 from anchor.storage.state.database import RocksState
+from anchor.storage.state.view import StateView
 
 
 def test_lookups_of_many_deleted_keys_step_over_their_tombstones_once(tmp_path, monkeypatch):

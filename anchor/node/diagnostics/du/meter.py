@@ -18,8 +18,8 @@ from anchor.fsm.mvcc.key_counts import END_OF_KEYS
 from anchor.node.diagnostics.du.tally import Child, Tally
 from anchor.node.reads.context import MAX_WAIT_SECONDS, check_cancelled
 from anchor.replica.errors import RequestTimeout
-from anchor.storage.backup.writer import StateView
 from anchor.storage.file_usage import measure_files
+from anchor.storage.state.view import StateView
 from anchor.system.request_context import current_requester
 from anchor.system.yielding import Yielder
 

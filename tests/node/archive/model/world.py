@@ -23,9 +23,9 @@ from anchor.node.archive.archiver import Archiver
 from anchor.node.archive.timeline import Peers
 from anchor.node.backups.directory import list_backups
 from anchor.node.backups.failures import BackupFailures
+from anchor.node.backups.host import BackupOptions
 from anchor.node.backups.launcher import BackupError
 from anchor.node.backups.location_memory import LocationMemory
-from anchor.node.backups.options import BackupOptions
 from anchor.node.backups.retention import delete_unneeded_segments
 from anchor.node.snapshots.compaction import Thresholds
 from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
@@ -136,7 +136,7 @@ class Process:
             events=events,
             machine=self.machine,
             raft=SimpleNamespace(id=node.id, configuration=cluster.configuration, is_removed=False),
-            thresholds=THRESHOLDS,
+            snapshot_bytes=THRESHOLDS.size_bytes,
             transport=SimpleNamespace(connected=lambda i: node.peer(i) is not None),
         )
         self.archiver = self._build(deps)

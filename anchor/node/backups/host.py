@@ -1,13 +1,18 @@
-"""The settings for scheduled backups."""
+"""The settings of the backups, and what the backups need from the node that runs them."""
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal, Protocol
 
 if TYPE_CHECKING:
+    from anchor.fsm import StateMachine
+    from anchor.raft import Raft
     from anchor.settings import Settings
+    from anchor.storage import DataDirectory, Snapshot
+    from anchor.transport import Transport
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,3 +54,33 @@ class BackupOptions:
             settings.backup_recipients,
             settings.backup_verify_every_ms / 1000,
         )
+
+
+class EventLog(Protocol):
+    """See :class:`anchor.node.events.Events`."""
+
+    def emit(
+        self, kind: Literal["snapshot"], message: str, level: int = ..., **fields: object
+    ) -> None: ...
+
+
+class HeldSnapshot(AbstractContextManager["HeldSnapshot"], Protocol):
+    """A snapshot whose files are kept until ``release`` or the end of a ``with`` block."""
+
+    snapshot: Snapshot
+
+    def release(self) -> None: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Host:
+    """The parts of a node. It takes a snapshot after ``snapshot_bytes`` of log."""
+
+    backups: BackupOptions
+    directory: DataDirectory
+    raft: Raft
+    machine: StateMachine
+    transport: Transport
+    events: EventLog
+    version: str
+    snapshot_bytes: int
