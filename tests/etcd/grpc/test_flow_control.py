@@ -208,7 +208,7 @@ def test_waiting_writes_fail_with_the_first_timeout_of_a_node_without_progress(
 ) -> None:
     """They were never started, and their error says so. That includes those without memory."""
     client = queue_writes(server, monkeypatch)
-    server.bodies.acquire(2 * MIB)
+    server.bodies.reserve(2 * MIB)
     begin(client, 11, MIB)
     client.ping()
     server.grpc.sweep(5.0)
@@ -278,7 +278,7 @@ def test_a_burst_ends_the_wide_window_and_loses_no_request(server):
     """The client uses the wide window until it reads the new one. No memory can be reserved."""
     client = connect_and_put(server)
     assert initial_windows(client) == [flow_control.WIDE_WINDOW]
-    server.bodies.acquire(2 * MIB)
+    server.bodies.reserve(2 * MIB)
     for stream_id in range(3, 19, 2):
         complete(client, stream_id, begin(client, stream_id, 250_000))
     assert initial_windows(client) == [flow_control.STREAM_WINDOW]
