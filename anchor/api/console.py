@@ -43,15 +43,7 @@ _REDIRECT = Response(
 )
 
 
-def add_console(app: falcon.App[falcon.Request, falcon.Response]) -> None:
-    """Add the console's routes, and the redirect of browsers from ``/``."""
-    app.add_route("/ui", _RedirectResource())
-    app.add_route("/ui/", _FileResource())
-    app.add_route("/ui/{path:path}", _FileResource())
-    app.add_middleware(_BrowserRedirect())
-
-
-class _BrowserRedirect:
+class BrowserRedirect:
     """Middleware that redirects a request for ``/`` as a page, before it needs authorization."""
 
     def process_request(self, req: falcon.Request, resp: falcon.Response) -> None:
@@ -61,26 +53,22 @@ class _BrowserRedirect:
             resp.complete = True
 
 
-class _RedirectResource:
-    """``/ui``: adds the slash that the page's relative URLs need."""
-
-    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        send(_REDIRECT, resp)
+def redirect_to_console(_req: falcon.Request, resp: falcon.Response) -> None:
+    """Add to ``/ui`` the slash that the page's relative URLs need."""
+    send(_REDIRECT, resp)
 
 
-class _FileResource:
-    """``/ui/{path}``: one file of the console."""
-
-    def on_get(self, req: falcon.Request, resp: falcon.Response, path: str = "index.html") -> None:
-        if path not in _file_names():
-            raise not_found("the web console has no such file; open /ui/")
-        etag, response = _load(path)
-        if etag in req.env.get("HTTP_IF_NONE_MATCH", ""):
-            response = Response(304, f"ETag: {etag}\r\n{_HEADERS}".encode(), b"")
-        if req.scheme == "https" or "HTTP_SEC_FETCH_SITE" in req.env:
-            # Browsers accept this header only in a secure context, and report it elsewhere.
-            resp.set_header("Cross-Origin-Opener-Policy", "same-origin")
-        send(response, resp)
+def get_file(req: falcon.Request, resp: falcon.Response, path: str = "index.html") -> None:
+    """Return one file of the console."""
+    if path not in _file_names():
+        raise not_found("the web console has no such file; open /ui/")
+    etag, response = _load(path)
+    if etag in req.env.get("HTTP_IF_NONE_MATCH", ""):
+        response = Response(304, f"ETag: {etag}\r\n{_HEADERS}".encode(), b"")
+    if req.scheme == "https" or "HTTP_SEC_FETCH_SITE" in req.env:
+        # Browsers accept this header only in a secure context, and report it elsewhere.
+        resp.set_header("Cross-Origin-Opener-Policy", "same-origin")
+    send(response, resp)
 
 
 @functools.cache

@@ -135,15 +135,15 @@ class UnaryGateway:
         return GatewayError(server_error(Code.UNAVAILABLE, "request timed out"), encode_error)
 
 
-class GatewayResource:
-    """The Falcon resource for ``/v3/…``."""
+class GatewayHandler:
+    """Serves the calls below ``/v3/`` that reach Falcon."""
 
     def __init__(self, service: Service, unary: UnaryGateway, watch_limit: WatchLimit) -> None:
         self._service = service
         self._unary = unary
         self._watch_limit = watch_limit
 
-    def on_post(self, req: falcon.Request, resp: falcon.Response, call: str) -> None:
+    def serve(self, req: falcon.Request, resp: falcon.Response, call: str) -> None:
         """Serve a call."""
         try:
             method = method_at(call)
@@ -193,15 +193,10 @@ class GatewayResource:
         return StreamHandoff(watcher)
 
 
-class V2Resource:
-    """``/v2/…``: tells clients of etcd's old API that it is not supported."""
-
-    def on_get(self, _req: falcon.Request, _resp: falcon.Response, path: str) -> None:  # noqa: ARG002 - every path gets the same error
-        """Fail with 501."""
-        text = "anchor has no v2 API; use v3, and see `anchor.pyz help etcd`"
-        raise GatewayError(EtcdError(Code.UNIMPLEMENTED, text), encode_error)
-
-    on_put = on_post = on_delete = on_get
+def reject_v2(_req: falcon.Request, _resp: falcon.Response, path: str) -> None:  # noqa: ARG001 - every path gets the same error
+    """Tell a client of etcd's old API with 501 that it is not supported."""
+    text = "anchor has no v2 API; use v3, and see `anchor.pyz help etcd`"
+    raise GatewayError(EtcdError(Code.UNIMPLEMENTED, text), encode_error)
 
 
 def auth_error_for(path: str, error: NodeError, token: bytes | None) -> GatewayError:

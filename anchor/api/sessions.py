@@ -14,7 +14,8 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.api.http.body import parse_object
-from anchor.api.http.responses import Problem, Response, bad_request, json_response, ok
+from anchor.api.http.responses import Problem, Response, bad_request, json_response, ok, send
+from anchor.api.http.wsgi import read_json_body
 from anchor.fsm import (
     BATCH_POSITION_BITS,
     MAX_LEGACY_SESSION_TTL_MS,
@@ -29,6 +30,8 @@ from anchor.node.consistency import Consistency
 from anchor.replica.errors import NoLeader, UpgradeInProgress
 
 if TYPE_CHECKING:
+    import falcon
+
     from anchor.api.limits import Limits
     from anchor.api.store import Store
 
@@ -100,6 +103,15 @@ class Sessions:
             if problem.code != "session_expired":
                 raise problem
         return ok()
+
+    def serve_open(self, req: falcon.Request, resp: falcon.Response) -> None:
+        send(self.open(read_json_body(req, self._limits.max_json_bytes)), resp)
+
+    def serve_keep_alive(self, req: falcon.Request, resp: falcon.Response, session: str) -> None:
+        send(self.keep_alive(session, read_json_body(req, self._limits.max_json_bytes)), resp)
+
+    def serve_close(self, _req: falcon.Request, resp: falcon.Response, session: str) -> None:
+        send(self.close(session), resp)
 
     def _apply(self, command: OpenSession | KeepAlive | CloseSession) -> SessionResult:
         require_sessions(self._store, self._limits.request_timeout)

@@ -1,12 +1,11 @@
-"""Identifies callers and defines what each route and etcd call requires of them.
+"""Identifies callers and defines what a route or an etcd call can require of them.
 
 A caller is identified by its token, or else by the user in its certificate, or else is anonymous.
 Its permissions are looked up again whenever the access records change, so a revocation applies to
 the next request and to requests that are waiting.
 
-:data:`ROUTE_REQUIREMENTS` lists the requirement of each route, and unlisted routes are denied. Most
-routes only require a known user. The keys that they touch are checked by the store that handlers
-are given (:mod:`anchor.api.auth.authorized_store`), so that no handler can omit the check.
+:mod:`anchor.api.routes` declares the requirement of each route, and :data:`CALL_REQUIREMENTS` that
+of each etcd call. Anything without a requirement is denied.
 """
 
 from __future__ import annotations
@@ -55,70 +54,6 @@ class Requirement(Enum):
 
 AUDITED_REQUIREMENTS = frozenset({Requirement.COMPACTION, Requirement.ADMINISTRATION})
 """Every request with one of these requirements is recorded in the audit log."""
-
-ROUTE_REQUIREMENTS: Mapping[str, Mapping[str, Requirement]] = {
-    "/": {"GET": Requirement.AUTHENTICATED},
-    "/kv": {
-        "GET": Requirement.AUTHENTICATED,
-        "POST": Requirement.AUTHENTICATED,
-        "DELETE": Requirement.AUTHENTICATED,
-    },
-    "/kv/{key}": dict.fromkeys(("GET", "PUT", "POST", "DELETE"), Requirement.AUTHENTICATED),
-    "/locks": {"GET": Requirement.AUTHENTICATED},
-    "/watch": {"GET": Requirement.AUTHENTICATED},
-    "/history": {"GET": Requirement.AUTHENTICATED},
-    "/diff": {"GET": Requirement.AUTHENTICATED},
-    "/revision": {"GET": Requirement.AUTHENTICATED},
-    "/du": {"GET": Requirement.AUTHENTICATED},
-    "/bench": {"POST": Requirement.AUTHENTICATED},
-    "/txn": {"POST": Requirement.AUTHENTICATED},
-    "/compact": {"POST": Requirement.COMPACTION},
-    "/status": {"GET": Requirement.STATE},
-    "/cluster": {"GET": Requirement.STATE},
-    "/whoami": {"GET": Requirement.NONE},  # tells a client whether it has to log in
-    "/top": {"GET": Requirement.AUTHENTICATED},
-    "/slow": {"GET": Requirement.STATE},
-    "/events": {"GET": Requirement.STATE},
-    "/metrics": {"GET": Requirement.STATE},
-    "/doctor": {"GET": Requirement.STATE},
-    "/join": {"POST": Requirement.ADMINISTRATION},
-    "/remove": {"POST": Requirement.ADMINISTRATION},
-    # Clients use these two for discovery.
-    "/members": {"GET": Requirement.AUTHENTICATED, "POST": Requirement.ADMINISTRATION},
-    "/leader": {"GET": Requirement.AUTHENTICATED, "POST": Requirement.ADMINISTRATION},
-    "/members/{member_id}/promote": {"POST": Requirement.ADMINISTRATION},
-    "/witness": {
-        "GET": Requirement.STATE,
-        "PUT": Requirement.ADMINISTRATION,
-        "DELETE": Requirement.ADMINISTRATION,
-    },
-    "/backup/confirm": {"POST": Requirement.ADMINISTRATION},
-    "/witness/reset": {"POST": Requirement.ADMINISTRATION},
-    "/snapshot": {"GET": Requirement.ADMINISTRATION},
-    "/sessions": dict.fromkeys(("GET", "POST"), Requirement.AUTHENTICATED),
-    "/sessions/{session}": {"DELETE": Requirement.AUTHENTICATED},
-    "/sessions/{session}/keepalive": {"POST": Requirement.AUTHENTICATED},
-    "/users": {"GET": Requirement.ACCOUNTS},
-    "/users/{name}": dict.fromkeys(("GET", "POST", "DELETE"), Requirement.ACCOUNTS),
-    "/users/{name}/tokens": {"POST": Requirement.ACCOUNTS},
-    "/tokens/{token_id}": {"DELETE": Requirement.ACCOUNTS},
-    "/livez": {"GET": Requirement.NONE},
-    "/readyz": {"GET": Requirement.NONE},
-    "/livez/{name}": {"GET": Requirement.NONE},
-    "/readyz/{name}": {"GET": Requirement.NONE},
-    "/health": {"GET": Requirement.NONE},
-    "/version": {"GET": Requirement.NONE},
-    # The console's files contain no data, and include its login page.
-    "/ui": {"GET": Requirement.NONE},
-    "/ui/": {"GET": Requirement.NONE},
-    "/ui/{path:path}": {"GET": Requirement.NONE},
-    "/openapi.json": {"GET": Requirement.NONE},
-    "/v2/{path:path}": dict.fromkeys(("GET", "PUT", "POST", "DELETE"), Requirement.NONE),
-    "/v3/{call:path}": {"POST": Requirement.CALL},
-    "/v3beta/{call:path}": {"POST": Requirement.CALL},
-}
-"""Requirements by route and method. HEAD is treated as GET."""
-
 
 CALL_REQUIREMENTS: Mapping[str, Requirement] = {
     "range": Requirement.AUTHENTICATED,
@@ -180,11 +115,6 @@ CALL_REQUIREMENTS: Mapping[str, Requirement] = {
     ),
 }
 """Requirements of etcd calls, by the method names of :class:`anchor.etcd.methods.Service`."""
-
-
-def route_requirement(route: str, method: str) -> Requirement | None:
-    """Return a route's requirement, or None if it has none defined and must be denied."""
-    return ROUTE_REQUIREMENTS.get(route, {}).get("GET" if method == "HEAD" else method)
 
 
 def meets_requirement(permissions: Permissions | None, requirement: Requirement, name: str) -> bool:

@@ -9,8 +9,7 @@ import re
 import pytest
 from falcon.testing import TestClient
 
-import anchor.api
-from anchor.api.app import RawRouter, create_app
+from anchor.api.app import create_app
 from anchor.api.limits import Limits
 from anchor.cli import manual
 from anchor.node.consistency import Consistency
@@ -410,21 +409,8 @@ def test_an_oversized_body_is_rejected_before_parsing(client: TestClient, store:
 # --------------------------------------------------------------------------- the manual
 
 
-def test_the_documentation_lists_every_route(
-    monkeypatch: pytest.MonkeyPatch, store: FakeStore
-) -> None:
-    """Both the package's docstring and the manual do."""
-    routes: list[str] = []
-    add_route = RawRouter.add_route
-
-    def record(router: RawRouter, uri_template: str, resource: object, **options: object) -> None:
-        routes.append(uri_template)
-        add_route(router, uri_template, resource, **options)
-
-    monkeypatch.setattr(RawRouter, "add_route", record)
-    create_app(store)
-    table = (anchor.api.__doc__ or "").partition("The routes")[2]
+def test_the_manual_lists_every_route(store: FakeStore) -> None:
+    routes = list(create_app(store)._router.endpoints)
     assert routes
-    assert [route for route in routes if not re.search(rf"[ `]{re.escape(route)}``", table)] == []
     page = re.sub(r"{\w+}", "{}", (manual.DIRECTORY / "http.md").read_text())
     assert [route for route in routes if f" {re.sub(r'{.*?}', '{}', route)}`" not in page] == []

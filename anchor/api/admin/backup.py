@@ -26,39 +26,29 @@ if TYPE_CHECKING:
     from anchor.api.store import Store
 
 
-class BackupResource:
-    """The route ``/snapshot``, which downloads a backup."""
-
-    def __init__(self, store: Store, limits: Limits) -> None:
-        self._store = store
-        self._timeout = limits.request_timeout
-
-    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Start a backup and stream it. For HEAD, send only the headers."""
-        consistency = request_consistency(req)
-        stream = self._store.backup(consistency, self._timeout)
-        header = stream.header
-        name = f"anchor-{header.cluster_id[:8]}-{header.last_included_index}.backup"
-        resp.content_type = "application/octet-stream"
-        resp.set_header("Cache-Control", "no-store")
-        resp.set_header("Content-Disposition", f'attachment; filename="{name}"')
-        resp.set_header("X-Consistency", consistency.value)
-        resp.set_header("X-Applied-Index", str(header.last_included_index))
-        resp.set_header("X-Raft-Leader", self._store.leader_id or "")
-        resp.set_header("X-Raft-Term", str(self._store.term))
-        resp.stream = stream
-        if req.method == "HEAD":
-            stream.close()
-            resp.stream = iter(())  # no stream at all would send Content-Length: 0
+def download_backup(
+    store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response
+) -> None:
+    """Start a backup and stream it. For HEAD, send only the headers."""
+    consistency = request_consistency(req)
+    stream = store.backup(consistency, limits.request_timeout)
+    header = stream.header
+    name = f"anchor-{header.cluster_id[:8]}-{header.last_included_index}.backup"
+    resp.content_type = "application/octet-stream"
+    resp.set_header("Cache-Control", "no-store")
+    resp.set_header("Content-Disposition", f'attachment; filename="{name}"')
+    resp.set_header("X-Consistency", consistency.value)
+    resp.set_header("X-Applied-Index", str(header.last_included_index))
+    resp.set_header("X-Raft-Leader", store.leader_id or "")
+    resp.set_header("X-Raft-Term", str(store.term))
+    resp.stream = stream
+    if req.method == "HEAD":
+        stream.close()
+        resp.stream = iter(())  # no stream at all would send Content-Length: 0
 
 
-class BackupConfirmResource:
-    """``/backup/confirm``: all members accept a location that has lost its earlier backups."""
-
-    def __init__(self, store: Store) -> None:
-        self._store = store
-
-    def on_post(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        reports = self._store.inspection.collect("confirm backup location")
-        confirmed = [each.member_id for each in reports if (each.document or {}).get("confirmed")]
-        send(json_response({"confirmed": confirmed, "missing": missing_members(reports)}), resp)
+def confirm_location(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
+    """Have all members accept a location that has lost its earlier backups."""
+    reports = store.inspection.collect("confirm backup location")
+    confirmed = [each.member_id for each in reports if (each.document or {}).get("confirmed")]
+    send(json_response({"confirmed": confirmed, "missing": missing_members(reports)}), resp)

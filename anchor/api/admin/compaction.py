@@ -25,26 +25,19 @@ if TYPE_CHECKING:
     from anchor.api.store import Store
 
 
-class CompactResource:
-    """The route ``/compact``, which compacts the history."""
-
-    def __init__(self, store: Store, limits: Limits) -> None:
-        self._store = store
-        self._limits = limits
-
-    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Compact on all members; raises Problem or NodeError."""
-        reject_query(req)
-        fields = parse_object(read_json_body(req, self._limits.max_json_bytes), {"revision": float})
-        revision = fields.get("revision")
-        if not isinstance(revision, int) or revision < 1:
-            raise bad_request('the field "revision" is not a positive integer')
-        store, timeout = self._store, self._limits.request_timeout
-        require_revisions(store, timeout)
-        if revision > store.revision:
-            # This node may be behind. An empty compaction makes it catch up.
-            store.write(encode_command(Compact()), None, timeout)
-        if revision > store.revision:
-            raise FutureRevision(f"the newest revision is {store.revision}")
-        store.write(encode_command(Compact(revision)), None, timeout)
-        send(json_response({"oldest_revision": store.compacted}), resp)
+def compact(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
+    """Compact on all members; raises Problem or NodeError."""
+    reject_query(req)
+    fields = parse_object(read_json_body(req, limits.max_json_bytes), {"revision": float})
+    revision = fields.get("revision")
+    if not isinstance(revision, int) or revision < 1:
+        raise bad_request('the field "revision" is not a positive integer')
+    timeout = limits.request_timeout
+    require_revisions(store, timeout)
+    if revision > store.revision:
+        # This node may be behind. An empty compaction makes it catch up.
+        store.write(encode_command(Compact()), None, timeout)
+    if revision > store.revision:
+        raise FutureRevision(f"the newest revision is {store.revision}")
+    store.write(encode_command(Compact(revision)), None, timeout)
+    send(json_response({"oldest_revision": store.compacted}), resp)

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
     import falcon
 
-    from anchor.api.store import Store
     from anchor.node.events import Event, Events
 
 MAX_WAIT_SECONDS = 60.0
@@ -29,42 +28,38 @@ KEEP_ALIVE_SECONDS = 15.0  # an idle stream sends a comment, so that proxies kee
 _NUMBER = re.compile(r"[0-9]{1,15}")
 
 
-class EventsResource:
-    """The route ``/events``, which reports this node's events."""
+def get_events(subscribers: Subscribers, req: falcon.Request, resp: falcon.Response) -> None:
+    """Return the events after ``since``: at once, within ``wait`` seconds, or as a stream."""
+    since_text = req.get_param("since", default="0")
+    if not _NUMBER.fullmatch(since_text):
+        raise bad_request("since is not a number")
+    since = int(since_text)
+    wait = req.get_param("wait", default="0")
+    seconds = min(parse_duration(wait.encode(), "wait"), MAX_WAIT_SECONDS)
+    resp.set_header("Cache-Control", "no-store")
+    resp.set_header("Vary", "Accept")
+    if "text/event-stream" in (req.get_header("Accept") or ""):
+        _stream(subscribers, req, resp, since)
+        return
+    new_events = subscribers.events.after(since)
+    if not new_events and seconds and req.method != "HEAD":
+        with closing(Subscriber(subscribers, req.env)) as subscriber:
+            new_events = subscriber.await_after(since, seconds)
+    events = [event.to_json() for event in new_events]
+    send(json_response({"events": events, "next": subscribers.events.last_number}), resp)
 
-    def __init__(self, store: Store) -> None:
-        self._events = store.events
-        self.subscribers = Subscribers(store.events)
 
-    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Return the events after ``since``: at once, within ``wait`` seconds, or as a stream."""
-        since_text = req.get_param("since", default="0")
-        if not _NUMBER.fullmatch(since_text):
-            raise bad_request("since is not a number")
-        since = int(since_text)
-        wait = req.get_param("wait", default="0")
-        seconds = min(parse_duration(wait.encode(), "wait"), MAX_WAIT_SECONDS)
-        resp.set_header("Cache-Control", "no-store")
-        resp.set_header("Vary", "Accept")
-        if "text/event-stream" in (req.get_header("Accept") or ""):
-            self._stream(req, resp, since)
-            return
-        new_events = self._events.after(since)
-        if not new_events and seconds and req.method != "HEAD":
-            with closing(Subscriber(self.subscribers, req.env)) as subscriber:
-                new_events = subscriber.await_after(since, seconds)
-        events = [event.to_json() for event in new_events]
-        send(json_response({"events": events, "next": self._events.last_number}), resp)
-
-    def _stream(self, req: falcon.Request, resp: falcon.Response, since: int) -> None:
-        resp.content_type = "text/event-stream"
-        last_seen = req.get_header("Last-Event-ID") or ""  # sent by a reconnecting client
-        if _NUMBER.fullmatch(last_seen):
-            since = int(last_seen)
-        if req.method == "HEAD":
-            resp.stream = iter(())  # no stream at all would send Content-Length: 0
-        else:
-            resp.stream = EventStream(self._events, since, Subscriber(self.subscribers, req.env))
+def _stream(
+    subscribers: Subscribers, req: falcon.Request, resp: falcon.Response, since: int
+) -> None:
+    resp.content_type = "text/event-stream"
+    last_seen = req.get_header("Last-Event-ID") or ""  # sent by a reconnecting client
+    if _NUMBER.fullmatch(last_seen):
+        since = int(last_seen)
+    if req.method == "HEAD":
+        resp.stream = iter(())  # no stream at all would send Content-Length: 0
+    else:
+        resp.stream = EventStream(subscribers.events, since, Subscriber(subscribers, req.env))
 
 
 class EventStream:

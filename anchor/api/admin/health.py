@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
     import falcon
 
+    from anchor.api.limits import Limits
     from anchor.api.store import Store
 
 _TEXT_HEADERS = b"Content-Type: text/plain; charset=utf-8\r\nCache-Control: no-store\r\n"
@@ -39,29 +40,29 @@ def liveness_checks() -> list[Check]:
     return [Check("process", True, "this process responds")]
 
 
-class HealthResource:
-    """``/livez`` or ``/readyz``, depending on the checks that it is given."""
-
-    def __init__(self, run_checks: Callable[[], Sequence[Check]]) -> None:
-        self._run_checks = run_checks
-
-    def on_get(self, req: falcon.Request, resp: falcon.Response, name: str = "") -> None:
-        checks = self._run_checks()
-        if name:
-            checks = [check for check in checks if name in {check.name, check.etcd_name}]
-            if not checks and name not in _ETCD_CHECKS:
-                raise not_found("there is no such check; ?verbose lists them")
-        checks = _without_excluded(checks, req)
-        failed = [check for check in checks if not check.passed]
-        if req.get_param("verbose") is not None:
-            body = "".join(map(_format_check, checks)).encode()
-            send(Response(503 if failed else 200, _TEXT_HEADERS, body), resp)
-        elif failed:
-            code = failed[0].code
-            reasons = "; ".join(check.reason for check in failed)
-            raise Problem(503, code, reasons, retryable=code not in _PERMANENT_CODES)
-        else:
-            send(ok(), resp)
+def report_checks(
+    run_checks: Callable[[], Sequence[Check]],
+    req: falcon.Request,
+    resp: falcon.Response,
+    name: str = "",
+) -> None:
+    """Respond to ``/livez`` or ``/readyz``, depending on the checks that are given."""
+    checks = run_checks()
+    if name:
+        checks = [check for check in checks if name in {check.name, check.etcd_name}]
+        if not checks and name not in _ETCD_CHECKS:
+            raise not_found("there is no such check; ?verbose lists them")
+    checks = _without_excluded(checks, req)
+    failed = [check for check in checks if not check.passed]
+    if req.get_param("verbose") is not None:
+        body = "".join(map(_format_check, checks)).encode()
+        send(Response(503 if failed else 200, _TEXT_HEADERS, body), resp)
+    elif failed:
+        code = failed[0].code
+        reasons = "; ".join(check.reason for check in failed)
+        raise Problem(503, code, reasons, retryable=code not in _PERMANENT_CODES)
+    else:
+        send(ok(), resp)
 
 
 def _without_excluded(checks: Sequence[Check], req: falcon.Request) -> list[Check]:
@@ -73,44 +74,41 @@ def _format_check(check: Check) -> str:
     return f"[{'+' if check.passed else '-'}] {check.name}: {check.reason}\n"
 
 
-class EtcdHealthResource:
-    """``/health``, with etcd's checks, parameters and format.
+def etcd_health(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
+    """Respond to ``/health``, with etcd's checks, parameters and format.
 
     Unless it is ``serializable``, it also runs the checks of ``/readyz``. A read alone would pass
     on a leader whose disk hangs.
     """
-
-    def __init__(self, store: Store, timeout_seconds: float) -> None:
-        self._store = store
-        self._timeout_seconds = timeout_seconds
-
-    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        serializable = req.get_param("serializable") == "true"
-        reason = health_failure(
-            self._store,
-            self._timeout_seconds,
-            serializable=serializable,
-            excluded=req.get_param_as_list("exclude") or (),
-        )
-        if not reason and not serializable:
-            checks = _without_excluded(self._store.health(), req)
-            # The read has just shown that the node has caught up.
-            failed = [each for each in checks if not each.passed and each.name != "caught_up"]
-            reason = "; ".join(check.reason for check in failed)
-        health = {"health": "false" if reason else "true", "reason": reason}
-        body = json.dumps(health, separators=(",", ":")).encode()  # probes look for "health":"true"
-        send(Response(503 if reason else 200, _JSON_HEADERS, body), resp)
+    serializable = req.get_param("serializable") == "true"
+    reason = health_failure(
+        store,
+        limits.request_timeout,
+        serializable=serializable,
+        excluded=req.get_param_as_list("exclude") or (),
+    )
+    if not reason and not serializable:
+        checks = _without_excluded(store.health(), req)
+        # The read has just shown that the node has caught up.
+        failed = [each for each in checks if not each.passed and each.name != "caught_up"]
+        reason = "; ".join(check.reason for check in failed)
+    health = {"health": "false" if reason else "true", "reason": reason}
+    body = json.dumps(health, separators=(",", ":")).encode()  # probes look for "health":"true"
+    send(Response(503 if reason else 200, _JSON_HEADERS, body), resp)
 
 
-class VersionResource:
-    """``/version``: anchor's version, and the etcd API version that it is compatible with."""
+def get_version(_req: falcon.Request, resp: falcon.Response) -> None:
+    """Return anchor's version, and the etcd API version that it is compatible with."""
+    version = {
+        "version": VERSION,
+        "oldest_protocol": OLDEST_PROTOCOL,
+        "newest_protocol": NEWEST_PROTOCOL,
+        "etcdserver": ETCD_VERSION,
+        "etcdcluster": ETCD_CLUSTER_VERSION,
+    }
+    send(json_response(version), resp)
 
-    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        version = {
-            "version": VERSION,
-            "oldest_protocol": OLDEST_PROTOCOL,
-            "newest_protocol": NEWEST_PROTOCOL,
-            "etcdserver": ETCD_VERSION,
-            "etcdcluster": ETCD_CLUSTER_VERSION,
-        }
-        send(json_response(version), resp)
+
+def get_status(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
+    """Return this node's status."""
+    send(json_response(store.status()), resp)

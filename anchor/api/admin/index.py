@@ -30,17 +30,12 @@ This is anchor {version}, a key-value store. {leader}
 """
 
 
-class IndexResource:
-    """The route ``/``, which describes the API."""
-
-    def __init__(self, store: Store) -> None:
-        self._store = store
-
-    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        leader = self._store.leader_id
-        text = _TEXT.format(
-            version=VERSION,
-            leader=f"{leader} leads its cluster." if leader else "Its cluster has no leader now.",
-            url=f"{req.scheme}://{req.get_header('Host') or 'localhost:8001'}",
-        )
-        send(Response(200, _HEADERS, text.encode()), resp)
+def describe_api(store: Store, req: falcon.Request, resp: falcon.Response) -> None:
+    """Return the overview, with the current leader."""
+    leader = store.leader_id
+    text = _TEXT.format(
+        version=VERSION,
+        leader=f"{leader} leads its cluster." if leader else "Its cluster has no leader now.",
+        url=f"{req.scheme}://{req.get_header('Host') or 'localhost:8001'}",
+    )
+    send(Response(200, _HEADERS, text.encode()), resp)

@@ -6,7 +6,6 @@ Each POST parses a JSON body, waits for the change, and raises Problem or NodeEr
 from __future__ import annotations
 
 import re
-from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.api.http.body import check_object, parse_json, parse_object
@@ -26,77 +25,68 @@ _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _ADDRESS = re.compile(r"(?:[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.%]{2,64}\]):([0-9]{1,5})")
 
 
-class _Resource:
-    def __init__(self, store: Store, limits: Limits) -> None:
-        self._store = store
-        self._membership = store.membership
-        self._timeout = limits.membership_timeout
-        self._read_body = partial(read_json_body, limit=limits.max_json_bytes)
+def add_member(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
+    """Add a node to the cluster."""
+    member = _parse_member(parse_object(read_json_body(req, limits.max_json_bytes), _MEMBER_FIELDS))
+    addresses = member.address, member.http_address
+    store.membership.add_member(
+        member.id, *addresses, voter=member.voter, timeout_seconds=limits.membership_timeout
+    )
+    send(ok(), resp)
 
 
-class JoinResource(_Resource):
-    """``/join``: adds a node to the cluster."""
-
-    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        member = _parse_member(parse_object(self._read_body(req), _MEMBER_FIELDS))
-        addresses = member.address, member.http_address
-        self._membership.add_member(
-            member.id, *addresses, voter=member.voter, timeout_seconds=self._timeout
-        )
-        send(ok(), resp)
+def remove_member(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
+    """Remove a member from the cluster."""
+    fields = parse_object(read_json_body(req, limits.max_json_bytes), {"id": str})
+    store.membership.remove_member(_parse_member_id(fields), limits.membership_timeout)
+    send(ok(), resp)
 
 
-class RemoveResource(_Resource):
-    """``/remove``: removes a member."""
-
-    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        fields = parse_object(self._read_body(req), {"id": str})
-        self._membership.remove_member(_parse_member_id(fields), self._timeout)
-        send(ok(), resp)
+def list_members(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
+    """Return the members that this node knows."""
+    send(json_response(store.membership.members()), resp)
 
 
-class MembersResource(_Resource):
-    """The route ``/members``, which manages the cluster's members."""
-
-    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        send(json_response(self._membership.members()), resp)
-
-    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Replace the member list with ``[{…}, …]`` or ``{"members": […], "force": …}``."""
-        parsed = parse_json(self._read_body(req))
-        if isinstance(parsed, list):
-            parsed = {"members": parsed}
-        fields = check_object(parsed, {"members": list, "force": bool}, "the body")
-        members, force = fields.get("members"), bool(fields.get("force"))
-        targets = _parse_members(members if isinstance(members, list) else [])
-        self._membership.replace_members(targets, force=force, timeout_seconds=self._timeout)
-        send(ok(), resp)
+def replace_members(
+    store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response
+) -> None:
+    """Replace the member list with ``[{…}, …]`` or ``{"members": […], "force": …}``."""
+    parsed = parse_json(read_json_body(req, limits.max_json_bytes))
+    if isinstance(parsed, list):
+        parsed = {"members": parsed}
+    fields = check_object(parsed, {"members": list, "force": bool}, "the body")
+    members, force = fields.get("members"), bool(fields.get("force"))
+    targets = _parse_members(members if isinstance(members, list) else [])
+    store.membership.replace_members(
+        targets, force=force, timeout_seconds=limits.membership_timeout
+    )
+    send(ok(), resp)
 
 
-class PromoteResource(_Resource):
-    """``/members/{member_id}/promote``: makes a learner a voter. The body is empty or ``{}``."""
+def promote(
+    store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response, member_id: str
+) -> None:
+    """Make a learner a voter. The body is empty or ``{}``."""
+    parse_object(read_json_body(req, limits.max_json_bytes) or b"{}", {})
+    store.membership.promote(_parse_member_id({"id": member_id}), limits.membership_timeout)
+    send(ok(), resp)
 
-    def on_post(self, req: falcon.Request, resp: falcon.Response, member_id: str) -> None:
-        parse_object(self._read_body(req) or b"{}", {})
-        self._membership.promote(_parse_member_id({"id": member_id}), self._timeout)
-        send(ok(), resp)
+
+def get_leader(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
+    """Describe the leader; raises NodeError if there is none or this is the wrong cluster."""
+    if reason := store.status().get("wrong_cluster"):
+        raise WrongCluster(str(reason))
+    send(json_response(store.membership.leader()), resp)
 
 
-class LeaderResource(_Resource):
-    """The route ``/leader``, which transfers leadership."""
-
-    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        """Describe the leader; raises NodeError if there is none or this is the wrong cluster."""
-        if reason := self._store.status().get("wrong_cluster"):
-            raise WrongCluster(str(reason))
-        send(json_response(self._membership.leader()), resp)
-
-    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Transfer leadership and return the new leader."""
-        fields = parse_object(self._read_body(req) or b"{}", {"id": str})
-        member_id = _parse_member_id(fields) if fields else ""
-        self._membership.transfer_leadership(member_id, self._timeout)
-        send(json_response(self._membership.leader()), resp)
+def transfer_leadership(
+    store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response
+) -> None:
+    """Transfer leadership and return the new leader."""
+    fields = parse_object(read_json_body(req, limits.max_json_bytes) or b"{}", {"id": str})
+    member_id = _parse_member_id(fields) if fields else ""
+    store.membership.transfer_leadership(member_id, limits.membership_timeout)
+    send(json_response(store.membership.leader()), resp)
 
 
 def _parse_members(items: list[object]) -> list[TargetMember]:

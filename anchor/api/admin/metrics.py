@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from anchor.node.monitoring.metrics import Family
 
 
-class MetricsResource:
+class MetricsHandler:
     """``/metrics``. It is also the collector of its own ``prometheus_client`` registry."""
 
     def __init__(
@@ -45,7 +45,7 @@ class MetricsResource:
         self._subscribers = subscribers
         self._registry: CollectorRegistry | None = None
 
-    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
+    def scrape(self, _req: falcon.Request, resp: falcon.Response) -> None:
         if self._registry is None:
             gevent.get_hub().threadpool.apply(importlib.import_module, ("prometheus_client",))
             self._registry = _registry(self)
@@ -69,7 +69,7 @@ class MetricsResource:
         yield family("http_event_listeners", self._subscribers.count)
 
 
-def _registry(collector: MetricsResource) -> CollectorRegistry:
+def _registry(collector: MetricsHandler) -> CollectorRegistry:
     """Create a private registry, so that collectors in the global one are not exported."""
     from prometheus_client import CollectorRegistry, ProcessCollector  # noqa: PLC0415 - see above
 

@@ -47,107 +47,95 @@ _ID = re.compile(rf"[0-9a-f]{{{TOKEN_ID_DIGITS},64}}")
 _CHANGE_FIELDS: Mapping[str, type] = {"grant": dict, "revoke": dict}
 
 
-class UsersResource:
-    """The route ``/users``, which lists the users."""
-
-    def __init__(self, user_admin: UserAdmin) -> None:
-        self._user_admin = user_admin
-
-    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        accounts = self._user_admin.latest_accounts()
-        users = [_describe_user(accounts, name) for name in sorted(accounts.users)]
-        send(json_response({"users": users}), resp)
+def list_users(user_admin: UserAdmin, _req: falcon.Request, resp: falcon.Response) -> None:
+    """Return all users, in order of their names."""
+    accounts = user_admin.latest_accounts()
+    users = [_describe_user(accounts, name) for name in sorted(accounts.users)]
+    send(json_response({"users": users}), resp)
 
 
-class UserResource:
-    """The route ``/users/{name}``, which manages one user."""
-
-    def __init__(self, user_admin: UserAdmin, limits: Limits) -> None:
-        self._user_admin = user_admin
-        self._max_body_bytes = limits.max_json_bytes
-
-    def on_get(self, _req: falcon.Request, resp: falcon.Response, name: str) -> None:
-        send(json_response(_describe_user(self._user_admin.latest_accounts(), name)), resp)
-
-    def on_post(self, req: falcon.Request, resp: falcon.Response, name: str) -> None:
-        """Grant and revoke permissions, creating the user if necessary."""
-        fields = parse_object(read_json_body(req, self._max_body_bytes), _CHANGE_FIELDS)
-        granted, revoked = (
-            parse_grants(fields.get(field, {}), f'"{field}"') for field in _CHANGE_FIELDS
-        )
-        _check_name(name)
-
-        def change(accounts: Accounts) -> dict[bytes, bytes]:
-            user = accounts.users.get(name, User())
-            grants = without_grants(with_grants(user.grants, granted), revoked)
-            return {USER + name.encode(): User(grants, user.roles, user.password).encode()}
-
-        self._user_admin.change(_require_administrator(change))
-        send(json_response(_describe_user(self._user_admin.access.accounts, name)), resp)
-
-    def on_delete(self, _req: falcon.Request, resp: falcon.Response, name: str) -> None:
-        """Delete a user and all of its tokens."""
-
-        def change(accounts: Accounts) -> dict[bytes, bytes]:
-            _get_user(accounts, name)
-            tokens = {token_record_name(token_hash): b"" for token_hash in accounts.tokens_of(name)}
-            return {USER + name.encode(): b"", **tokens}
-
-        self._user_admin.change(_require_administrator(change))
-        send(ok(), resp)
+def get_user(user_admin: UserAdmin, _req: falcon.Request, resp: falcon.Response, name: str) -> None:
+    """Return a user's permissions, roles and token ids."""
+    send(json_response(_describe_user(user_admin.latest_accounts(), name)), resp)
 
 
-class UserTokensResource:
-    """``/users/{name}/tokens``: creates a token, and the user if it does not exist."""
+def change_user(
+    user_admin: UserAdmin, limits: Limits, req: falcon.Request, resp: falcon.Response, name: str
+) -> None:
+    """Grant and revoke permissions, creating the user if necessary."""
+    fields = parse_object(read_json_body(req, limits.max_json_bytes), _CHANGE_FIELDS)
+    granted, revoked = (
+        parse_grants(fields.get(field, {}), f'"{field}"') for field in _CHANGE_FIELDS
+    )
+    _check_name(name)
 
-    def __init__(self, user_admin: UserAdmin, limits: Limits) -> None:
-        self._user_admin = user_admin
-        self._max_body_bytes = limits.max_json_bytes
+    def change(accounts: Accounts) -> dict[bytes, bytes]:
+        user = accounts.users.get(name, User())
+        grants = without_grants(with_grants(user.grants, granted), revoked)
+        return {USER + name.encode(): User(grants, user.roles, user.password).encode()}
 
-    def on_post(self, req: falcon.Request, resp: falcon.Response, name: str) -> None:
-        body = read_json_body(req, self._max_body_bytes)
-        grants = parse_grants(parse_object(body, GRANT_FIELDS) if body else {}, "the body")
-        _check_name(name)
-        token = new_token()
-        token_hash = hash_token(token.encode())
-
-        def change(accounts: Accounts) -> dict[bytes, bytes]:
-            records = {token_record_name(token_hash): Token(name, int(time.time())).encode()}
-            user = accounts.users.get(name)
-            if user is None:
-                return {USER + name.encode(): User(grants).encode(), **records}
-            if grants not in {NO_PERMISSIONS, user.grants}:
-                raise Problem(
-                    409,
-                    "user_exists",
-                    f"the user {name} exists with other permissions: omit them to add a token, or "
-                    "change them first; nothing was done",
-                )
-            return records
-
-        self._user_admin.change(change)
-        content = {"user": name, "id": token_id(token_hash), "token": token}
-        send(json_response(content)._replace(status=201), resp)
+    user_admin.change(_require_administrator(change))
+    send(json_response(_describe_user(user_admin.access.accounts, name)), resp)
 
 
-class TokenResource:
-    """``/tokens/{token_id}``: revokes a token."""
+def delete_user(
+    user_admin: UserAdmin, _req: falcon.Request, resp: falcon.Response, name: str
+) -> None:
+    """Delete a user and all of its tokens."""
 
-    def __init__(self, user_admin: UserAdmin) -> None:
-        self._user_admin = user_admin
+    def change(accounts: Accounts) -> dict[bytes, bytes]:
+        _get_user(accounts, name)
+        tokens = {token_record_name(token_hash): b"" for token_hash in accounts.tokens_of(name)}
+        return {USER + name.encode(): b"", **tokens}
 
-    def on_delete(self, _req: falcon.Request, resp: falcon.Response, token_id: str) -> None:
-        if not _ID.fullmatch(token_id):
-            raise bad_request(f"a token id has {TOKEN_ID_DIGITS} hexadecimal digits")
+    user_admin.change(_require_administrator(change))
+    send(ok(), resp)
 
-        def change(accounts: Accounts) -> dict[bytes, bytes]:
-            matches = [digest for digest in accounts.tokens if digest.hex().startswith(token_id)]
-            if not matches:
-                raise not_found(f"there is no token {token_id}")
-            return {token_record_name(token_hash): b"" for token_hash in matches}
 
-        self._user_admin.change(_require_administrator(change))
-        send(ok(), resp)
+def create_token(
+    user_admin: UserAdmin, limits: Limits, req: falcon.Request, resp: falcon.Response, name: str
+) -> None:
+    """Create a token, and the user if it does not exist."""
+    body = read_json_body(req, limits.max_json_bytes)
+    grants = parse_grants(parse_object(body, GRANT_FIELDS) if body else {}, "the body")
+    _check_name(name)
+    token = new_token()
+    token_hash = hash_token(token.encode())
+
+    def change(accounts: Accounts) -> dict[bytes, bytes]:
+        records = {token_record_name(token_hash): Token(name, int(time.time())).encode()}
+        user = accounts.users.get(name)
+        if user is None:
+            return {USER + name.encode(): User(grants).encode(), **records}
+        if grants not in {NO_PERMISSIONS, user.grants}:
+            raise Problem(
+                409,
+                "user_exists",
+                f"the user {name} exists with other permissions: omit them to add a token, or "
+                "change them first; nothing was done",
+            )
+        return records
+
+    user_admin.change(change)
+    content = {"user": name, "id": token_id(token_hash), "token": token}
+    send(json_response(content)._replace(status=201), resp)
+
+
+def revoke_token(
+    user_admin: UserAdmin, _req: falcon.Request, resp: falcon.Response, token_id: str
+) -> None:
+    """Revoke the tokens whose hashes begin with this id."""
+    if not _ID.fullmatch(token_id):
+        raise bad_request(f"a token id has {TOKEN_ID_DIGITS} hexadecimal digits")
+
+    def change(accounts: Accounts) -> dict[bytes, bytes]:
+        matches = [digest for digest in accounts.tokens if digest.hex().startswith(token_id)]
+        if not matches:
+            raise not_found(f"there is no token {token_id}")
+        return {token_record_name(token_hash): b"" for token_hash in matches}
+
+    user_admin.change(_require_administrator(change))
+    send(ok(), resp)
 
 
 def _check_name(name: str) -> None:

@@ -18,24 +18,21 @@ if TYPE_CHECKING:
     from anchor.security.permissions import Permissions
 
 
-class WhoAmIResource:
-    """The route ``/whoami``. ``authorizer`` is None on a node without ``--secure``."""
+def describe_caller(
+    authorizer: Authorizer | None, _req: falcon.Request, resp: falcon.Response
+) -> None:
+    """Describe the caller. Invalid credentials get 401, but missing ones do not.
 
-    def __init__(self, authorizer: Authorizer | None) -> None:
-        self._authorizer = authorizer
-
-    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        """Describe the caller. Invalid credentials get 401, but missing ones do not."""
-        authorizer = self._authorizer
-        name, grants = ("", ALL_PERMISSIONS) if authorizer is None else _identify(authorizer)
-        content = {
-            "secure": authorizer is not None,
-            "login_required": authorizer is not None
-            and not authorizer.access.is_permissive_cluster,
-            "user": name or None,
-            "permissions": None if grants is None else describe_permissions(grants),
-        }
-        send(json_response(content), resp)
+    ``authorizer`` is None on a node without ``--secure``.
+    """
+    name, grants = ("", ALL_PERMISSIONS) if authorizer is None else _identify(authorizer)
+    content = {
+        "secure": authorizer is not None,
+        "login_required": authorizer is not None and not authorizer.access.is_permissive_cluster,
+        "user": name or None,
+        "permissions": None if grants is None else describe_permissions(grants),
+    }
+    send(json_response(content), resp)
 
 
 def _identify(authorizer: Authorizer) -> tuple[str, Permissions | None]:

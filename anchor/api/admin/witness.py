@@ -19,58 +19,55 @@ if TYPE_CHECKING:
 REPORT_SECONDS = 3.5  # for a member's view, which includes a test write
 
 
-class _Resource:
-    def __init__(self, store: Store, limits: Limits) -> None:
-        self._store = store
-        self._limits = limits
-
-    def _parse(self, req: falcon.Request, **types: type) -> dict[str, object]:
-        return parse_object(read_json_body(req, self._limits.max_json_bytes) or b"{}", types)
-
-    def _change(self, action: WitnessAction, location: str = "", force: object = None) -> None:
-        seconds = self._limits.membership_timeout
-        self._store.change_witness(action, location, force=bool(force), timeout_seconds=seconds)
-
-
-class WitnessResource(_Resource):
-    """The route ``/witness``."""
-
-    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        """Return every member's view, because one may reach the witness and another not."""
-        reports = self._store.inspection.collect("status", {"check_witness": True}, REPORT_SECONDS)
-        members = [
-            {"id": report.member_id, "witness": report.document.get("witness")}
-            for report in reports
-            if report.document is not None
-        ]
-        own = self._store.status().get("witness")
-        document = {"witness": own, "members": members, "missing": missing_members(reports)}
-        send(json_response(document), resp)
-
-    def on_put(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Add or replace the witness."""
-        from anchor.security.witness_location import parse_location  # noqa: PLC0415 - rarely needed
-
-        fields = self._parse(req, location=str, force=bool)
-        if "location" not in fields:
-            raise bad_request('the field "location" is missing')
-        try:
-            location = parse_location(str(fields["location"]))
-        except ValueError as error:
-            raise bad_request(f'the field "location": {error}') from None
-        self._change(WitnessAction.SET, location, fields.get("force"))
-        send(ok(), resp)
-
-    def on_delete(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Remove the witness, if there is one."""
-        self._parse(req)
-        self._change(WitnessAction.REMOVE)
-        send(ok(), resp)
+def get_witness(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
+    """Return every member's view, because one may reach the witness and another not."""
+    reports = store.inspection.collect("status", {"check_witness": True}, REPORT_SECONDS)
+    members = [
+        {"id": report.member_id, "witness": report.document.get("witness")}
+        for report in reports
+        if report.document is not None
+    ]
+    own = store.status().get("witness")
+    document = {"witness": own, "members": members, "missing": missing_members(reports)}
+    send(json_response(document), resp)
 
 
-class WitnessResetResource(_Resource):
-    """``/witness/reset``: writes a new record at the current location."""
+def set_witness(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
+    """Add or replace the witness."""
+    from anchor.security.witness_location import parse_location  # noqa: PLC0415 - rarely needed
 
-    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        self._change(WitnessAction.RESET, force=self._parse(req, force=bool).get("force"))
-        send(ok(), resp)
+    fields = _parse(limits, req, location=str, force=bool)
+    if "location" not in fields:
+        raise bad_request('the field "location" is missing')
+    try:
+        location = parse_location(str(fields["location"]))
+    except ValueError as error:
+        raise bad_request(f'the field "location": {error}') from None
+    _change(store, limits, WitnessAction.SET, location, fields.get("force"))
+    send(ok(), resp)
+
+
+def remove_witness(
+    store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response
+) -> None:
+    """Remove the witness, if there is one."""
+    _parse(limits, req)
+    _change(store, limits, WitnessAction.REMOVE)
+    send(ok(), resp)
+
+
+def reset_witness(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
+    """Write a new record at the current location."""
+    _change(store, limits, WitnessAction.RESET, force=_parse(limits, req, force=bool).get("force"))
+    send(ok(), resp)
+
+
+def _parse(limits: Limits, req: falcon.Request, **types: type) -> dict[str, object]:
+    return parse_object(read_json_body(req, limits.max_json_bytes) or b"{}", types)
+
+
+def _change(
+    store: Store, limits: Limits, action: WitnessAction, location: str = "", force: object = None
+) -> None:
+    seconds = limits.membership_timeout
+    store.change_witness(action, location, force=bool(force), timeout_seconds=seconds)

@@ -47,7 +47,7 @@ _FIELDS = {
 }
 
 
-class BenchResource:
+class BenchHandler:
     """The route ``/bench``. A node runs one test at a time."""
 
     def __init__(self, store: Store, limits: Limits) -> None:
@@ -56,7 +56,7 @@ class BenchResource:
         self._is_starting = False
         self._latest: Benchmark | None = None
 
-    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
+    def run(self, req: falcon.Request, resp: falcon.Response) -> None:
         """Return the plan, or run it and return the result, optionally after lines of progress."""
         reject_query(req)
         body = read_json_body(req, self._limits.max_json_bytes)

@@ -15,14 +15,8 @@ if TYPE_CHECKING:
 _MIN_TIMEOUT_SECONDS = 1.0
 
 
-class ClusterResource:
-    """The route ``/cluster``. It needs no leader, and responds with 200 whatever the health."""
-
-    def __init__(self, store: Store) -> None:
-        self._store = store
-
-    def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        store = self._store
-        timeout_seconds = max(_MIN_TIMEOUT_SECONDS, store.election_timeout_seconds)
-        reports = store.inspection.collect("status", timeout_seconds=timeout_seconds)
-        send(json_response(describe_cluster(store.membership.members(), reports)), resp)
+def get_cluster(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
+    """Describe the cluster. This needs no leader, and the status is 200 whatever the health."""
+    timeout_seconds = max(_MIN_TIMEOUT_SECONDS, store.election_timeout_seconds)
+    reports = store.inspection.collect("status", timeout_seconds=timeout_seconds)
+    send(json_response(describe_cluster(store.membership.members(), reports)), resp)

@@ -13,19 +13,13 @@ if TYPE_CHECKING:
     from anchor.api.store import Store
 
 
-class DoctorResource:
-    """The route ``/doctor``. With ``reports=true`` it adds what the checks were given."""
+def get_findings(store: Store, req: falcon.Request, resp: falcon.Response) -> None:
+    """Run the checks. With ``reports=true``, also return what they were given."""
+    from anchor.node.diagnostics.doctor.examination import examine  # noqa: PLC0415 - rare
 
-    def __init__(self, store: Store) -> None:
-        self._store = store
-
-    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        from anchor.node.diagnostics.doctor.examination import examine  # noqa: PLC0415 - rare
-
-        query = parse_query(req.query_string.encode("latin-1"), ("reports",))
-        reports = query.get("reports", b"false")
-        if reports not in {b"true", b"false"}:
-            raise bad_request("reports is neither true nor false")
-        store = self._store
-        document = examine(store.inspection, store.member_id, with_reports=reports == b"true")
-        send(json_response(document), resp)
+    query = parse_query(req.query_string.encode("latin-1"), ("reports",))
+    reports = query.get("reports", b"false")
+    if reports not in {b"true", b"false"}:
+        raise bad_request("reports is neither true nor false")
+    document = examine(store.inspection, store.member_id, with_reports=reports == b"true")
+    send(json_response(document), resp)

@@ -26,19 +26,13 @@ MAX_NAME_BYTES = 256 << 10
 """A list ends early if its keys and prefixes together are longer than this."""
 
 
-class UsageResource:
-    """The route ``/du``."""
-
-    def __init__(self, store: Store, limits: Limits) -> None:
-        self._store = store
-        self._limits = limits
-
-    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        consistency = request_consistency(req)
-        query = _parse(raw_query(req), self._limits.max_key_bytes)
-        usage = self._store.measure_usage(query, consistency, self._limits.request_timeout)
-        send(json_response(_document(query, usage)), resp)
-        resp.set_header("X-Consistency", consistency.value)
+def get_usage(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
+    """Measure the keys with a prefix; raises Problem or NodeError."""
+    consistency = request_consistency(req)
+    query = _parse(raw_query(req), limits.max_key_bytes)
+    usage = store.measure_usage(query, consistency, limits.request_timeout)
+    send(json_response(_document(query, usage)), resp)
+    resp.set_header("X-Consistency", consistency.value)
 
 
 def _parse(text: bytes, max_key_bytes: int) -> UsageQuery:

@@ -28,33 +28,28 @@ _NUMBER = re.compile(rb"[0-9A-Fa-f]{16}")
 _AFTER_EVERY_TOKEN = b"\xff" * SESSION_ID_BYTES
 
 
-class SessionListing:
-    """Responds to ``GET /sessions``."""
+def list_sessions(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
+    """Return a page of sessions; raises Problem or NodeError."""
+    consistency = request_consistency(req)
+    parameters = parse_query(raw_query(req), ("after", "limit"))
+    limit, start = parse_limit(parameters), _start(parameters.get("after", b""))
+    store.read(b"", consistency, limits.request_timeout)
+    page = [_describe(store, each) for each in islice(store.sessions_from(start), limit + 1)]
+    next_after = page[limit - 1]["session"] if len(page) > limit else None
+    send(json_response({"sessions": page[:limit], "next": next_after}), resp)
+    resp.set_header("X-Consistency", consistency.value)
 
-    def __init__(self, store: Store, limits: Limits) -> None:
-        self._store = store
-        self._timeout = limits.request_timeout
 
-    def __call__(self, req: falcon.Request, resp: falcon.Response) -> None:
-        consistency = request_consistency(req)
-        parameters = parse_query(raw_query(req), ("after", "limit"))
-        limit, start = parse_limit(parameters), _start(parameters.get("after", b""))
-        self._store.read(b"", consistency, self._timeout)
-        page = [*map(self._describe, islice(self._store.sessions_from(start), limit + 1))]
-        next_after = page[limit - 1]["session"] if len(page) > limit else None
-        send(json_response({"sessions": page[:limit], "next": next_after}), resp)
-        resp.set_header("X-Consistency", consistency.value)
-
-    def _describe(self, listed: ListedSession) -> dict[str, object]:
-        session = listed.session
-        ttl_seconds = session.ttl_ms / 1000
-        return {
-            "session": session.id[:NUMBER_BYTES].hex(),
-            "owner": session.owner.decode(errors="replace") or None,
-            "ttl_seconds": int(ttl_seconds) if ttl_seconds.is_integer() else ttl_seconds,
-            "seconds_left": round(self._store.seconds_left(Expiry(session=session.id)), 1),
-            "keys": listed.key_count,
-        }
+def _describe(store: Store, listed: ListedSession) -> dict[str, object]:
+    session = listed.session
+    ttl_seconds = session.ttl_ms / 1000
+    return {
+        "session": session.id[:NUMBER_BYTES].hex(),
+        "owner": session.owner.decode(errors="replace") or None,
+        "ttl_seconds": int(ttl_seconds) if ttl_seconds.is_integer() else ttl_seconds,
+        "seconds_left": round(store.seconds_left(Expiry(session=session.id)), 1),
+        "keys": listed.key_count,
+    }
 
 
 def _start(after: bytes) -> bytes:

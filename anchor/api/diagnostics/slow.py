@@ -26,38 +26,34 @@ if TYPE_CHECKING:
 DEFAULT_LIMIT = b"100"
 
 
-class SlowResource:
-    """The route ``/slow``. It omits the keys that the caller may not read."""
+def list_slow_requests(store: Store, req: falcon.Request, resp: falcon.Response) -> None:
+    """Return the requests, without the keys that the caller may not read."""
+    limit = parse_limit({"limit": DEFAULT_LIMIT} | parse_query(raw_query(req), ("limit",)))
+    reports = store.inspection.collect(TOPIC, {"limit": limit})
+    documents = {each.member_id: each.document for each in reports if each.document is not None}
+    requests = [
+        {"time": request["time"], "member": member_id, **request}
+        for member_id, document in documents.items()
+        for request in document["requests"]
+    ]
+    requests.sort(key=itemgetter("time"), reverse=True)
+    permissions, yielder, shown = _permissions(store), Yielder(), []
+    for request in requests[:limit]:
+        shown.append(_present(request, permissions))
+        yielder.maybe_yield()
+    members = [
+        {"id": member_id, "threshold_ms": document["threshold_ms"], "count": document["count"]}
+        for member_id, document in documents.items()
+    ]
+    content = {"requests": shown, "members": members, "missing": missing_members(reports)}
+    send(json_response(content), resp)
+    resp.set_header("Cache-Control", "no-store")
 
-    def __init__(self, store: Store) -> None:
-        self._store = store
 
-    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        limit = parse_limit({"limit": DEFAULT_LIMIT} | parse_query(raw_query(req), ("limit",)))
-        reports = self._store.inspection.collect(TOPIC, {"limit": limit})
-        documents = {each.member_id: each.document for each in reports if each.document is not None}
-        requests = [
-            {"time": request["time"], "member": member_id, **request}
-            for member_id, document in documents.items()
-            for request in document["requests"]
-        ]
-        requests.sort(key=itemgetter("time"), reverse=True)
-        permissions, yielder, shown = self._permissions(), Yielder(), []
-        for request in requests[:limit]:
-            shown.append(_present(request, permissions))
-            yielder.maybe_yield()
-        members = [
-            {"id": member_id, "threshold_ms": document["threshold_ms"], "count": document["count"]}
-            for member_id, document in documents.items()
-        ]
-        content = {"requests": shown, "members": members, "missing": missing_members(reports)}
-        send(json_response(content), resp)
-        resp.set_header("Cache-Control", "no-store")
-
-    def _permissions(self) -> Permissions:
-        if isinstance(self._store, AuthorizedStore):
-            return self._store.authorizer.permissions() or Permissions()
-        return ALL_PERMISSIONS
+def _permissions(store: Store) -> Permissions:
+    if isinstance(store, AuthorizedStore):
+        return store.authorizer.permissions() or Permissions()
+    return ALL_PERMISSIONS
 
 
 def _present(request: Document, permissions: Permissions) -> Document:

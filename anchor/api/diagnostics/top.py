@@ -38,41 +38,36 @@ _MAX_RELATIVE_ERROR = 0.5
 _Fields = dict[str, Any]
 
 
-class TopResource:
-    """The route ``/top``."""
+def get_top(store: Store, req: falcon.Request, resp: falcon.Response) -> None:
+    """Respond with the part of the recent load that the caller may see; raises Problem."""
+    query = req.env["QUERY_STRING"].encode("latin-1")
+    parameters = parse_query(query, ("prefix", "seconds", "limit"))
+    prefix = parameters.get("prefix", b"")
+    seconds = _integer(parameters, "seconds", SLOT_SECONDS, WINDOW_SECONDS) or WINDOW_SECONDS
+    limit = _integer(parameters, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
+    request = Selection(prefix, _permissions(store).reads).parameters(seconds)
+    reports = store.inspection.collect(TOPIC, request)
+    permissions = _permissions(store)  # They may have changed meanwhile.
+    load = Load(Selection(prefix, permissions.reads))
+    for report in reports:
+        if report.document is not None:
+            load.add_report(report.member_id, report.document)
+    document = {
+        "seconds": max(round(load.seconds, 1), 0.1),
+        "exact": load.is_exact,
+        "restricted": permissions.reads != (ALL_KEYS,),
+        "members": [report.member_id for report in reports if report.document is not None],
+        "missing": missing_members(reports),
+        **describe_load(load, limit, sees_state=permissions.sees_state),
+    }
+    send(json_response(document), resp)
+    resp.set_header("Cache-Control", "no-store")
 
-    def __init__(self, store: Store) -> None:
-        self._store = store
 
-    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Respond with the part of the recent load that the caller may see; raises Problem."""
-        query = req.env["QUERY_STRING"].encode("latin-1")
-        parameters = parse_query(query, ("prefix", "seconds", "limit"))
-        prefix = parameters.get("prefix", b"")
-        seconds = _integer(parameters, "seconds", SLOT_SECONDS, WINDOW_SECONDS) or WINDOW_SECONDS
-        limit = _integer(parameters, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
-        request = Selection(prefix, self._permissions().reads).parameters(seconds)
-        reports = self._store.inspection.collect(TOPIC, request)
-        permissions = self._permissions()  # They may have changed meanwhile.
-        load = Load(Selection(prefix, permissions.reads))
-        for report in reports:
-            if report.document is not None:
-                load.add_report(report.member_id, report.document)
-        document = {
-            "seconds": max(round(load.seconds, 1), 0.1),
-            "exact": load.is_exact,
-            "restricted": permissions.reads != (ALL_KEYS,),
-            "members": [report.member_id for report in reports if report.document is not None],
-            "missing": missing_members(reports),
-            **describe_load(load, limit, sees_state=permissions.sees_state),
-        }
-        send(json_response(document), resp)
-        resp.set_header("Cache-Control", "no-store")
-
-    def _permissions(self) -> Permissions:
-        if isinstance(self._store, AuthorizedStore):
-            return self._store.authorizer.permissions() or NO_PERMISSIONS
-        return ALL_PERMISSIONS
+def _permissions(store: Store) -> Permissions:
+    if isinstance(store, AuthorizedStore):
+        return store.authorizer.permissions() or NO_PERMISSIONS
+    return ALL_PERMISSIONS
 
 
 def _integer(parameters: dict[str, bytes], name: str, least: int, most: int) -> int | None:

@@ -9,11 +9,10 @@ from anchor.api.http.query import parse_query
 from anchor.api.http.request_headers import CONDITION_HEADER_NAMES
 from anchor.api.http.responses import Problem, bad_request, send
 from anchor.api.http.wsgi import request_headers
-from anchor.api.kv.bulk_import import BulkImporter
-from anchor.api.kv.listing import Listing
+from anchor.api.kv.listing import list_keys
 from anchor.api.kv.ndjson import CHUNK_CHARACTERS, write_line, write_lines
 from anchor.api.kv.single_key import parse_consistency
-from anchor.api.kv.transactions import PrefixDeleter
+from anchor.api.kv.transactions import delete_prefix
 from anchor.system.yielding import yield_to_loop
 
 if TYPE_CHECKING:
@@ -21,6 +20,7 @@ if TYPE_CHECKING:
 
     import falcon
 
+    from anchor.api.kv.bulk_import import BulkImporter
     from anchor.api.limits import Limits
     from anchor.api.store import Entries, Store
     from anchor.node.consistency import Consistency
@@ -31,73 +31,76 @@ NDJSON = "application/x-ndjson"
 _UNSUPPORTED_HEADERS = (*CONDITION_HEADER_NAMES, "Content-Range")
 
 
-class KeysResource:
-    """The route ``/kv``, which operates on many keys at once."""
+def get_keys(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
+    """List keys, or export keys and values if the client accepts NDJSON."""
+    consistency = request_consistency(req)
+    if NDJSON in map(_media_type, req.accept.split(",")):
+        _export(store, limits, req, resp, consistency)
+    else:
+        send(list_keys(store, limits, raw_query(req), consistency), resp)
+    resp.set_header("Cache-Control", "no-store")
+    resp.set_header("Vary", "Accept")
+    resp.set_header("X-Consistency", consistency.value)
+    _set_raft_headers(store, resp)
 
-    def __init__(self, store: Store, limits: Limits) -> None:
-        self._store = store
-        self._timeout = limits.request_timeout
-        self._list = Listing(store, limits)
-        self._import = BulkImporter(store, limits)
-        self._delete = PrefixDeleter(store, limits.request_timeout)
 
-    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """List keys, or export keys and values if the client accepts NDJSON."""
-        consistency = request_consistency(req)
-        if NDJSON in map(_media_type, req.accept.split(",")):
-            self._export(req, resp, consistency)
-        else:
-            send(self._list(raw_query(req), consistency), resp)
-        resp.set_header("Cache-Control", "no-store")
-        resp.set_header("Vary", "Accept")
-        resp.set_header("X-Consistency", consistency.value)
-        self._set_raft_headers(resp)
+def _export(
+    store: Store,
+    limits: Limits,
+    req: falcon.Request,
+    resp: falcon.Response,
+    consistency: Consistency,
+) -> None:
+    parameters = parse_query(raw_query(req), ("prefix", "revision", "at"))
+    points = Points(parameters)
+    revision = points.revision(store, consistency, limits.request_timeout)
+    prefix = parameters.get("prefix", b"")
+    entries = store.entries(prefix, consistency, limits.request_timeout, revision)
+    resp.content_type = NDJSON
+    if points.readings:
+        resp.set_header(READ_AS, points.readings)
+    resp.set_header("X-Applied-Index", str(entries.position.applied_index))
+    if entries.position.revision:
+        resp.set_header("X-Revision", str(revision or entries.position.revision))
+    resp.stream = ExportStream(entries)
+    if req.method == "HEAD":
+        entries.close()
+        resp.stream = iter(())  # no stream at all would send Content-Length: 0
 
-    def _export(self, req: falcon.Request, resp: falcon.Response, consistency: Consistency) -> None:
-        parameters = parse_query(raw_query(req), ("prefix", "revision", "at"))
-        points = Points(parameters)
-        revision = points.revision(self._store, consistency, self._timeout)
-        prefix = parameters.get("prefix", b"")
-        entries = self._store.entries(prefix, consistency, self._timeout, revision)
-        resp.content_type = NDJSON
-        if points.readings:
-            resp.set_header(READ_AS, points.readings)
-        resp.set_header("X-Applied-Index", str(entries.position.applied_index))
-        if entries.position.revision:
-            resp.set_header("X-Revision", str(revision or entries.position.revision))
-        resp.stream = ExportStream(entries)
-        if req.method == "HEAD":
-            entries.close()
-            resp.stream = iter(())  # no stream at all would send Content-Length: 0
 
-    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Import the NDJSON lines in the body."""
-        parse_query(raw_query(req), ())
-        if _media_type(req.content_type or "") != NDJSON:
-            raise Problem(415, "unsupported_media_type", f"many keys are written as {NDJSON}")
-        for name in _UNSUPPORTED_HEADERS:
-            if req.get_header(name) is not None:
-                raise Problem(501, "not_implemented", f"{name} is for one key; nothing was done")
-        send(self._import(req.env["wsgi.input"].read), resp)
-        resp.set_header("X-Applied-Index", str(self._store.applied_index))
-        self._set_raft_headers(resp)
+def import_keys(
+    store: Store, importer: BulkImporter, req: falcon.Request, resp: falcon.Response
+) -> None:
+    """Import the NDJSON lines in the body."""
+    parse_query(raw_query(req), ())
+    if _media_type(req.content_type or "") != NDJSON:
+        raise Problem(415, "unsupported_media_type", f"many keys are written as {NDJSON}")
+    for name in _UNSUPPORTED_HEADERS:
+        if req.get_header(name) is not None:
+            raise Problem(501, "not_implemented", f"{name} is for one key; nothing was done")
+    send(importer(req.env["wsgi.input"].read), resp)
+    resp.set_header("X-Applied-Index", str(store.applied_index))
+    _set_raft_headers(store, resp)
 
-    def on_delete(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Delete the keys with a prefix, up to the limit of one command."""
-        parameters = parse_query(raw_query(req), ("prefix", "all"))
-        prefix = parameters.get("prefix", b"")
-        if parameters.get("all", b"false") not in {b"true", b"false"} or (
-            bool(prefix) == (parameters.get("all") == b"true")
-        ):
-            detail = "give the prefix of the keys to delete; use all=true to delete all keys"
-            raise bad_request(f"{detail}; nothing was done")
-        send(self._delete(prefix, request_headers(req.env).conditions), resp)
-        resp.set_header("X-Applied-Index", str(self._store.applied_index))
-        self._set_raft_headers(resp)
 
-    def _set_raft_headers(self, resp: falcon.Response) -> None:
-        resp.set_header("X-Raft-Leader", self._store.leader_id or "")
-        resp.set_header("X-Raft-Term", str(self._store.term))
+def delete_keys(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
+    """Delete the keys with a prefix, up to the limit of one command."""
+    parameters = parse_query(raw_query(req), ("prefix", "all"))
+    prefix = parameters.get("prefix", b"")
+    if parameters.get("all", b"false") not in {b"true", b"false"} or (
+        bool(prefix) == (parameters.get("all") == b"true")
+    ):
+        detail = "give the prefix of the keys to delete; use all=true to delete all keys"
+        raise bad_request(f"{detail}; nothing was done")
+    conditions = request_headers(req.env).conditions
+    send(delete_prefix(store, prefix, conditions, limits.request_timeout), resp)
+    resp.set_header("X-Applied-Index", str(store.applied_index))
+    _set_raft_headers(store, resp)
+
+
+def _set_raft_headers(store: Store, resp: falcon.Response) -> None:
+    resp.set_header("X-Raft-Leader", store.leader_id or "")
+    resp.set_header("X-Raft-Term", str(store.term))
 
 
 class ExportStream:

@@ -33,31 +33,22 @@ _PARAMETERS = (
 _LIMIT = re.compile(rb"[1-9][0-9]{0,3}")
 
 
-class Listing:
-    """Lists keys of a store."""
-
-    def __init__(self, store: Store, limits: Limits) -> None:
-        self._store = store
-        self._timeout = limits.request_timeout
-
-    def __call__(self, query: bytes, consistency: Consistency) -> Response:
-        """Return one page; raises Problem or NodeError."""
-        parameters = parse_query(query, _PARAMETERS)
-        keys = _parse_selection(parameters)
-        limit = parse_limit(parameters)
-        points = Points(parameters)
-        revision = points.revision(self._store, consistency, self._timeout)
-        if keys.with_values:  # The client needs this page's revision to read the next one.
-            require_revisions(self._store, self._timeout)
-        page = self._store.keys(keys, limit, consistency, self._timeout, revision)
-        describe_expiry_of = (
-            describe_expiry
-            if page.position.as_of
-            else partial(describe_current_expiry, store=self._store)
-        )
-        entries = [_encode_entry(listed, describe_expiry_of) for listed in page.keys]
-        response = page_response("entries", f"[{', '.join(entries)}]", page)
-        return response._replace(headers=response.headers + points.header)
+def list_keys(store: Store, limits: Limits, query: bytes, consistency: Consistency) -> Response:
+    """Return one page of keys; raises Problem or NodeError."""
+    parameters = parse_query(query, _PARAMETERS)
+    keys = _parse_selection(parameters)
+    limit = parse_limit(parameters)
+    points = Points(parameters)
+    revision = points.revision(store, consistency, limits.request_timeout)
+    if keys.with_values:  # The client needs this page's revision to read the next one.
+        require_revisions(store, limits.request_timeout)
+    page = store.keys(keys, limit, consistency, limits.request_timeout, revision)
+    describe_expiry_of = (
+        describe_expiry if page.position.as_of else partial(describe_current_expiry, store=store)
+    )
+    entries = [_encode_entry(listed, describe_expiry_of) for listed in page.keys]
+    response = page_response("entries", f"[{', '.join(entries)}]", page)
+    return response._replace(headers=response.headers + points.header)
 
 
 def _parse_selection(parameters: dict[str, bytes]) -> ListQuery:

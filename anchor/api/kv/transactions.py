@@ -62,59 +62,52 @@ _RESULTS_UNAVAILABLE = "this transaction was applied, but the values it read are
 _TOO_LARGE = Problem(413, "body_too_large", f"a transaction may have at most {MAX_BYTES} bytes")
 
 
-class TransactionResource:
-    """The route ``/txn``, which runs a transaction."""
-
-    def __init__(self, store: Store, limits: Limits) -> None:
-        self._store = store
-        self._limits = limits
-
-    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Apply a transaction; raises Problem or NodeError."""
-        reject_query(req)
-        body = read_request_body(req, _TOO_LARGE, _MAX_BODY_BYTES)
-        transaction = TransactionParser(self._limits).parse(parse_json(body))
-        req.env[TRANSACTION] = transaction
-        require_revisions(self._store, self._limits.request_timeout)
-        conditions = request_headers(req.env).conditions
-        result = transact(self._store, transaction, conditions, self._limits.request_timeout)
-        with ReadContext(after_write=any(decode_counts(result.counts))) as context:
-            results = operation_results(self._store, transaction, result, context)
-            content: dict[str, object] = {"succeeded": result.existed, "revision": result.revision}
-            if any(isinstance(item, LargeGet) for item in results):
-                chunks = stream_results(content, results, context)
-                send(StreamedResponse(_build_response(content, result).headers, chunks), resp)
-            else:
-                context.close()
-                send(_build_response({**content, "results": results}, result), resp)
+def apply_transaction(
+    store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response
+) -> None:
+    """Apply a transaction; raises Problem or NodeError."""
+    reject_query(req)
+    body = read_request_body(req, _TOO_LARGE, _MAX_BODY_BYTES)
+    transaction = TransactionParser(limits).parse(parse_json(body))
+    req.env[TRANSACTION] = transaction
+    require_revisions(store, limits.request_timeout)
+    conditions = request_headers(req.env).conditions
+    result = transact(store, transaction, conditions, limits.request_timeout)
+    with ReadContext(after_write=any(decode_counts(result.counts))) as context:
+        results = operation_results(store, transaction, result, context)
+        content: dict[str, object] = {"succeeded": result.existed, "revision": result.revision}
+        if any(isinstance(item, LargeGet) for item in results):
+            chunks = stream_results(content, results, context)
+            send(StreamedResponse(_build_response(content, result).headers, chunks), resp)
+        else:
+            context.close()
+            send(_build_response({**content, "results": results}, result), resp)
 
 
-class PrefixDeleter:
-    """``DELETE /kv?prefix=``: deletes keys by prefix, up to the limit of one command."""
+def delete_prefix(
+    store: Store, prefix: bytes, conditions: ConditionHeaders | None, timeout_seconds: float
+) -> Response:
+    """Delete keys by prefix, up to the limit of one command, and report the next remaining key.
 
-    def __init__(self, store: Store, timeout_seconds: float) -> None:
-        self._store = store
-        self._timeout = timeout_seconds
-
-    def __call__(self, prefix: bytes, conditions: ConditionHeaders | None) -> Response:
-        """Delete one batch and report the next remaining key; raises Problem or NodeError."""
-        require_revisions(self._store, self._timeout)
-        deletion = DeleteRange(prefix, prefix_end(prefix), MAX_SCANNED_KEYS)
-        transaction = Transaction((), (deletion,))
-        result = transact(self._store, transaction, conditions, self._timeout)
-        (deleted,) = decode_counts(result.counts)
-        try:
-            remaining_key = self._store.get_first(prefix) if deleted else None
-        except NodeError:  # e.g. permission was revoked; the client's next request reports it
-            remaining_key = prefix
-        next_key = None if remaining_key is None else bytes_to_text(remaining_key)
-        content: dict[str, object] = {
-            "deleted": deleted,
-            "revision": result.revision,
-            "next": next_key and next_key[0],
-            "next_encoding": next_key and next_key[1],
-        }
-        return _build_response(content, result)
+    Raises Problem or NodeError.
+    """
+    require_revisions(store, timeout_seconds)
+    deletion = DeleteRange(prefix, prefix_end(prefix), MAX_SCANNED_KEYS)
+    transaction = Transaction((), (deletion,))
+    result = transact(store, transaction, conditions, timeout_seconds)
+    (deleted,) = decode_counts(result.counts)
+    try:
+        remaining_key = store.get_first(prefix) if deleted else None
+    except NodeError:  # e.g. permission was revoked; the client's next request reports it
+        remaining_key = prefix
+    next_key = None if remaining_key is None else bytes_to_text(remaining_key)
+    content: dict[str, object] = {
+        "deleted": deleted,
+        "revision": result.revision,
+        "next": next_key and next_key[0],
+        "next_encoding": next_key and next_key[1],
+    }
+    return _build_response(content, result)
 
 
 def transact(

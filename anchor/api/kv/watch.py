@@ -35,7 +35,7 @@ _PAGED_BYTES = 64 << 10  # are encoded at a time, of a payload that is not in me
 _BOOLEANS = {b"true": True, b"false": False}
 
 
-class WatchResource:
+class WatchHandler:
     """The route ``/watch``, which streams changes to keys."""
 
     def __init__(self, store: Store, limits: Limits, watch_limit: WatchLimit) -> None:
@@ -44,7 +44,7 @@ class WatchResource:
         self.history_cache = ChunkCache(store.watches)
         self.watch_limit = watch_limit
 
-    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
+    def start(self, req: falcon.Request, resp: falcon.Response) -> None:
         """Start a watch stream; raises Problem or NodeError."""
         query: str = req.env["QUERY_STRING"]
         parameters = parse_query(query.encode("latin-1"), _PARAMETERS)
@@ -114,8 +114,8 @@ class HttpWatcher:
         "_connection",
         "_error",
         "_format",
+        "_handler",
         "_is_open",
-        "_resource",
         "_revision",
         "_scope",
         "_sent_at",
@@ -128,13 +128,13 @@ class HttpWatcher:
 
     def __init__(
         self,
-        resource: WatchResource,
+        handler: WatchHandler,
         store: Store,
         scope: WatchScope,
         watch_format: ChangeFormat,
         revision: int,
     ) -> None:
-        self._resource = resource
+        self._handler = handler
         self._store = store
         self._scope = scope
         self._format = watch_format
@@ -149,7 +149,7 @@ class HttpWatcher:
         """Unsubscribe and release the watch slot."""
         if self._is_open:
             self._is_open = False
-            self._resource.watch_limit.taken -= 1
+            self._handler.watch_limit.taken -= 1
             self._store.watches.unsubscribe(self, self._scope, self._format)
             self._store.watches.lagging.discard(self)
 
@@ -163,7 +163,7 @@ class HttpWatcher:
         """Stream changes until the client disconnects or the node cancels the watch."""
         self._connection = connection
         self._is_open = True
-        self._resource.watch_limit.taken += 1
+        self._handler.watch_limit.taken += 1
         try:
             if not self._wait_for_start_revision():
                 return False
@@ -172,7 +172,7 @@ class HttpWatcher:
             is_connected, lagging = True, self._store.watches.lagging
             while is_connected:
                 lagging.add(self, HTTP)
-                with self._resource.history_cache:
+                with self._handler.history_cache:
                     self._catch_up()
                 lagging.discard(self)
                 is_connected = connection.sleep()
@@ -219,7 +219,7 @@ class HttpWatcher:
         if self._error is not None:
             raise self._error
         while not self._store.watches.subscribe(self, self._scope, self._format, self._revision):
-            self._resource.history_cache.yield_serially()
+            self._handler.history_cache.yield_serially()
             self._revision = self._send(self._revision)
             if time.monotonic() >= self._sent_at + PROGRESS_SECONDS:
                 self._connection.send_stream(self._format.progress(self._revision))
@@ -233,9 +233,9 @@ class HttpWatcher:
         cache_key = self._scope, self._format, after
         while True:
             if offset:
-                self._resource.history_cache.sending_time.wait()
+                self._handler.history_cache.sending_time.wait()
             try:
-                payload, revision = self._resource.history_cache.after(cache_key, revision)
+                payload, revision = self._handler.history_cache.after(cache_key, revision)
             except Compacted:
                 if offset:  # an error cannot be reported in the middle of a line
                     raise ConnectionAbortedError("the events being sent were compacted") from None
@@ -267,7 +267,7 @@ class HttpWatcher:
         offset = sent + len(chunk)
         has_more = offset < len(payload)
         if has_more:
-            self._resource.history_cache.put(
+            self._handler.history_cache.put(
                 (self._scope, self._format, after), HistoryChunk(payload, revision)
             )
         self._unsent = _Unsent(chunk, has_more, after, revision, offset)

@@ -2,7 +2,7 @@
 
 Each area's module has ``PATHS``, its operations by route and method, and ``SCHEMAS``, the named
 JSON schemas that they refer to. ``document.py`` merges them, and adds each operation's security
-requirement from :mod:`anchor.security.access_policy`. Only ``route.py`` is imported at start-up.
+requirement from :mod:`anchor.api.routes`. Only ``route.py`` is imported at start-up.
 
 To add or change a route, edit its area's module. The tests in ``tests/api/openapi`` fail if a
 route, a status code, a query parameter or a response field is missing here.

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from anchor.api.openapi import (
     bench,
     common,
@@ -17,8 +19,13 @@ from anchor.api.openapi import (
     witness,
 )
 from anchor.api.openapi.builders import Json, problem
-from anchor.security.access_policy import Requirement, route_requirement
+from anchor.security.access_policy import Requirement
 from anchor.settings import VERSION
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from anchor.api.router import Route
 
 _AREAS = {
     "keys": (keys, "Read, write, list, import and export keys."),
@@ -61,15 +68,24 @@ _RESPONSES = {
 }
 
 
-def build_document() -> Json:
+def build_document(routes: Iterable[Route]) -> Json:
     """Return the OpenAPI document. Parts of it are shared, so it must not be modified."""
+    requirements = {
+        (route.path, method): route.requirement
+        for route in routes
+        for method in route.methods.split()
+    }
     paths: Json = {}
     schemas = dict(common.SCHEMAS)
     for tag, (area, _) in _AREAS.items():
         schemas |= area.SCHEMAS
         for route, methods in area.PATHS.items():
             paths[route] = {
-                method: _completed(operation, tag, route_requirement(route, method.upper()))
+                method: _completed(
+                    operation,
+                    tag,
+                    requirements[route, "GET" if method == "head" else method.upper()],
+                )
                 for method, operation in methods.items()
             }
     headers = {
@@ -96,11 +112,11 @@ def build_document() -> Json:
     }
 
 
-def _completed(operation: Json, tag: str, requirement: Requirement | None) -> Json:
+def _completed(operation: Json, tag: str, requirement: Requirement) -> Json:
     """Add the tag, the permission, and the errors that any operation can have."""
     shared = {"400": "Invalid", "default": "OtherError"}
     description = operation.get("description", "")
-    if requirement is not None and requirement is not Requirement.NONE:
+    if requirement is not Requirement.NONE:
         shared |= {"401": "Unauthenticated", "403": "Forbidden"}
         description += f"\n\nWith `--secure`, this needs {requirement.value}."
     references = {code: {"$ref": f"#/components/responses/{name}"} for code, name in shared.items()}

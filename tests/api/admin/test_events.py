@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import socket
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import gevent
@@ -11,7 +12,8 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.admin import events as events_of_the_api
-from anchor.api.admin.events import EventsResource, EventStream
+from anchor.api.admin.events import EventStream
+from anchor.api.admin.events import get_events as serve_events
 from anchor.api.app import create_app
 from anchor.api.net import subscribers
 from anchor.api.net.subscribers import Subscriber, Subscribers
@@ -134,25 +136,25 @@ def test_a_disconnect_frees_the_slot(
     store: FakeStore, monkeypatch: pytest.MonkeyPatch, accept: str
 ) -> None:
     monkeypatch.setattr(subscribers, "DISCONNECT_POLL_SECONDS", 0.01)
-    app, resource = create_app(store), EventsResource(store)
-    app.add_route("/again", resource)
+    app, waiting = create_app(store), subscribers.Subscribers(store.events)
+    app._router.endpoints["/events"]["GET"] = partial(serve_events, waiting)
     ours, theirs = socket.socketpair()
     with ours, theirs:
         listening = gevent.spawn(
             TestClient(app).simulate_get,
-            "/again",
+            "/events",
             params={"since": store.events.last_number, "wait": 60},
             headers={"Host": "h", "Accept": accept},
             extras={"gunicorn.socket": ours},
         )
         theirs.send(b"GET ")  # a pipelined request, which must stay unread
         gevent.sleep(0.05)
-        assert (resource.subscribers.count, listening.ready()) == (1, False)
+        assert (waiting.count, listening.ready()) == (1, False)
         assert ours.recv(4) == b"GET "
         theirs.close()
         with gevent.Timeout(5):
             assert listening.get().status_code == 200
-    assert resource.subscribers.count == 0
+    assert waiting.count == 0
 
 
 def test_head_does_not_wait(client: TestClient) -> None:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, cast
 from anchor.api.kv.single_key import METHODS
 
 if TYPE_CHECKING:
-    from anchor.api.app import RawRouter
+    from anchor.api.router import RawRouter
     from tests.api.auth.secured_app import SecuredApp
     from tests.api.serving import Client
 
@@ -29,7 +29,5 @@ def router_of(app: SecuredApp) -> RawRouter:
 
 def routes(app: SecuredApp) -> dict[str, list[str]]:
     """Return all routes with their methods."""
-    router = router_of(app)
-    found = {route: list(methods) for _, methods, route in router._routes.values()}
-    found |= {route: list(methods) for _, _, methods, route in router._patterns}
+    found = {path: list(endpoint) for path, endpoint in router_of(app).endpoints.items()}
     return found | {"/kv/{key}": METHODS.split(", ")}

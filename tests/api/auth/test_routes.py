@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, cast, get_args
+from typing import TYPE_CHECKING, get_args
 
 import pytest
 
@@ -27,11 +27,9 @@ from anchor.replica.errors import Forbidden, WrongCluster
 from anchor.security.access_policy import (
     CALL_REQUIREMENTS,
     NO_CALLER,
-    ROUTE_REQUIREMENTS,
     Policy,
     Requirement,
     current_caller,
-    route_requirement,
 )
 from anchor.security.permissions import ALL_KEYS, Permissions, prefix_range
 from anchor.security.users import OPEN, hash_token, token_record_name
@@ -56,21 +54,25 @@ def app() -> Iterator[SecuredApp]:
     current_caller.set(NO_CALLER)
 
 
-def test_every_route_has_a_requirement(app: SecuredApp, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_route_has_a_requirement(app: SecuredApp) -> None:
     """A route without one is denied, even to an administrator."""
+    endpoints = router_of(app).endpoints
     existing = {(route, method) for route, methods in routes(app).items() for method in methods}
-    assert not [each for each in existing if route_requirement(*each) is None]
     declared = {
-        (route, method) for route, methods in ROUTE_REQUIREMENTS.items() for method in methods
+        (route, method)
+        for route, endpoint in endpoints.items()
+        for method, requirement in endpoint.requirements.items()
+        if isinstance(requirement, Requirement)
     }
-    assert not declared - existing
-    monkeypatch.delitem(cast("dict[str, Requirement]", ROUTE_REQUIREMENTS["/status"]), "GET")
+    assert declared == existing
+    del endpoints["/status"].requirements["GET"]
     assert app.request("admin", "GET", "/status").status_code == 403
 
 
-def test_fast_path_routes_require_only_authentication() -> None:
+def test_fast_path_routes_require_only_authentication(app: SecuredApp) -> None:
     """The dispatcher checks no more than that; the store authorizes the keys."""
-    assert set(ROUTE_REQUIREMENTS["/kv/{key}"].values()) == {Requirement.AUTHENTICATED}
+    requirements = router_of(app).endpoints["/kv/{key}"].requirements
+    assert set(requirements.values()) == {Requirement.AUTHENTICATED}
     fast = []
     for path, call in PATHS.items():
         head = f"POST /v3/{path} HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n".encode()
@@ -96,23 +98,7 @@ def test_other_commands_require_an_administrator(app: SecuredApp) -> None:
 
 def test_the_caller_table_covers_every_route(app: SecuredApp) -> None:
     router = router_of(app)
-    covered = set()
-    for method, path, *_ in TABLE:
-        target = path.partition("?")[0]
-        fixed = router._routes.get(target.encode())
-        route = (
-            fixed[2]
-            if fixed
-            else next(
-                (
-                    each
-                    for exact, _, _, each in router._patterns
-                    if exact.fullmatch(target.encode())
-                ),
-                "/kv/{key}",
-            )
-        )
-        covered.add((route, method))
+    covered = {(router.match(path.encode())[0].path, method) for method, path, *_ in TABLE}
     existing = {
         (route, method)
         for route, methods in routes(app).items()

@@ -15,7 +15,7 @@ from gevent import socket as green
 
 from anchor.api.app import create_app
 from anchor.api.kv import watch as watching
-from anchor.api.kv.watch import HttpWatcher, WatchResource
+from anchor.api.kv.watch import HttpWatcher, WatchHandler
 from anchor.api.kv.watch_format import ChangeFormat
 from anchor.api.limits import Limits
 from anchor.api.net.connection import Connection
@@ -129,13 +129,13 @@ def test_a_watch_from_a_future_revision_skips_earlier_changes(server: Server) ->
 
 @contextmanager
 def local_watch(
-    store: FakeStore, since: int, watch_format: ChangeFormat, resource: WatchResource | None = None
+    store: FakeStore, since: int, watch_format: ChangeFormat, handler: WatchHandler | None = None
 ) -> Iterator[BufferedReader]:
     """Watch the key ``a`` in this process, and yield a reader for the stream."""
     ours, theirs = green.socketpair()
     limits = Limits()
-    resource = resource or WatchResource(store, limits, WatchLimit(9))
-    watcher = HttpWatcher(resource, store, WatchScope(KEY_PREFIX + b"a"), watch_format, since)
+    handler = handler or WatchHandler(store, limits, WatchLimit(9))
+    watcher = HttpWatcher(handler, store, WatchScope(KEY_PREFIX + b"a"), watch_format, since)
 
     def serve() -> None:
         with ours, suppress(OSError):  # as the server does
@@ -207,11 +207,11 @@ def test_batches_evicted_from_the_cache_are_rebuilt_identically(
     monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", 1)
     store = FakeStore()
     since = write(store, b"a")
-    resource = WatchResource(store, Limits(), WatchLimit(9))
+    handler = WatchHandler(store, Limits(), WatchLimit(9))
     with ExitStack() as watches:
         formats = [ChangeFormat(previous, chunked=False) for previous in (False, True)]
         readers = [
-            watches.enter_context(local_watch(store, each, watch_format, resource))
+            watches.enter_context(local_watch(store, each, watch_format, handler))
             for watch_format in formats
             for each in (since, 1)
         ]
@@ -238,10 +238,10 @@ def test_compaction_in_the_middle_of_a_line_aborts_the_stream(
     store = FakeStore()
     write(store, b"a", b"x" * 2_000_000)
     slow, other = ChangeFormat(chunked=False), ChangeFormat(previous=True, chunked=False)
-    resource = WatchResource(store, Limits(), WatchLimit(9))
+    handler = WatchHandler(store, Limits(), WatchLimit(9))
     with (
-        local_watch(store, 1, slow, resource) as stream,
-        local_watch(store, 1, other, resource) as more,
+        local_watch(store, 1, slow, handler) as stream,
+        local_watch(store, 1, other, handler) as more,
     ):
         assert stream.read(1) == more.read(1) == b"{"  # the second has evicted the first's batch
         monkeypatch.setattr(store.watches, "changes_after", Mock(side_effect=Compacted(9)))

@@ -4,7 +4,17 @@ from __future__ import annotations
 
 from functools import cache
 
-from anchor.api.openapi.document import build_document
+from falcon.testing import TestClient
+
+from anchor.api.app import create_app
+from tests.api.fakes import FakeStore
+
+
+@cache
+def served_document():
+    """Return the document of a node without ``--secure``. It must not be modified."""
+    client = TestClient(create_app(FakeStore()))
+    return client.simulate_get("/openapi.json", headers={"Host": "h"}).json
 
 
 def tightened(value):
@@ -30,7 +40,7 @@ def operations(document):
 
 @cache
 def _components():
-    return tightened(build_document()["components"])
+    return tightened(served_document()["components"])
 
 
 def validate(instance, schema):

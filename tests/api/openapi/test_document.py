@@ -6,10 +6,9 @@ import re
 
 import pytest
 
-from anchor.api.openapi.document import build_document
 from tests.api.auth.secured_app import SecuredApp
 from tests.api.auth.support import routes
-from tests.api.openapi.contract import operations, validate
+from tests.api.openapi.contract import operations, served_document, validate
 
 NOT_NATIVE = re.compile(r"/(v2|v3|v3beta|ui)(/.*)?")  # etcd's APIs and the console's files
 HINT = "describe it in anchor/api/openapi"
@@ -22,7 +21,7 @@ def test_every_route_and_method_is_described():
         for method in methods
         if not NOT_NATIVE.fullmatch(route)
     }
-    described = {(route, method) for route, method, _ in operations(build_document())}
+    described = {(route, method) for route, method, _ in operations(served_document())}
     implied = {(route, "head") for route, method in described if method == "get"}
     assert served == described | implied, HINT
 
@@ -30,7 +29,7 @@ def test_every_route_and_method_is_described():
 def test_every_query_parameter_is_described():
     """The error for an unknown parameter lists those that the route takes."""
     app, compared = SecuredApp(), 0
-    for route, method, operation in operations(build_document()):
+    for route, method, operation in operations(served_document()):
         if method == "head":
             continue
         target = re.sub(r"{\w+}", "a", route) + "?unknown=1"
@@ -48,7 +47,7 @@ def test_anyone_can_read_the_document_and_it_is_valid():
     from openapi_spec_validator import OpenAPIV31SpecValidator  # noqa: PLC0415 - slow
 
     response = SecuredApp().request(None, "GET", "/openapi.json")
-    assert response.json == build_document()
+    assert response.json == served_document()
     OpenAPIV31SpecValidator(response.json).validate()
 
 
@@ -58,7 +57,7 @@ def test_a_revision_beyond_int64_is_rejected(target):
 
 
 def test_every_schema_is_used():
-    document = build_document()
+    document = served_document()
     used = set(re.findall(r"#/components/(\w+)/([\w-]+)", str(document)))
     components = document["components"]
     kinds = ("schemas", "headers", "responses")
@@ -67,7 +66,7 @@ def test_every_schema_is_used():
 
 @pytest.mark.system
 def test_every_example_matches_its_schema():
-    document = build_document()
+    document = served_document()
     examples = [each for each in objects_in(document["paths"]) if "example" in each]
     assert len(examples) > 50
     for each in examples:

@@ -55,10 +55,9 @@ AUTHORIZATION = (
     Mutant(
         "route-without-a-rule",
         "a new route has no access rule",
-        "api/app.py",
-        'app.add_route("/livez", HealthResource(liveness_checks))',
-        'app.add_route("/livez", HealthResource(liveness_checks)); app.add_route("/new", '
-        "VersionResource())",
+        "api/routes.py",
+        'Route("GET", "/version", _ANYONE, get_version),',
+        'Route("GET", "/version", _ANYONE, get_version), Route("GET", "/new", None, get_version),',
         Tested("tests/api/auth/test_routes.py::test_every_route_has_a_requirement"),
     ),
     Mutant(

@@ -15,7 +15,7 @@ from anchor.api.http.key_path import parse_key
 from anchor.api.http.query import parse_duration
 from anchor.api.http.responses import Problem, json_response, not_found, ok
 from anchor.api.http.revision_header import revision_header
-from anchor.api.kv.listing import Listing
+from anchor.api.kv import listing
 from anchor.api.kv.transaction_parser import TransactionParser
 from anchor.api.kv.transactions import operation_results
 from anchor.api.kv.watch_format import value_fields
@@ -175,8 +175,8 @@ class RequestHandler:
     # ----------------------------------------------------------------- reading
 
     def _list(self, query: str) -> ApiAnswer:
-        listing = Listing(cast("Store", CurrentState(self._node)), LIMITS)
-        return listing(query.encode(), Consistency.LINEARIZABLE)
+        store = cast("Store", CurrentState(self._node))
+        return listing.list_keys(store, LIMITS, query.encode(), Consistency.LINEARIZABLE)
 
     def _read(self, path: str, query: str) -> ApiAnswer | None:
         """Read a key. With a query, start a long poll for a change and return None."""

@@ -1,0 +1,183 @@
+"""Every HTTP route: its methods, its path, the permission that it requires and its handler.
+
+Most routes only require a known user. The keys that they touch are authorized by the store that
+the handlers are given, so that no handler can omit the check.
+
+With authorization, an unknown client gets 401 ``unauthenticated`` and a client without permission
+gets 403 ``forbidden``; below ``/v3/`` these errors have etcd's format. No response to an unknown
+client reveals the leader or the log index.
+
+The request target is not normalized: ``/kv/../x`` is the key ``../x``, and ``/%6bv/x`` is no route.
+A literal ``?`` or ``#`` after ``/kv/`` is rejected with 400 unless it starts a known query, because
+``PUT /kv/a?b`` would otherwise write ``a``. Conditions on time (``If-Unmodified-Since``) are
+ignored, because keys have no date (RFC 9110 §13.1.3, §13.1.4).
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, cast
+
+from anchor.api.admin.backup import confirm_location, download_backup
+from anchor.api.admin.compaction import compact
+from anchor.api.admin.events import get_events
+from anchor.api.admin.health import (
+    etcd_health,
+    get_status,
+    get_version,
+    liveness_checks,
+    report_checks,
+)
+from anchor.api.admin.index import describe_api
+from anchor.api.admin.membership import (
+    add_member,
+    get_leader,
+    list_members,
+    promote,
+    remove_member,
+    replace_members,
+    transfer_leadership,
+)
+from anchor.api.admin.metrics import MetricsHandler
+from anchor.api.admin.users import (
+    change_user,
+    create_token,
+    delete_user,
+    get_user,
+    list_users,
+    revoke_token,
+)
+from anchor.api.admin.whoami import describe_caller
+from anchor.api.admin.witness import get_witness, remove_witness, reset_witness, set_witness
+from anchor.api.auth.authorized_store import AuthorizedStore
+from anchor.api.console import get_file, redirect_to_console
+from anchor.api.diagnostics.bench import BenchHandler
+from anchor.api.diagnostics.cluster import get_cluster
+from anchor.api.diagnostics.doctor import get_findings
+from anchor.api.diagnostics.du import get_usage
+from anchor.api.diagnostics.sessions import list_sessions
+from anchor.api.diagnostics.slow import list_slow_requests
+from anchor.api.diagnostics.top import get_top
+from anchor.api.etcd_gateway import GatewayHandler, UnaryGateway, reject_v2
+from anchor.api.history.routes import list_changes, list_differences, resolve_point
+from anchor.api.kv.bulk_import import BulkImporter
+from anchor.api.kv.collection import delete_keys, get_keys, import_keys
+from anchor.api.kv.key_route import KeyHandler
+from anchor.api.kv.locks import list_locks
+from anchor.api.kv.queries import KeyQueries
+from anchor.api.kv.transactions import apply_transaction
+from anchor.api.kv.watch import WatchHandler
+from anchor.api.net.subscribers import Subscribers
+from anchor.api.net.watch_limit import WatchLimit
+from anchor.api.openapi.route import DocumentHandler
+from anchor.api.router import Route
+from anchor.api.sessions import Sessions
+from anchor.security.access_policy import Requirement
+
+if TYPE_CHECKING:
+    from anchor.api.auth.audit import AuditLog
+    from anchor.api.auth.user_admin import UserAdmin
+    from anchor.api.kv.single_key import SingleKeyHandler
+    from anchor.api.limits import Limits
+    from anchor.api.net.request_counters import RequestCounters
+    from anchor.api.store import Store
+    from anchor.etcd.methods import Service
+
+_ANYONE, _USER, _STATE = Requirement.NONE, Requirement.AUTHENTICATED, Requirement.STATE
+_ADMIN, _ACCOUNTS = Requirement.ADMINISTRATION, Requirement.ACCOUNTS
+
+
+def create_routes(  # noqa: PLR0913, PLR0917 - components that the worker shares with the fast path
+    store: Store,
+    limits: Limits,
+    key_values: SingleKeyHandler,
+    counters: RequestCounters,
+    etcd: Service,
+    audit: AuditLog,
+    *,
+    has_console: bool,
+) -> list[Route]:
+    """Return the routes that this node serves. Those for users exist only with authorization."""
+    authorizer = store.authorizer if isinstance(store, AuthorizedStore) else None
+    users = cast("UserAdmin", store.user_admin if isinstance(store, AuthorizedStore) else None)
+    watch_limit = counters.watch_limit = WatchLimit(limits.max_watches)
+    key = KeyHandler(key_values, KeyQueries(store, limits, key_values, watch_limit), limits)
+    sessions = Sessions(store, limits)
+    subscribers = Subscribers(store.events)
+    metrics = MetricsHandler(store, counters, subscribers, audit.denials)
+    unary_gateway = UnaryGateway(etcd, key_values.error_response, store.load_meter)
+    gateway = GatewayHandler(etcd, unary_gateway, watch_limit)
+    routes = [
+        Route("GET", "/", _USER, partial(describe_api, store)),
+        # Keys
+        Route("GET PUT POST DELETE", "/kv/{key}", _USER, key.serve),
+        Route("GET", "/kv", _USER, partial(get_keys, store, limits)),
+        Route("POST", "/kv", _USER, partial(import_keys, store, BulkImporter(store, limits))),
+        Route("DELETE", "/kv", _USER, partial(delete_keys, store, limits)),
+        Route("POST", "/txn", _USER, partial(apply_transaction, store, limits)),
+        # History
+        Route("GET", "/watch", _USER, WatchHandler(store, limits, watch_limit).start),
+        Route("GET", "/history", _USER, partial(list_changes, store, limits)),
+        Route("GET", "/diff", _USER, partial(list_differences, store, limits)),
+        Route("GET", "/revision", _USER, partial(resolve_point, store, limits)),
+        Route("POST", "/compact", Requirement.COMPACTION, partial(compact, store, limits)),
+        # Sessions and locks
+        Route("GET", "/sessions", _USER, partial(list_sessions, store, limits)),
+        Route("POST", "/sessions", _USER, sessions.serve_open),
+        Route("DELETE", "/sessions/{session}", _USER, sessions.serve_close),
+        Route("POST", "/sessions/{session}/keepalive", _USER, sessions.serve_keep_alive),
+        Route("GET", "/locks", _USER, partial(list_locks, store, limits)),
+        # Membership. Clients use the first two for discovery.
+        Route("GET", "/members", _USER, partial(list_members, store)),
+        Route("GET", "/leader", _USER, partial(get_leader, store)),
+        Route("POST", "/leader", _ADMIN, partial(transfer_leadership, store, limits)),
+        Route("POST", "/members", _ADMIN, partial(replace_members, store, limits)),
+        Route("POST", "/members/{member_id}/promote", _ADMIN, partial(promote, store, limits)),
+        Route("POST", "/join", _ADMIN, partial(add_member, store, limits)),
+        Route("POST", "/remove", _ADMIN, partial(remove_member, store, limits)),
+        Route("GET", "/witness", _STATE, partial(get_witness, store)),
+        Route("PUT", "/witness", _ADMIN, partial(set_witness, store, limits)),
+        Route("DELETE", "/witness", _ADMIN, partial(remove_witness, store, limits)),
+        Route("POST", "/witness/reset", _ADMIN, partial(reset_witness, store, limits)),
+        # Backups
+        Route("GET", "/snapshot", _ADMIN, partial(download_backup, store, limits)),
+        Route("POST", "/backup/confirm", _ADMIN, partial(confirm_location, store)),
+        # Monitoring. Health probes have no token.
+        Route("GET", "/livez", _ANYONE, partial(report_checks, liveness_checks)),
+        Route("GET", "/livez/{name}", _ANYONE, partial(report_checks, liveness_checks)),
+        Route("GET", "/readyz", _ANYONE, partial(report_checks, store.health)),
+        Route("GET", "/readyz/{name}", _ANYONE, partial(report_checks, store.health)),
+        Route("GET", "/health", _ANYONE, partial(etcd_health, store, limits)),
+        Route("GET", "/version", _ANYONE, get_version),
+        Route("GET", "/status", _STATE, partial(get_status, store)),
+        Route("GET", "/events", _STATE, partial(get_events, subscribers)),
+        Route("GET", "/metrics", _STATE, metrics.scrape),
+        # Diagnostics
+        Route("GET", "/cluster", _STATE, partial(get_cluster, store)),
+        Route("GET", "/doctor", _STATE, partial(get_findings, store)),
+        Route("GET", "/slow", _STATE, partial(list_slow_requests, store)),
+        Route("GET", "/top", _USER, partial(get_top, store)),
+        Route("GET", "/du", _USER, partial(get_usage, store, limits)),
+        Route("POST", "/bench", _USER, BenchHandler(store, limits).run),
+        # Users. The first tells a client whether it has to log in.
+        Route("GET", "/whoami", _ANYONE, partial(describe_caller, authorizer)),
+        Route("GET", "/users", _ACCOUNTS, partial(list_users, users)),
+        Route("GET", "/users/{name}", _ACCOUNTS, partial(get_user, users)),
+        Route("POST", "/users/{name}", _ACCOUNTS, partial(change_user, users, limits)),
+        Route("DELETE", "/users/{name}", _ACCOUNTS, partial(delete_user, users)),
+        Route("POST", "/users/{name}/tokens", _ACCOUNTS, partial(create_token, users, limits)),
+        Route("DELETE", "/tokens/{token_id}", _ACCOUNTS, partial(revoke_token, users)),
+        # etcd's API
+        Route("POST", "/v3/{call:path}", Requirement.CALL, gateway.serve),
+        Route("POST", "/v3beta/{call:path}", Requirement.CALL, gateway.serve),
+        Route("GET PUT POST DELETE", "/v2/{path:path}", _ANYONE, reject_v2),
+    ]
+    if has_console:  # Its files contain no data, and include its login page.
+        routes += [
+            Route("GET", "/ui", _ANYONE, redirect_to_console),
+            Route("GET", "/ui/", _ANYONE, get_file),
+            Route("GET", "/ui/{path:path}", _ANYONE, get_file),
+        ]
+    # The document is the same on every node, so it also describes the routes that are left out.
+    routes.append(Route("GET", "/openapi.json", _ANYONE, DocumentHandler(routes).serve))
+    return [each for each in routes if authorizer is not None or each.requirement is not _ACCOUNTS]
