@@ -172,9 +172,6 @@ class Store(Submitter, Protocol):
     def read_caches(self, key_range: KeyRange) -> ReadCaches:
         """Return the node's caches, for reading this range. Never blocks if it is permitted."""
 
-    def known_count(self, key_range: KeyRange) -> int | None:
-        """Return the current number of keys in a range, or None if that could block."""
-
     def count(self, key_range: KeyRange, revision: int, context: ReadContext) -> int | None:
         """Count the keys of a range from the index, or return None if that needs a scan."""
 

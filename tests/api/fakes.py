@@ -314,9 +314,6 @@ class FakeStore:
     def read_caches(self, _key_range: KeyRange) -> ReadCaches:
         return ReadCaches(self.machine, Budget(0))
 
-    def known_count(self, key_range: KeyRange) -> int | None:
-        return counter_of(self.machine, self.records).known_count(key_range)
-
     def count(self, key_range: KeyRange, revision: int, _context: ReadContext) -> int | None:
         return finish(counter_of(self.machine, self.records).count(key_range, revision))
 

@@ -309,12 +309,6 @@ class AuthorizedStore(BlockingCalls):
         self._authorizer.check_reads(key_range)
         return self._store.read_caches(key_range)
 
-    def known_count(self, key_range: KeyRange) -> int | None:
-        """Return None instead of denying the request, because a denial may wait for the leader."""
-        permissions = self._authorizer.permissions()
-        is_allowed = permissions is not None and permissions.may_read(key_range)
-        return self._store.known_count(key_range) if is_allowed else None
-
     def count(self, key_range: KeyRange, revision: int, context: ReadContext) -> int | None:
         self._authorizer.check_reads(key_range)
         return self._store.count(key_range, revision, context)

@@ -1,4 +1,4 @@
-"""The gRPC adapter for a plain Range or Put of one key, a count or a Txn, which most calls are.
+"""The gRPC adapter for a plain Range or Put of one key, or a Txn, which most calls are.
 
 These calls need nothing but one request to the store, so the event loop submits them and sends the
 response without a greenlet, which saved 18% of their CPU time when it was introduced. Calls with
@@ -29,7 +29,6 @@ from anchor.fsm import (
     encode_command,
     encode_lifetime,
     encode_put,
-    key_range_of,
     written_keys,
 )
 from anchor.fsm.commands import make_tuple
@@ -54,7 +53,6 @@ _KEY_TAG = pb.RangeRequest.KEY_FIELD_NUMBER << 3 | 2
 _HEADER_BYTES = 2  # of a short key: its tag and its length
 _SHORT_KEY_BYTES = 0x80  # a smaller length is one byte long
 _LARGE_BYTES = 8 << 10  # a larger response may have to wait for memory
-_COUNT_ONLY = pb.RangeRequest(count_only=True).SerializeToString()
 _COUNT_ONE = pb.RangeResponse(count=1).SerializeToString()
 _LINEARIZABLE, _ABORTED = Consistency.LINEARIZABLE, Status.ABORTED
 
@@ -98,27 +96,16 @@ class FastPathService:
         self._submit_as = submit_as
 
     def range(self, message: bytes, call: UnaryCall) -> bool:
-        """Submit a ``RangeRequest`` that has only a key, of under 128 bytes, or only counts.
+        """Submit a ``RangeRequest`` that has only a key, of under 128 bytes.
 
         Return False if the ordinary handler must serve the call instead.
         """
         size = len(message) - _HEADER_BYTES
         if not (0 < size < _SHORT_KEY_BYTES and message[0] == _KEY_TAG and message[1] == size):
-            return message.endswith(_COUNT_ONLY) and self._count(message, call)
+            return False
         key = message[_HEADER_BYTES:]
         request = make_tuple(Read, (key, _LINEARIZABLE, self._timeout))
         return self._submit(request, call, partial(self._on_read, call, key))
-
-    def _count(self, message: bytes, call: UnaryCall) -> bool:
-        try:
-            request = pb.RangeRequest.FromString(message)
-        except DecodeError:
-            return False
-        is_current = request.revision <= 0 and not request.serializable
-        if not (request.count_only and request.key and request.range_end and is_current):
-            return False
-        barrier = Read(b"", _LINEARIZABLE, self._timeout)
-        return self._submit(barrier, call, partial(self._on_countable, call, request))
 
     def put(self, message: bytes, call: UnaryCall) -> bool:
         """Submit a ``PutRequest`` that has only a key, a value and perhaps a lease.
@@ -194,18 +181,6 @@ class FastPathService:
             return
         header = self._member.encode_header(revision)
         call.respond(header if found is None else _encode_found(header, key, found))
-
-    def _on_countable(self, call: UnaryCall, request: pb.RangeRequest, outcome: object) -> None:
-        if isinstance(outcome, Exception):
-            _fail(call, outcome)
-            return
-        count = self._store.known_count(key_range_of(request.key, request.range_end))
-        if count is None:
-            request.serializable = True  # as for a large value
-            call.run_on_greenlet(request.SerializeToString())
-        else:
-            header = self._member.encode_header(self._store.revision)
-            call.respond(header + pb.RangeResponse(count=count).SerializeToString())
 
     def _on_written(self, call: UnaryCall, outcome: Result | Exception) -> None:
         if isinstance(outcome, Exception):

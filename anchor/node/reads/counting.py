@@ -14,7 +14,6 @@ import gevent
 from anchor.fsm import KEY_PREFIX
 from anchor.fsm.mvcc.key_counts import END_OF_KEYS, Scanned
 from anchor.node.reads.snapshot import common_prefix, is_distant
-from anchor.settings import MAX_KEY_BYTES
 from anchor.system import aligned_timers
 from anchor.system.yielding import YIELD_INTERVAL_SECONDS
 
@@ -40,9 +39,6 @@ KEEP_CHANGES_SECONDS = 30.0
 # count gives up after this many steps that have read less than was written meanwhile.
 MAX_READS_PER_STEP, MAX_LAGGING_STEPS = 8, 10
 
-MAX_BURST_SECONDS = 0.002
-"""Counts that cannot yield run for this long in a row, and take half of the time at most."""
-
 
 class RangeCounter:
     """Answers queries from the count index of a state machine, which must have revisions."""
@@ -50,20 +46,6 @@ class RangeCounter:
     def __init__(self, machine: StateMachine, read_keys: ReadKeys) -> None:
         self._machine = machine
         self._read_keys = read_keys
-        self._rested_at = 0.0
-
-    def known_count(self, key_range: KeyRange) -> int | None:
-        """Return the current number of keys in a range, or None if one step does not find it.
-
-        The caller cannot yield, so this also declines once such steps have used up their time.
-        """
-        (start, end), began = _stored(key_range), perf_counter()
-        is_long = max(len(start), len(end)) > len(KEY_PREFIX) + MAX_KEY_BYTES + 1
-        if start > end or is_long or began < self._rested_at - MAX_BURST_SECONDS:
-            return None
-        count = self._machine.counts.count(start, end, self.scan)
-        self._rested_at = max(self._rested_at, began) + 2 * (perf_counter() - began)
-        return count
 
     def count(self, key_range: KeyRange, revision: int) -> Steps[int | None]:
         """Return the number of keys in a range that is not reversed, or None if it needs a scan.

@@ -36,7 +36,7 @@ from anchor.node.reads.listing import (
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.node.requests.blocking import BlockingCalls
 from anchor.node.snapshots.backups import BackupStream, Downloads
-from anchor.replica.errors import Compacted, FutureRevision, Stopping
+from anchor.replica.errors import Compacted, FutureRevision
 from anchor.storage.backup.writer import StateView
 from anchor.storage.state.key_scan import scan_keys
 from anchor.system import aligned_timers
@@ -224,14 +224,6 @@ class Queries(BlockingCalls):
     def read_caches(self, key_range: KeyRange) -> ReadCaches:  # noqa: ARG002
         """Return the caches. With ``--secure``, the store that wraps this one checks the range."""
         return self._caches
-
-    def known_count(self, key_range: KeyRange) -> int | None:
-        """Return the current number of keys in a range if one short step finds it. Never blocks."""
-        try:
-            with self.loop.read_guard:
-                return self._counter.known_count(key_range)
-        except Stopping:
-            return None
 
     def count(self, key_range: KeyRange, revision: int, context: ReadContext) -> int | None:
         """Count the keys of a range from the index, or return None if that needs a scan.

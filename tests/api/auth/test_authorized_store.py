@@ -73,7 +73,6 @@ KEY_OPERATIONS: dict[str, Callable[[AuthorizedStore], object]] = {
 
 AUTHORIZED_ELSEWHERE = {
     "keys_of_session",  # by the session's keys
-    "known_count",  # see below
     "measure_usage",  # counts only the keys that the caller may read
     "replaced_at",  # see below
     "sessions_from",  # by owner
@@ -245,12 +244,3 @@ def test_an_applied_etcd_transaction_is_not_reported_as_denied_after_a_revocatio
             etcd.txn(pb.TxnRequest(success=operations))
         assert raised.value.code is code
         assert revoking_app.store.values[KEY].value == b"new"
-
-
-def test_a_known_count_is_withheld_without_permission(app: SecuredApp) -> None:
-    count = app.store.count(KEY_RANGE, app.store.revision, ReadContext())
-    assert count is not None
-    app.authorizer.authorize(b"outsider", "")
-    assert app.authorized_store.known_count(KEY_RANGE) is None
-    app.authorizer.authorize(b"admin", "")
-    assert app.authorized_store.known_count(KEY_RANGE) == count

@@ -10,7 +10,6 @@ from gevent.event import AsyncResult
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.services.fast_path import FastPathService
-from anchor.node.reads import counting
 from anchor.replica.errors import NoLeader, Overloaded
 from anchor.settings import MAX_KEY_BYTES
 from tests.etcd.nodes import TIMEOUT_SECONDS
@@ -89,24 +88,6 @@ def test_a_large_value_is_left_to_the_ordinary_handler(
     call.wait()
     found = service.range(pb.RangeRequest.FromString(call.retried))
     assert [each.value for each in found.kvs] == [LARGE]
-
-
-def test_counts_of_any_range_are_answered_while_keys_are_created(
-    fast_path, service, node, monkeypatch
-):
-    monkeypatch.setattr(counting, "MAX_BURST_SECONDS", 600)
-    service.range(pb.RangeRequest(key=b"\0", range_end=b"\0", count_only=True))  # builds the index
-    for number in range(5):
-        service.put(pb.PutRequest(key=b"k%d" % number))
-        request = pb.RangeRequest(key=b"k%d" % (number // 2), range_end=b"l", count_only=True)
-        call = Call()
-        assert fast_path.range(request.SerializeToString(), call)
-        assert call.wait() == service.range(request).SerializeToString()
-    monkeypatch.setattr(node, "known_count", lambda _: None)
-    call = Call()
-    assert fast_path.range(request.SerializeToString(), call)
-    call.wait()
-    assert service.range(pb.RangeRequest.FromString(call.retried)) == service.range(request)
 
 
 def test_each_write_has_its_own_revision(fast_path: FastPathService, service: EtcdService) -> None:

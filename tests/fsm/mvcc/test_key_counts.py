@@ -1,6 +1,5 @@
 """The count index agrees with a model, whatever is applied between the steps of a query."""
 
-import itertools
 import random
 from collections import deque
 from itertools import islice
@@ -125,8 +124,6 @@ def test_counts_are_exact_at_every_revision(seed):
         world.write()
         world.disturb()
         key_range, revision = world.query()
-        current = len(within(world.states[world.machine.revision], *key_range))
-        assert world.counter.known_count(key_range) in (None, current)
         count = world.run(world.counter.count(key_range, revision))
         if count is None:
             assert revision < world.machine.revision
@@ -189,18 +186,8 @@ def test_a_count_reads_at_most_two_buckets_and_nothing_when_it_is_repeated(monke
     driver.execute(Write(b"00500", None), Write(b"00501", None), Write(b"02000x", b""))
     assert finish(counter.count((b"00100", b"02900"), machine.revision)) == 2799
     assert len(scanned) == 2
-    assert counter.known_count((b"00111", b"02900")) == 2788
-    assert counter.known_count((b"02900", b"00100")) is None
+    assert finish(counter.count((b"00111", b"02900"), machine.revision)) == 2788
     assert not machine.counts.needs_refining
-
-
-def test_counts_that_cannot_yield_stop_when_they_have_used_their_time(monkeypatch):
-    _, counter = filled(10)
-    monkeypatch.setattr(counting, "perf_counter", itertools.count(1, 0.0005).__next__)
-    assert counter.known_count((b"", b"x" * 5000)) is None
-    assert [counter.known_count((b"", None)) for _ in range(9)][1:] == [10] * 8
-    monkeypatch.setattr(counting, "perf_counter", iter([9, 9.01, 9.01, 9.1, 9.1]).__next__)
-    assert [counter.known_count((b"", None)) for _ in range(3)] == [10, None, 10]
 
 
 @pytest.mark.usefixtures("tiny_limits")
