@@ -8,7 +8,7 @@ The caller's duties, in order
    the exit status when it has stopped. Do not import or create RocksDB or Falcon before: the parent
    must stay small, and RocksDB's threads do not survive a fork.
 3. **start_node** is called once, in the worker, after monkey-patching. It imports what it needs,
-   starts the node and returns it as a :class:`store.Store`. If it raises, the exception's text is
+   starts the node and returns its :class:`store.ApiStore`. If it raises, the exception's text is
    logged as one line and the process exits with status 1.
 4. **fatal.** A node that cannot continue calls ``server.application.fatal(message)``, which logs
    one line and exits immediately.
@@ -31,7 +31,7 @@ The conditions of a write (compare-and-swap, idempotency) are parsed here, stric
 by the state machine when it applies the write. Only the conditions of a read are evaluated here.
 
 With ``--secure`` every handler gets a store that authorizes each key, range and operation for the
-current caller (``auth/authorized_store.py``). A route's own requirement is listed in
+current caller (``store.py``). A route's own requirement is listed in
 ``routes.py``; a request without one is denied.
 
 The files
@@ -43,7 +43,7 @@ The files
 ``console.py``       ``/ui/``, the files of the web console
 ``etcd_gateway.py``  ``/v3``, etcd's JSON gateway
 ``sessions.py``      ``/sessions``
-``store.py``         the interface that the API needs from a node
+``store.py``         the node's store, with or without authorization
 ``limits.py``        the limits on what a client may use
 ``admin/``           membership, users, health, metrics, events and backups
 ``auth/``            authentication, authorization and the audit log

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, TypeAlias, cast
 import falcon
 
 from anchor.api.auth.audit import AuditLog
-from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.console import BrowserRedirect
 from anchor.api.diagnostics.http_load import HttpLoad
 from anchor.api.etcd_gateway import auth_error_for
@@ -43,14 +42,14 @@ if TYPE_CHECKING:
 
     from anchor.api.auth.authorizer import Authorizer
     from anchor.api.router import Endpoint
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
     from anchor.etcd.methods import Service
 
 App: TypeAlias = "falcon.App[falcon.Request, falcon.Response]"
 
 
 def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares with the fast path
-    store: Store,
+    store: ApiStore,
     limits: Limits | None = None,
     key_values: SingleKeyHandler | None = None,
     counters: RequestCounters | None = None,
@@ -63,8 +62,8 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     limits = limits or Limits()
     counters = counters or RequestCounters()
     key_values = key_values or SingleKeyHandler(store, limits)
-    authorizer = store.authorizer if isinstance(store, AuthorizedStore) else None
-    audit = AuditLog(store.events) if authorizer is None else authorizer.audit
+    authorizer = store.authorizer
+    audit = AuditLog(store.admin.events) if authorizer is None else authorizer.audit
     etcd = etcd or etcd_service(store, limits)
     routes = create_routes(
         store, limits, key_values, counters, etcd, audit, has_console=has_console
@@ -78,7 +77,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
             origin_policy or OriginPolicy(),
             MessageHeader(),
             counters,
-            HttpLoad(store.load_meter),
+            HttpLoad(store.admin.load_meter),
             *([BrowserRedirect()] if has_console else []),
         ],
     )
@@ -86,15 +85,14 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     return app
 
 
-def etcd_service(store: Store, limits: Limits) -> EtcdService:
+def etcd_service(store: ApiStore, limits: Limits) -> EtcdService:
     """Create the etcd service, with users and roles if the store authorizes requests."""
-    user_admin = store.user_admin if isinstance(store, AuthorizedStore) else None
     return EtcdService(
         store,
         limits.request_timeout,
         limits.max_sessions,
         limits.max_value_bytes,
-        user_admin,
+        store.user_admin,
         progress_seconds=limits.watch_progress_interval,
     )
 

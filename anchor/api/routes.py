@@ -49,7 +49,6 @@ from anchor.api.admin.users import (
 )
 from anchor.api.admin.whoami import describe_caller
 from anchor.api.admin.witness import get_witness, remove_witness, reset_witness, set_witness
-from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.console import get_file, redirect_to_console
 from anchor.api.diagnostics.bench import BenchHandler
 from anchor.api.diagnostics.cluster import get_cluster
@@ -80,7 +79,7 @@ if TYPE_CHECKING:
     from anchor.api.kv.single_key import SingleKeyHandler
     from anchor.api.limits import Limits
     from anchor.api.net.request_counters import RequestCounters
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
     from anchor.etcd.methods import Service
 
 _ANYONE, _USER, _STATE = Requirement.NONE, Requirement.AUTHENTICATED, Requirement.STATE
@@ -88,7 +87,7 @@ _ADMIN, _ACCOUNTS = Requirement.ADMINISTRATION, Requirement.ACCOUNTS
 
 
 def create_routes(  # noqa: PLR0913, PLR0917 - components that the worker shares with the fast path
-    store: Store,
+    store: ApiStore,
     limits: Limits,
     key_values: SingleKeyHandler,
     counters: RequestCounters,
@@ -98,14 +97,14 @@ def create_routes(  # noqa: PLR0913, PLR0917 - components that the worker shares
     has_console: bool,
 ) -> list[Route]:
     """Return the routes that this node serves. Those for users exist only with authorization."""
-    authorizer = store.authorizer if isinstance(store, AuthorizedStore) else None
-    users = cast("UserAdmin", store.user_admin if isinstance(store, AuthorizedStore) else None)
+    authorizer = store.authorizer
+    users = cast("UserAdmin", store.user_admin)  # unused without an authorizer
     watch_limit = counters.watch_limit = WatchLimit(limits.max_watches)
     key = KeyHandler(key_values, KeyQueries(store, limits, key_values, watch_limit), limits)
     sessions = Sessions(store, limits)
-    subscribers = Subscribers(store.events)
+    subscribers = Subscribers(store.admin.events)
     metrics = MetricsHandler(store, counters, subscribers, audit.denials)
-    unary_gateway = UnaryGateway(etcd, key_values.error_response, store.load_meter)
+    unary_gateway = UnaryGateway(etcd, key_values.error_response, store.admin.load_meter)
     gateway = GatewayHandler(etcd, unary_gateway, watch_limit)
     routes = [
         Route("GET", "/", _USER, partial(describe_api, store)),
@@ -145,8 +144,8 @@ def create_routes(  # noqa: PLR0913, PLR0917 - components that the worker shares
         # Monitoring. Health probes have no token.
         Route("GET", "/livez", _ANYONE, partial(report_checks, liveness_checks)),
         Route("GET", "/livez/{name}", _ANYONE, partial(report_checks, liveness_checks)),
-        Route("GET", "/readyz", _ANYONE, partial(report_checks, store.health)),
-        Route("GET", "/readyz/{name}", _ANYONE, partial(report_checks, store.health)),
+        Route("GET", "/readyz", _ANYONE, partial(report_checks, store.admin.health)),
+        Route("GET", "/readyz/{name}", _ANYONE, partial(report_checks, store.admin.health)),
         Route("GET", "/health", _ANYONE, partial(etcd_health, store, limits)),
         Route("GET", "/version", _ANYONE, get_version),
         Route("GET", "/status", _STATE, partial(get_status, store)),

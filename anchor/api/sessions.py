@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
+    from anchor.node.store import Store
 
 DEFAULT_TTL_SECONDS = 60
 MAX_TTL_SECONDS = MAX_LEGACY_SESSION_TTL_MS // 1000
@@ -71,10 +71,10 @@ class Sessions:
     def open(self, body: bytes) -> Response:
         """Open a session; raises Problem or NodeError."""
         ttl_ms = _ttl_ms(parse_object(body, {"ttl_seconds": float}) if body else {})
-        if not self._store.cluster_id:
+        if not self._store.state.cluster_id:
             raise NoLeader("this node is in no cluster yet; nothing was done")
         random_part = int.from_bytes(os.urandom(_RANDOM_BYTES), "big") or 1  # a token is never 0
-        token = cluster_digest(self._store.cluster_id) << _RANDOM_BITS | random_part
+        token = cluster_digest(self._store.state.cluster_id) << _RANDOM_BITS | random_part
         result = self._apply(OpenSession(ttl_ms, token, self._limits.max_sessions))
         if result.status is Status.ABORTED:
             detail = f"all sessions hold keys (--max-sessions is {self._limits.max_sessions})"
@@ -137,18 +137,18 @@ def is_http_session(session: bytes, cluster_id: str) -> bool:
 
 def require_sessions(store: Store, timeout_seconds: float) -> None:
     """Raise NodeError unless all members are known to support sessions."""
-    if not store.supports_sessions:
+    if not store.state.supports_sessions:
         # A node that has just started does not know what is committed until it has read.
         store.read(b"", Consistency.LINEARIZABLE, timeout_seconds)
-    if not store.supports_sessions:
+    if not store.state.supports_sessions:
         raise UpgradeInProgress
 
 
 def missing_session_error(session: SessionId, store: Store) -> Problem:
     """Return the error for a missing session: from another cluster, unknown or expired."""
-    if session.token >> _RANDOM_BITS != cluster_digest(store.cluster_id):
+    if session.token >> _RANDOM_BITS != cluster_digest(store.state.cluster_id):
         return Problem(404, "session_foreign", "the session belongs to another cluster")
-    if session.number >> BATCH_POSITION_BITS > store.applied_index:
+    if session.number >> BATCH_POSITION_BITS > store.state.applied_index:
         return Problem(404, "session_unknown", "there never was such a session")
     return Problem(410, "session_expired", "the session has ended; this request did nothing")
 

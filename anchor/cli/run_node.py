@@ -31,10 +31,11 @@ if TYPE_CHECKING:
 
     from anchor.api.http.origin_policy import OriginPolicy
     from anchor.api.net.tls_accept import TlsAcceptor
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
     from anchor.cli.parse.actions import RunNode
     from anchor.node import Node
     from anchor.node.node import Fatal
+    from anchor.node.store import Store
     from anchor.security.credentials import Credentials
     from anchor.settings import Settings
 
@@ -137,13 +138,14 @@ def _restart_when_space_is_free(settings: Settings, manager: ServiceManager) -> 
 
 def _node_starter(
     plan: RunNode, fatal: Fatal, credentials: Credentials | None, manager: ServiceManager
-) -> Callable[[], Store]:
+) -> Callable[[], ApiStore]:
     """Return the function that starts the node in the forked and monkey-patched worker."""
     settings = plan.settings
     launch = describe_launch(plan, sys.argv[0], os.environ)
     _read_admin_hash(settings)  # report an invalid file before forking
 
-    def start_node() -> Store:
+    def start_node() -> ApiStore:
+        from anchor.api.store import without_authorization
         from anchor.node import open_node
         from anchor.storage import DiskFullError
 
@@ -154,7 +156,9 @@ def _node_starter(
             raise
         if manager.is_enabled:
             _report_to_systemd(node, manager)
-        return node if credentials is None else _with_authorization(node, settings, credentials)
+        if credentials is None:
+            return without_authorization(node.store)
+        return _with_authorization(node.store, settings, credentials)
 
     return start_node
 
@@ -168,19 +172,22 @@ def _report_to_systemd(node: Node, manager: ServiceManager) -> None:
     gevent.spawn(sd_notify.notify_until_stopped, node, manager)
 
 
-def _with_authorization(node: Node, settings: Settings, credentials: Credentials) -> Store:
-    """Wrap the node in an authorizing store, and start the background tasks that it needs."""
+def _with_authorization(
+    node_store: Store, settings: Settings, credentials: Credentials
+) -> ApiStore:
+    """Wrap the store in authorization, and start the background tasks that it needs."""
     import gevent
 
     from anchor.api.auth.access_reconciler import AccessReconciler
-    from anchor.api.auth.authorized_store import with_authorization
     from anchor.api.auth.certificate_monitor import CertificateMonitor
+    from anchor.api.store import with_authorization
     from anchor.security.access_policy import Policy
 
     policy = Policy(settings.is_permissive)
-    monitor = CertificateMonitor(credentials, node.events)
-    store = with_authorization(node, policy, settings.request_timeout_ms / 1000, monitor)
-    reconciler = AccessReconciler(node, store.user_admin, lambda: _read_admin_hash(settings))
+    monitor = CertificateMonitor(credentials, node_store.admin.events)
+    store = with_authorization(node_store, policy, settings.request_timeout_ms / 1000, monitor)
+    assert store.authorizer is not None and store.user_admin is not None  # noqa: S101, PT018 - narrows the types
+    reconciler = AccessReconciler(node_store, store.user_admin, lambda: _read_admin_hash(settings))
     store.authorizer.on_unknown_token = reconciler.register_if_admin
     gevent.spawn(monitor.run)
     gevent.spawn(reconciler.run)

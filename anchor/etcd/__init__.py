@@ -8,7 +8,6 @@ one API is visible through all the others.
 =====================  =========================================================================
 ``service.py``         assembles the services into one object
 ``methods.py``         the table of RPC methods and their request types
-``store.py``           what the services need from a node
 ``context.py``         shared state: the store, the request timeout and response headers
 ``errors.py``          ``EtcdError`` and the status codes
 ``error_mapping.py``   maps node errors to etcd's codes and messages

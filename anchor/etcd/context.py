@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.store import ensure_revisions
+from anchor.node.store import ensure_revisions
 from anchor.replica.errors import NodeError
 from anchor.system.numeric_id import numeric_id
 
 if TYPE_CHECKING:
-    from anchor.etcd.store import Store
+    from anchor.node.store import Store
 
 
 class ServiceContext:
@@ -31,20 +31,20 @@ class ServiceContext:
         """Build a response header for this revision, or for the current one if it is 0."""
         store = self.store
         return pb.ResponseHeader(
-            cluster_id=numeric_id(store.cluster_id),
-            member_id=numeric_id(store.member_id),
-            revision=revision or store.revision,
-            raft_term=store.term,
+            cluster_id=numeric_id(store.state.cluster_id),
+            member_id=numeric_id(store.state.member_id),
+            revision=revision or store.state.revision,
+            raft_term=store.state.term,
         )
 
     def encode_header(self, revision: int = 0) -> bytes:
         """Like ``header``, but serialized as field 1, which is its place in every response."""
         store = self.store
-        key = revision or store.revision, store.term
+        key = revision or store.state.revision, store.state.term
         if key != self._encoded_header_key:
             header = self._template_header
-            if store.cluster_id != self._template_cluster_id:
-                self._template_cluster_id = store.cluster_id
+            if store.state.cluster_id != self._template_cluster_id:
+                self._template_cluster_id = store.state.cluster_id
                 header.CopyFrom(self.header())
             header.revision, header.raft_term = self._encoded_header_key = key
             self._encoded_header = self._template.SerializeToString()

@@ -6,7 +6,7 @@ etcd clients do so with ``hasleader: true`` in the metadata of any call (``WithR
 from __future__ import annotations
 
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from gevent import get_hub, getcurrent
 
@@ -16,20 +16,28 @@ from anchor.replica.errors import NodeError, NoLeader
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.etcd.store import Store
+    from anchor.node.state import NodeState
+    from anchor.node.watch.fan_out import WatchHub
 
 UNREACHABLE_REVISION = 2**64
 """A revision that is never reached. Its callbacks run only when the node cancels all watches."""
 
 
-def check_leader(store: Store) -> None:
+class LeaderSource(Protocol):
+    """The parts of a store that tell whether there is a leader. The gRPC server has no others."""
+
+    state: NodeState
+    watches: WatchHub
+
+
+def check_leader(store: LeaderSource) -> None:
     """Raise etcd's ``no leader`` error if this node knows no leader."""
-    if store.leader_id is None:
+    if store.state.leader_id is None:
         raise server_error(Code.UNAVAILABLE, "no leader")
 
 
 @contextmanager
-def require_leader(store: Store) -> Iterator[None]:
+def require_leader(store: LeaderSource) -> Iterator[None]:
     """Raise ``no leader`` once this node has had none for three election timeouts.
 
     The error is raised now, or later at whatever point this greenlet is blocked. This is for

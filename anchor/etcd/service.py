@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.etcd.services.auth import UserAdmin
-    from anchor.etcd.store import Store
+    from anchor.node.store import Store
 
 
 _LOGIN_METHODS = [METHODS[f"/etcdserverpb.Auth/{name}"] for name in ("Authenticate", "AuthStatus")]

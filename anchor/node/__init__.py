@@ -7,8 +7,8 @@ The caller's duties, in order
 2. Call ``open_node(settings, fatal, version)``, which opens the data directory, binds the peer port
    and starts the node. A permanent failure raises a ``StorageError`` or ``TransportError`` whose
    text is meant for the operator.
-3. Serve clients with ``submit``, or with the blocking calls (``read``, ``write``, ``keys``, those
-   of ``membership`` and so on), which wait at most for their timeout and raise :class:`NodeError`.
+3. Serve clients through the node's ``store``: with ``submit``, or with the blocking calls, which
+   wait at most for their timeout and raise :class:`NodeError`.
 4. Call ``stop(grace_seconds)``. If the node has called ``fatal(message)``, it has already stopped
    participating: log the message and exit.
 
@@ -18,6 +18,7 @@ The files
 ===================  ===============================================================================
 ``startup.py``       builds a node from its settings; ``dependencies.py`` lists what it needs
 ``node.py``          wires the components together and runs their background tasks
+``store.py``         the parts that the APIs use; ``state.py`` is the read-only one
 ``work_loop.py``     drives the replica, and knows whether the node is serving
 ``read_guard.py``    stops the node when a read finds the state unreadable
 ``peer_handler.py``  dispatches the messages of other nodes

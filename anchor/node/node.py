@@ -63,12 +63,14 @@ from anchor.node.monitoring.stats import NodeStats
 from anchor.node.monitoring.status import build_status
 from anchor.node.monitoring.timeout_advice import TimeoutAdvisor
 from anchor.node.monitoring.view import NodeView
-from anchor.node.reads.queries import Queries
-from anchor.node.reads.sessions import sessions_from
+from anchor.node.reads.queries import Reads
+from anchor.node.requests.blocking import BlockingCalls
 from anchor.node.requests.forwarding import Forwarding
 from anchor.node.requests.pipeline import RequestPipeline
 from anchor.node.snapshots.sending import SnapshotSender
 from anchor.node.snapshots.snapshots import SnapshotManager
+from anchor.node.state import NodeState
+from anchor.node.store import Admin, Store
 from anchor.node.sync import Timer, Waiter
 from anchor.node.watch.fan_out import WatchHub
 from anchor.node.watch.leader_loss import LeaderLossGuard
@@ -76,18 +78,14 @@ from anchor.node.work_loop import WorkLoop
 from anchor.raft import InstallSnapshot, InvalidMessage
 from anchor.replica.batch_policy import ImmediatePolicy
 from anchor.replica.errors import NodeError, Stopping
-from anchor.replica.leader_clock import SESSIONS_PROTOCOL
 from anchor.replica.replica import Replica
-from anchor.settings import COMPACTION_PERMISSION_PROTOCOL, HISTORY_PROTOCOL
 from anchor.storage import StorageError
 from anchor.system import aligned_timers, allocator
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
-    from anchor.fsm import Expiry
     from anchor.node.dependencies import NodeDependencies
-    from anchor.node.requests.request import OnDone, Request
     from anchor.node.witness.service import WitnessService
     from anchor.raft import Configuration, Entry, Message, Ready, WitnessRequest
     from anchor.replica.writes import Batch
@@ -110,8 +108,8 @@ class Fatal(Protocol):
         """Log the message and exit with the status."""
 
 
-class Node(Queries):
-    """One running member of a cluster. Clients' reads and writes enter through ``submit``."""
+class Node:
+    """One running member of a cluster. The APIs use it through its ``store``."""
 
     def __init__(self, deps: NodeDependencies, fatal: Fatal) -> None:  # noqa: PLR0915 - only wiring
         self._deps, self._fatal = deps, fatal
@@ -147,7 +145,7 @@ class Node(Queries):
             load=DirectoryLoad(deps.directory),
         )
         loop = WorkLoop(self.replica, signal, deps.tick_seconds, self._after_work, self._on_fatal)
-        super().__init__(loop, deps)
+        self.loop, self._machine = loop, deps.machine
         self._wan_pipelining = WanPipelining(self.replica, deps.transport, policies)
         self.forwarding = Forwarding(
             self.replica, deps.transport, lambda: self.space.needs_cleanup, shared_rounds.add
@@ -171,9 +169,8 @@ class Node(Queries):
         )
         self.snapshots.before_taking = deps.machine.flush
         self.watches = WatchHub(deps.machine)
-        self.load_meter = create_meter(self.inspection, self.watches)
-        self.access_records = deps.machine
-        self.access_change_callbacks: list[Callable[[], None]] = []
+        load_meter = create_meter(self.inspection, self.watches)
+        self.state = NodeState(loop, deps, self.membership)
         self._access_version = deps.machine.access_version
         self._leader_loss = LeaderLossGuard(self.watches, deps.raft, deps.election_timeout_seconds)
         self.apply_stall = ApplyStall(
@@ -186,9 +183,8 @@ class Node(Queries):
             self.membership.leader_transfer,
             partial(gevent.spawn, loop.guard),
         )
-        self.space, self.defragment = self._disk_space.space, self._disk_space.defragment
-        self.measure_usage = UsageMeter(loop, deps, self.space, self.read).measure
-        self.inspection.register("bench", lambda _: room(self.space, self, deps.history))
+        self.space = self._disk_space.space
+        self.inspection.register("bench", lambda _: room(self.space, self.store, deps.history))
         deps.receptions.run_exclusive = self.snapshots.run_exclusive
         self._snapshot_sender = SnapshotSender(
             deps.transport, self.snapshots, self, deps.snapshot_rate
@@ -202,7 +198,7 @@ class Node(Queries):
             deps.events,
             deps.election_timeout_seconds,
         )
-        self._pipeline = RequestPipeline(
+        pipeline = RequestPipeline(
             loop,
             deps,
             space=self.space,
@@ -211,14 +207,23 @@ class Node(Queries):
             renewals=self.forwarding.renewals,
             metrics=self.stats.requests,
         )
-        # The store's local lookups are those of the state machine.
-        machine, guarded = deps.machine, loop.read_guard.wrap
-        self.can_read, self.get_as_of = machine.can_read, guarded(machine.get_as_of)
-        self.last_deletion = guarded(machine.last_deletion)
-        self.replaced_at = guarded(machine.replaced_at)
-        self.session, self.sessions = machine.session, machine.sessions
-        self.sessions_from = partial(sessions_from, machine)
-        self.election_timeout_seconds = deps.election_timeout_seconds
+        read = BlockingCalls(pipeline.submit).read
+        self.reads = Reads(loop, deps, read)
+        admin = Admin(
+            membership=self.membership,
+            change_witness=self.change_witness,
+            defragment=self._disk_space.defragment,
+            stop=self.stop,
+            status=self.status,
+            health=self.health,
+            members_out_of_space=self.members_out_of_space,
+            metrics=self.metrics,
+            events=self.events,
+            inspection=self.inspection,
+            load_meter=load_meter,
+            measure_usage=UsageMeter(loop, deps, self.space, read).measure,
+        )
+        self.store: Store = Store(pipeline.submit, self.reads, self.watches, admin, self.state)
         self.timeout_advisor = TimeoutAdvisor(
             deps.raft,
             deps.transport,
@@ -242,7 +247,7 @@ class Node(Queries):
         self._view = NodeView(
             self.raft,
             self.replica,
-            machine,
+            deps.machine,
             deps.directory.log,
             deps.transport,
             self.events,
@@ -258,15 +263,11 @@ class Node(Queries):
             self.witness_status,
         )
 
-    def submit(self, request: Request, on_done: OnDone) -> None:
-        """Start a client request: see :mod:`anchor.node.requests`."""
-        self._pipeline.submit(request, on_done)
-
     # ----------------------------------------------------------------- for continuous backup
 
     def _catch_up_now(self) -> bool:
         """Wait as for a linearizable read, which is not counted as a client's."""
-        barrier = Waiter(time.monotonic() + 2 * self.election_timeout_seconds)
+        barrier = Waiter(time.monotonic() + 2 * self.state.election_timeout_seconds)
         self.replica.read(barrier, lease=False)
         self.loop.wake()
         try:
@@ -334,8 +335,8 @@ class Node(Queries):
             membership.join_and_monitor,
             membership.addresses.run,
             stale_check.run,
-            self._maintain_counts,
-            self._trim_caches,
+            self.reads.maintain_counts,
+            self.reads.trim_caches,
             self.backup_scheduler.run,
             self._archiver.run,
             allocator.trim_periodically,
@@ -370,7 +371,7 @@ class Node(Queries):
             self._witness.stop()
         self._snapshot_sender.stop()
         self._transport.stop(0.3)
-        self._close_readers(timeout_seconds=0.5)
+        self.reads.close(timeout_seconds=0.5)
         with suppress(gevent.Timeout), gevent.Timeout(1):
             self._deps.receptions.discard()
         if self.snapshots.stop(timeout_seconds=2.0) and self._log_syncer.stop(timeout_seconds=1.0):
@@ -402,7 +403,7 @@ class Node(Queries):
         """Publish what was applied: first new permissions, then watch events."""
         if self._machine.access_version != self._access_version:
             self._access_version = self._machine.access_version
-            for callback in self.access_change_callbacks:
+            for callback in self.state.access_change_callbacks:
                 callback()
         if self._machine.revision != self.watches.revision:
             self.watches.changed()
@@ -464,65 +465,7 @@ class Node(Queries):
             if time.monotonic() >= again_at and self.snapshots.scrub():
                 again_at = time.monotonic() + SCRUB_PAUSE_SECONDS
 
-    # ----------------------------------------------------------------- state
-
-    @property
-    def applied_index(self) -> int:
-        """The index of the last applied log entry."""
-        return self._machine.applied_index
-
-    @property
-    def session_count(self) -> int:
-        return self._machine.session_count
-
-    @property
-    def supports_sessions(self) -> bool:
-        """Whether all members support sessions, idempotency keys and conditions."""
-        return self.raft.cluster_supports(SESSIONS_PROTOCOL)
-
-    @property
-    def supports_history(self) -> bool:
-        """Whether all members support revisions, transactions and history."""
-        return self.raft.cluster_supports(HISTORY_PROTOCOL)
-
-    @property
-    def supports_compaction_permission(self) -> bool:
-        """Whether all members can read a user that has the compaction permission."""
-        return self.raft.cluster_supports(COMPACTION_PERMISSION_PROTOCOL)
-
-    @property
-    def revision(self) -> int:
-        """The revision of the last applied change; 0 until revisions are enabled."""
-        return self._machine.revision
-
-    @property
-    def compacted(self) -> int:
-        """The oldest revision that can be read."""
-        return self._machine.compacted
-
-    def seconds_left(self, expiry: Expiry) -> float:
-        """Estimate the seconds until a key with this expiry is deleted, unless it is renewed."""
-        expires_at_ms = self._machine.expires_at_ms(expiry) or 0
-        return max(0.0, expires_at_ms - self.replica.clock.estimated_ms()) / 1000
-
-    @property
-    def cluster_id(self) -> str:
-        """Empty until this node is in a cluster."""
-        return self.membership.cluster_id
-
-    @property
-    def member_id(self) -> str:
-        """This node's id."""
-        return self.raft.id
-
-    @property
-    def leader_id(self) -> str | None:
-        """The leader known to this node."""
-        return self.raft.leader_id
-
-    @property
-    def term(self) -> int:
-        return self.raft.term
+    # ----------------------------------------------------------------- monitoring
 
     def status(self) -> dict[str, object]:
         """A JSON-ready object: see :mod:`anchor.node.monitoring.status`."""

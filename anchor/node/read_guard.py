@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, ParamSpec, TypeVar
+from typing import TYPE_CHECKING
 
 from anchor.fsm import FsmError
 from anchor.replica.errors import Stopping
@@ -10,9 +10,6 @@ from anchor.storage import StorageError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 
 class ReadGuard:
@@ -37,12 +34,3 @@ class ReadGuard:
             return None
         self._stop(error)
         return Stopping("the node is stopping; nothing was read")
-
-    def wrap(self, read: Callable[_P, _T]) -> Callable[_P, _T]:
-        """Return a function that calls ``read`` in this block."""
-
-        def guarded(*arguments: _P.args, **options: _P.kwargs) -> _T:
-            with self:
-                return read(*arguments, **options)
-
-        return guarded

@@ -122,9 +122,11 @@ class FakeEntries:
 
 
 class FakeStore:
-    """An ``anchor.api.store.Store`` for a single-node cluster. ``calls`` records its calls."""
+    """An ``ApiStore`` of one node, and each of its parts. ``calls`` records its calls."""
 
     def __init__(self) -> None:
+        self.reads = self.admin = self.state = self.membership = self
+        self.authorizer = self.user_admin = self.submit_as = None
         self.records = DictStore()
         self.machine = StateMachine(self.records)
         self.clock_ms = 1_000_000
@@ -146,7 +148,6 @@ class FakeStore:
         self.stopped = False
         self.open_backups = 0
         self.wrong_cluster: str | None = None
-        self.membership = self
         self.events = Events()
         self.checks: list[Check] = []
         self.inspection = Inspection(

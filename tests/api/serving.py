@@ -32,7 +32,7 @@ from tests.waiting import eventually
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
 
 ROOT = Path(__file__).parents[2]
 SLEEPS = "the store sleeps"
@@ -218,7 +218,7 @@ def is_running(pid: int) -> bool:
         return False
 
 
-def _start_node() -> Store:
+def _start_node() -> ApiStore:
     import gevent  # noqa: PLC0415 - only in the worker, after the fork
 
     from anchor.api.server import application as server  # noqa: PLC0415

@@ -5,14 +5,14 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from anchor.api.auth.authorized_store import with_authorization
+from anchor.api.store import with_authorization
 from anchor.fsm import SetAccess, encode_command
 from anchor.security.access_policy import Policy
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import USER, Token, User, hash_token, token_record_name
 
 if TYPE_CHECKING:
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
     from tests.api.fakes import FakeStore
 
 
@@ -33,7 +33,7 @@ def delete_user(store: FakeStore, key: bytes) -> None:
     set_access(store, (USER + key.removeprefix(b"expel-"), b""))
 
 
-def with_test_users(store: FakeStore) -> Store:
+def with_test_users(store: FakeStore) -> ApiStore:
     """Wrap the store in authorization if ``TEST_USERS`` is set."""
     if "TEST_USERS" not in os.environ:
         return store

@@ -25,4 +25,4 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
 @pytest.fixture(scope="module")
 def service(node: Node) -> EtcdService:
     """Return the etcd service of that node."""
-    return EtcdService(node, TIMEOUT_SECONDS)
+    return EtcdService(node.store, TIMEOUT_SECONDS)

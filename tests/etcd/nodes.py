@@ -43,14 +43,14 @@ def _is_leader(node: Node) -> bool:
         node.membership.leader()
     except NodeError:
         return False
-    return bool(node.cluster_id)
+    return bool(node.state.cluster_id)
 
 
 class BufferingService(EtcdService):
     """Returns KV responses as whole messages. The ``streamed_`` variants do not."""
 
     def __init__(self, node: Node) -> None:
-        super().__init__(node, TIMEOUT_SECONDS)
+        super().__init__(node.store, TIMEOUT_SECONDS)
         self.streamed_range, self.streamed_txn, delete = self.range, self.txn, self.delete_range
         self.range = lambda request: materialize(pb.RangeResponse, self.streamed_range(request))
         self.txn = lambda request: materialize(pb.TxnResponse, self.streamed_txn(request))

@@ -58,7 +58,7 @@ def service(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[BufferingSe
     monkeypatch.setattr(SPARE_BYTES, "limit", 200_000)
     monkeypatch.setattr(context, "STALL_SECONDS", 0.0)
     yield service
-    node.read_caches((b"", None)).close()
+    node.reads.read_caches((b"", None)).close()
     assert (SCAN_SLOTS.used, CACHE_BYTES.used, SPARE_BYTES.used) == (0, 0, 0)
 
 
@@ -320,7 +320,7 @@ def test_a_compaction_ends_only_a_suspended_response(service: BufferingService, 
     suspended.context.reclaim()
     for _ in range(10):  # This is more than the state machine keeps in memory.
         service.put(pb.PutRequest(key=b"a", value=bytes(1 << 20)))
-    service.compact(pb.CompactionRequest(revision=node.revision))
+    service.compact(pb.CompactionRequest(revision=node.state.revision))
     healthy.context.reclaim()
     assert list(pb.RangeResponse.FromString(b"".join(messages[0].chunks)).kvs) == everything
     with pytest.raises(EtcdError) as error:
@@ -332,7 +332,7 @@ def test_a_compaction_ends_only_a_suspended_response(service: BufferingService, 
 def _compact_all(service: BufferingService, node: Node) -> None:
     for _ in range(10):  # This is more than the state machine keeps in memory.
         service.put(pb.PutRequest(key=b"other", value=bytes(1 << 20)))
-    service.compact(pb.CompactionRequest(revision=node.revision))
+    service.compact(pb.CompactionRequest(revision=node.state.revision))
 
 
 def test_a_get_that_waits_through_a_compaction_returns_the_newest_value(
@@ -375,7 +375,7 @@ def test_the_only_get_of_a_native_transaction_is_charged(
     """No later operation reaches a checkpoint for it."""
     revision = service.put(pb.PutRequest(key=b"a", value=bytes(100_000))).header.revision
     with closing(context.ReadContext()) as reading:
-        get_result(node, b"a", revision, reading)
+        get_result(node.store, b"a", revision, reading)
         assert CACHE_BYTES.used >= 100_000
 
 

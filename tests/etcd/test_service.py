@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def test_service_implements_every_method(node: Node) -> None:
-    service: Service = EtcdService(node)
+    service: Service = EtcdService(node.store)
     assert all(callable(getattr(service, call.name)) for call in METHODS.values())
 
 

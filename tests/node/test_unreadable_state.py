@@ -15,24 +15,22 @@ from anchor.replica.errors import Stopping
 from anchor.storage import StorageError
 
 
-def fail_with(error):
-    raise error
-
-
 @pytest.mark.parametrize("error", [StorageError("failed disk"), MalformedStateError("bad record")])
 def test_an_unreadable_state_stops_the_node(error):
     fatal = []
     replica = SimpleNamespace(raft=SimpleNamespace(options=Options(), log=None))
     loop = WorkLoop(replica, Signal(), 0.02, lambda: None, lambda *cause: fatal.append(cause))
-    with pytest.raises(Stopping, match="nothing was read"):
-        loop.read_guard.wrap(fail_with)(error)
+    with pytest.raises(Stopping, match="nothing was read"), loop.read_guard:
+        raise error
     assert fatal == [(str(error), 1)]
 
 
 def test_results_and_other_errors_reach_the_caller():
     causes = []
     guard = ReadGuard(causes.append)
-    assert guard.wrap(bytes.upper)(b"value") == b"VALUE"
-    with pytest.raises(KeyError):
-        guard.wrap(fail_with)(KeyError("key"))
+    with guard:
+        value = b"value".upper()
+    assert value == b"VALUE"
+    with pytest.raises(KeyError), guard:
+        raise KeyError("key")
     assert causes == []

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
+    from anchor.node.store import Store
 
 
 def download_backup(
@@ -31,7 +31,7 @@ def download_backup(
 ) -> None:
     """Start a backup and stream it. For HEAD, send only the headers."""
     consistency = request_consistency(req)
-    stream = store.backup(consistency, limits.request_timeout)
+    stream = store.reads.backup(consistency, limits.request_timeout)
     header = stream.header
     name = f"anchor-{header.cluster_id[:8]}-{header.last_included_index}.backup"
     resp.content_type = "application/octet-stream"
@@ -39,8 +39,8 @@ def download_backup(
     resp.set_header("Content-Disposition", f'attachment; filename="{name}"')
     resp.set_header("X-Consistency", consistency.value)
     resp.set_header("X-Applied-Index", str(header.last_included_index))
-    resp.set_header("X-Raft-Leader", store.leader_id or "")
-    resp.set_header("X-Raft-Term", str(store.term))
+    resp.set_header("X-Raft-Leader", store.state.leader_id or "")
+    resp.set_header("X-Raft-Term", str(store.state.term))
     resp.stream = stream
     if req.method == "HEAD":
         stream.close()
@@ -49,6 +49,6 @@ def download_backup(
 
 def confirm_location(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
     """Have all members accept a location that has lost its earlier backups."""
-    reports = store.inspection.collect("confirm backup location")
+    reports = store.admin.inspection.collect("confirm backup location")
     confirmed = [each.member_id for each in reports if (each.document or {}).get("confirmed")]
     send(json_response({"confirmed": confirmed, "missing": missing_members(reports)}), resp)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
+    from anchor.node.store import Store
 
 
 def compact(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
@@ -34,10 +34,10 @@ def compact(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Resp
         raise bad_request('the field "revision" is not a positive integer')
     timeout = limits.request_timeout
     require_revisions(store, timeout)
-    if revision > store.revision:
+    if revision > store.state.revision:
         # This node may be behind. An empty compaction makes it catch up.
         store.write(encode_command(Compact()), None, timeout)
-    if revision > store.revision:
-        raise FutureRevision(f"the newest revision is {store.revision}")
+    if revision > store.state.revision:
+        raise FutureRevision(f"the newest revision is {store.state.revision}")
     store.write(encode_command(Compact(revision)), None, timeout)
-    send(json_response({"oldest_revision": store.compacted}), resp)
+    send(json_response({"oldest_revision": store.state.compacted}), resp)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
+    from anchor.node.store import Store
 
 _TEXT_HEADERS = b"Content-Type: text/plain; charset=utf-8\r\nCache-Control: no-store\r\n"
 
@@ -88,7 +88,7 @@ def etcd_health(store: Store, limits: Limits, req: falcon.Request, resp: falcon.
         excluded=req.get_param_as_list("exclude") or (),
     )
     if not reason and not serializable:
-        checks = _without_excluded(store.health(), req)
+        checks = _without_excluded(store.admin.health(), req)
         # The read has just shown that the node has caught up.
         failed = [each for each in checks if not each.passed and each.name != "caught_up"]
         reason = "; ".join(check.reason for check in failed)
@@ -111,4 +111,4 @@ def get_version(_req: falcon.Request, resp: falcon.Response) -> None:
 
 def get_status(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
     """Return this node's status."""
-    send(json_response(store.status()), resp)
+    send(json_response(store.admin.status()), resp)

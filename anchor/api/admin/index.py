@@ -10,7 +10,7 @@ from anchor.settings import VERSION
 if TYPE_CHECKING:
     import falcon
 
-    from anchor.api.store import Store
+    from anchor.node.store import Store
 
 _HEADERS = b"Content-Type: text/plain; charset=utf-8\r\nCache-Control: no-store\r\n"
 _TEXT = """\
@@ -32,7 +32,7 @@ This is anchor {version}, a key-value store. {leader}
 
 def describe_api(store: Store, req: falcon.Request, resp: falcon.Response) -> None:
     """Return the overview, with the current leader."""
-    leader = store.leader_id
+    leader = store.state.leader_id
     text = _TEXT.format(
         version=VERSION,
         leader=f"{leader} leads its cluster." if leader else "Its cluster has no leader now.",

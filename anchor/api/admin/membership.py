@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
+    from anchor.node.store import Store
 
 _MEMBER_FIELDS = {"id": str, "addr": str, "http_addr": str, "voter": bool}
 _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
@@ -29,7 +29,7 @@ def add_member(store: Store, limits: Limits, req: falcon.Request, resp: falcon.R
     """Add a node to the cluster."""
     member = _parse_member(parse_object(read_json_body(req, limits.max_json_bytes), _MEMBER_FIELDS))
     addresses = member.address, member.http_address
-    store.membership.add_member(
+    store.admin.membership.add_member(
         member.id, *addresses, voter=member.voter, timeout_seconds=limits.membership_timeout
     )
     send(ok(), resp)
@@ -38,13 +38,13 @@ def add_member(store: Store, limits: Limits, req: falcon.Request, resp: falcon.R
 def remove_member(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
     """Remove a member from the cluster."""
     fields = parse_object(read_json_body(req, limits.max_json_bytes), {"id": str})
-    store.membership.remove_member(_parse_member_id(fields), limits.membership_timeout)
+    store.admin.membership.remove_member(_parse_member_id(fields), limits.membership_timeout)
     send(ok(), resp)
 
 
 def list_members(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
     """Return the members that this node knows."""
-    send(json_response(store.membership.members()), resp)
+    send(json_response(store.admin.membership.members()), resp)
 
 
 def replace_members(
@@ -57,7 +57,7 @@ def replace_members(
     fields = check_object(parsed, {"members": list, "force": bool}, "the body")
     members, force = fields.get("members"), bool(fields.get("force"))
     targets = _parse_members(members if isinstance(members, list) else [])
-    store.membership.replace_members(
+    store.admin.membership.replace_members(
         targets, force=force, timeout_seconds=limits.membership_timeout
     )
     send(ok(), resp)
@@ -68,15 +68,15 @@ def promote(
 ) -> None:
     """Make a learner a voter. The body is empty or ``{}``."""
     parse_object(read_json_body(req, limits.max_json_bytes) or b"{}", {})
-    store.membership.promote(_parse_member_id({"id": member_id}), limits.membership_timeout)
+    store.admin.membership.promote(_parse_member_id({"id": member_id}), limits.membership_timeout)
     send(ok(), resp)
 
 
 def get_leader(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
     """Describe the leader; raises NodeError if there is none or this is the wrong cluster."""
-    if reason := store.status().get("wrong_cluster"):
+    if reason := store.admin.status().get("wrong_cluster"):
         raise WrongCluster(str(reason))
-    send(json_response(store.membership.leader()), resp)
+    send(json_response(store.admin.membership.leader()), resp)
 
 
 def transfer_leadership(
@@ -85,8 +85,8 @@ def transfer_leadership(
     """Transfer leadership and return the new leader."""
     fields = parse_object(read_json_body(req, limits.max_json_bytes) or b"{}", {"id": str})
     member_id = _parse_member_id(fields) if fields else ""
-    store.membership.transfer_leadership(member_id, limits.membership_timeout)
-    send(json_response(store.membership.leader()), resp)
+    store.admin.membership.transfer_leadership(member_id, limits.membership_timeout)
+    send(json_response(store.admin.membership.leader()), resp)
 
 
 def _parse_members(items: list[object]) -> list[TargetMember]:

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 
     from anchor.api.net.request_counters import RequestCounters
     from anchor.api.net.subscribers import Subscribers
-    from anchor.api.store import Store
     from anchor.node.monitoring.metrics import Family
+    from anchor.node.store import Store
 
 
 class MetricsHandler:
@@ -57,7 +57,7 @@ class MetricsHandler:
 
     def collect(self) -> Iterator[Metric]:
         """Return the current value of every metric."""
-        node, grpc_server = self._store.metrics(), self._counters.grpc_server
+        node, grpc_server = self._store.admin.metrics(), self._counters.grpc_server
         grpc = () if grpc_server is None else grpc_families(grpc_server)
         return map(_to_prometheus, [*node, *self._http_metrics(), *aliased_families(node), *grpc])
 

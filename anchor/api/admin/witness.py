@@ -14,20 +14,20 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
+    from anchor.node.store import Store
 
 REPORT_SECONDS = 3.5  # for a member's view, which includes a test write
 
 
 def get_witness(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
     """Return every member's view, because one may reach the witness and another not."""
-    reports = store.inspection.collect("status", {"check_witness": True}, REPORT_SECONDS)
+    reports = store.admin.inspection.collect("status", {"check_witness": True}, REPORT_SECONDS)
     members = [
         {"id": report.member_id, "witness": report.document.get("witness")}
         for report in reports
         if report.document is not None
     ]
-    own = store.status().get("witness")
+    own = store.admin.status().get("witness")
     document = {"witness": own, "members": members, "missing": missing_members(reports)}
     send(json_response(document), resp)
 
@@ -70,4 +70,4 @@ def _change(
     store: Store, limits: Limits, action: WitnessAction, location: str = "", force: object = None
 ) -> None:
     seconds = limits.membership_timeout
-    store.change_witness(action, location, force=bool(force), timeout_seconds=seconds)
+    store.admin.change_witness(action, location, force=bool(force), timeout_seconds=seconds)

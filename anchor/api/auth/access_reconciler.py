@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.auth.user_admin import UserAdmin
-    from anchor.api.store import Store
+    from anchor.node.store import Store
     from anchor.security.users import Accounts
 
 _log = logging.getLogger("anchor.api")
@@ -71,10 +71,10 @@ class AccessReconciler:
     def poll(self) -> None:
         """Write any missing records. After a NodeError, the next poll tries again."""
         access = self._user_admin.access
-        if self._store.leader_id is None:
+        if self._store.state.leader_id is None:
             return
         if self._was_permissive is None:  # if this was the last permissive node, log it below
-            self._was_permissive = access.accounts.permissive_nodes == {self._store.member_id}
+            self._was_permissive = access.accounts.permissive_nodes == {self._store.state.member_id}
             self._was_permissive &= not self._policy.is_permissive
         try:
             if self._missing_records(access.accounts):
@@ -91,7 +91,7 @@ class AccessReconciler:
         if not has_admin(self._user_admin.latest_accounts()):
             self._polls_without_admin += 1
             if self._polls_without_admin == _POLLS_BEFORE_WARNING:
-                self._store.events.emit("node", _NO_ADMINISTRATOR, logging.WARNING)
+                self._store.admin.events.emit("node", _NO_ADMINISTRATOR, logging.WARNING)
 
     def _log_enforcement(self, permissive_nodes: list[str]) -> None:
         """Log whether authorization is enforced, whenever that changes. Runs on every node."""
@@ -102,9 +102,9 @@ class AccessReconciler:
             run_or_runs = "runs" if len(permissive_nodes) == 1 else "run"
             nodes = f"{', '.join(permissive_nodes)} {run_or_runs} permissive"
             message = f"clients without a token have full access on every node: {nodes}"
-            self._store.events.emit("node", message, logging.WARNING)
+            self._store.admin.events.emit("node", message, logging.WARNING)
         else:
-            self._store.events.emit(
+            self._store.admin.events.emit(
                 "node", "authorization is now enforced: no member is permissive"
             )
 
@@ -122,11 +122,11 @@ class AccessReconciler:
     def _missing_records(self, accounts: Accounts) -> dict[bytes, bytes]:
         store, policy = self._store, self._policy
         members = member_ids(store)
-        if store.member_id not in members:
+        if store.state.member_id not in members:
             return {}
         changes = {OPEN + name.encode(): b"" for name in accounts.permissive_nodes - members}
-        if policy.is_permissive is not (store.member_id in accounts.permissive_nodes):
-            changes[OPEN + store.member_id.encode()] = b"{}" if policy.is_permissive else b""
+        if policy.is_permissive is not (store.state.member_id in accounts.permissive_nodes):
+            changes[OPEN + store.state.member_id.encode()] = b"{}" if policy.is_permissive else b""
         if accounts.logins.keys and time.time() > accounts.logins.since + LOGIN_SECONDS:
             changes |= accounts.with_login_key()
         token_hash = self._admin_hash()

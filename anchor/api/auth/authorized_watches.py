@@ -16,11 +16,13 @@ from anchor.security.permissions import single_key_range
 
 if TYPE_CHECKING:
     from anchor.api.auth.authorizer import Authorizer
-    from anchor.api.store import Store
     from anchor.fsm import Change, KeyRange, RevokedChanges
-    from anchor.node.watch.fan_out import Subscriber, WatchFormat, WatchScope
+    from anchor.node.store import Store
+    from anchor.node.watch.fan_out import Subscriber, WatchFormat, WatchHub, WatchScope
     from anchor.replica.errors import NodeError
     from anchor.security.access_policy import Caller
+else:
+    WatchHub = object  # Nothing is inherited, so a method without a wrapper cannot be called.
 
 
 class _Delegate:
@@ -36,8 +38,8 @@ def delegate(target: str) -> Any:  # noqa: ANN401 - the type of the wrapped attr
     return _Delegate(target)
 
 
-class AuthorizedWatches:
-    """An :class:`anchor.etcd.store.Watches` that enforces the current caller's permissions."""
+class AuthorizedWatches(WatchHub):
+    """The part ``watches`` of a store that enforces the current caller's permissions."""
 
     checks_permissions = True
 
@@ -57,7 +59,7 @@ class AuthorizedWatches:
         self._watches = store.watches
         self._authorizer = authorizer
         self._callers: dict[Subscriber, tuple[Caller, WatchScope, WatchFormat]] = {}
-        store.access_change_callbacks.append(self._reauthorize)
+        store.state.access_change_callbacks.append(self._reauthorize)
 
     def subscribe(
         self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, revision: int

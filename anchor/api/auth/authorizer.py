@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.api.net.grpc_socket import GrpcSocket
-    from anchor.api.store import Store
     from anchor.fsm import KeyRange
+    from anchor.node.store import Store
 
 
 # Bound once, because on the hot path the attribute lookup costs as much as the call.
@@ -74,7 +74,7 @@ class Authorizer:
         self.access = access
         self.records = access.records
         self.get_caller = _get_caller
-        self.audit = AuditLog(store.events)
+        self.audit = AuditLog(store.admin.events)
         self._timeout = timeout_seconds
         self._no_token_warner = PermissiveModeWarner("sends no token")
         # Called with the hash of an unknown token, which may be a new administrator token.

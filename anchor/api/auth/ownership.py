@@ -48,9 +48,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from anchor.api.auth.authorizer import Authorizer
-    from anchor.api.store import Store as Node
     from anchor.fsm import Command, KeyRange, Operation, SessionInfo
     from anchor.node.reads.sessions import ListedSession
+    from anchor.node.store import Store
     from anchor.security.access_policy import Caller
     from anchor.security.permissions import Permissions
 
@@ -62,7 +62,7 @@ _MAX_CACHED_OWNERS = 10_000
 class SessionOwnership:
     """Caches session owners, and creates a ``RequestCheck`` for each request."""
 
-    def __init__(self, store: Node, authorizer: Authorizer) -> None:
+    def __init__(self, store: Store, authorizer: Authorizer) -> None:
         self._store = store
         self._authorizer = authorizer
         self._owner_cache: dict[bytes, str] = {}  # owner by full session id; neither ever changes
@@ -113,7 +113,7 @@ class RequestCheck:
     ``resolved_locally`` is True if a session number was resolved to a full id without catching up.
     """
 
-    def __init__(self, store: Node, authorizer: Authorizer, owner_cache: dict[bytes, str]) -> None:
+    def __init__(self, store: Store, authorizer: Authorizer, owner_cache: dict[bytes, str]) -> None:
         self._store = store
         self._authorizer = authorizer
         self._owner_cache = owner_cache
@@ -215,7 +215,7 @@ class RequestCheck:
         """Raise NodeError if the current caller may not use this session."""
         if known.owner == current_caller.get().name.encode():
             return
-        if known.owner or (by_number and is_http_session(known.id, self._store.cluster_id)):
+        if known.owner or (by_number and is_http_session(known.id, self._store.state.cluster_id)):
             self._authorizer.check(_is_admin, "to use a session that is not its own")
         elif closes or by_number:
             self._authorizer.check(
@@ -226,7 +226,7 @@ class RequestCheck:
     def _has_keys_only_in(self, session: bytes, key_ranges: tuple[KeyRange, ...]) -> bool:
         """Return whether the ranges contain all keys of a session. Takes one seek per range."""
         start = b""
-        while (key := self._store.first_key_of_session(session, start)) is not None:
+        while (key := self._store.reads.first_key_of_session(session, start)) is not None:
             around = next((each for each in key_ranges if contains_key((each,), key)), None)
             if around is None:
                 return False
@@ -254,9 +254,9 @@ def failed_on_missing_session(result: object) -> bool:
     return isinstance(result, SessionResult) and result.status is Status.NO_SESSION
 
 
-def _find_session(store: Node, session: bytes) -> SessionInfo | None:
+def _find_session(store: Store, session: bytes) -> SessionInfo | None:
     """Look up a session in local state, by its number alone if the token is the wildcard."""
-    known = store.session(int.from_bytes(session[:_NUMBER_BYTES], "big"))
+    known = store.state.session(int.from_bytes(session[:_NUMBER_BYTES], "big"))
     if known is None or session in {known.id, known.id[:_NUMBER_BYTES] + _ANY_TOKEN}:
         return known
     return None

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.auth.audit import AuditLog
-    from anchor.api.store import Store
+    from anchor.node.store import Store
     from anchor.security.access_policy import AccessPolicy
     from anchor.security.users import Accounts
 
@@ -77,7 +77,7 @@ class UserAdmin:
             changes = compute(accounts)
             if not changes:
                 return
-            is_supported = self._store.supports_compaction_permission
+            is_supported = self._store.state.supports_compaction_permission
             if not is_supported and accounts.changed(changes).grants_compaction:
                 raise UpgradeInProgress  # an older member would deny this user everything
             command = encode_command(SetAccess(accounts.version, tuple(changes.items())))
@@ -147,6 +147,6 @@ def has_admin(accounts: Accounts) -> bool:
 
 def member_ids(store: Store) -> frozenset[str]:
     """Return the ids of all members according to local state."""
-    members = store.membership.members()["members"]
+    members = store.admin.membership.members()["members"]
     assert isinstance(members, list)  # noqa: S101 - narrows the type
     return frozenset(str(member["id"]) for member in members)

@@ -11,7 +11,6 @@ import math
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
-from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.http.body import parse_object
 from anchor.api.http.key_json import bytes_field
 from anchor.api.http.responses import Problem, bad_request, json_response, send
@@ -28,7 +27,7 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
     from anchor.bench.engine import Benchmark
 
 NDJSON = "application/x-ndjson"
@@ -50,7 +49,7 @@ _FIELDS = {
 class BenchHandler:
     """The route ``/bench``. A node runs one test at a time."""
 
-    def __init__(self, store: Store, limits: Limits) -> None:
+    def __init__(self, store: ApiStore, limits: Limits) -> None:
         self._store = store
         self._limits = limits
         self._is_starting = False
@@ -88,7 +87,7 @@ class BenchHandler:
             raise value_too_large(self._limits.max_value_bytes)
         if error := plan.error():
             raise bad_request(error)
-        reports = self._store.inspection.collect("bench", None, ROOM_TIMEOUT_SECONDS)
+        reports = self._store.admin.inspection.collect("bench", None, ROOM_TIMEOUT_SECONDS)
         rooms = [report.document for report in reports if report.document is not None]
         plan = plans.within_room(plan, rooms, spares_history="max_bytes" not in fields)
         if not plan.max_writes:
@@ -100,9 +99,9 @@ class BenchHandler:
 
         Without ``parent``, it is below a prefix that the caller may write and, if possible, read.
         """
-        if not isinstance(self._store, AuthorizedStore):
-            return plans.unused_prefix(parent or b""), True
         authorizer = self._store.authorizer
+        if authorizer is None:
+            return plans.unused_prefix(parent or b""), True
         authorizer.catch_up()  # a permission may have just been granted
         permissions = authorizer.permissions()
         parents = [parent or b""]

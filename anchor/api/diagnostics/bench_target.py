@@ -19,16 +19,16 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
 
 
 class LocalTarget:
     """A :class:`anchor.bench.engine.Target`, and the connection of each of its clients."""
 
-    def __init__(self, store: Store, limits: Limits, consistency: str) -> None:
+    def __init__(self, store: ApiStore, limits: Limits, consistency: str) -> None:
         self._sessions = Sessions(store, limits)
         self._handler = SingleKeyHandler(store, limits)
-        self._meter = store.load_meter
+        self._meter = store.admin.load_meter
         self._headers = RequestHeaders(consistency.encode(), False, None)
 
     def open_session(self, ttl_seconds: int) -> str:

@@ -10,7 +10,7 @@ from anchor.api.http.responses import bad_request, json_response, send
 if TYPE_CHECKING:
     import falcon
 
-    from anchor.api.store import Store
+    from anchor.node.store import Store
 
 
 def get_findings(store: Store, req: falcon.Request, resp: falcon.Response) -> None:
@@ -21,5 +21,7 @@ def get_findings(store: Store, req: falcon.Request, resp: falcon.Response) -> No
     reports = query.get("reports", b"false")
     if reports not in {b"true", b"false"}:
         raise bad_request("reports is neither true nor false")
-    document = examine(store.inspection, store.member_id, with_reports=reports == b"true")
+    document = examine(
+        store.admin.inspection, store.state.member_id, with_reports=reports == b"true"
+    )
     send(json_response(document), resp)

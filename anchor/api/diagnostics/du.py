@@ -16,9 +16,9 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
     from anchor.node.diagnostics.du.meter import Usage
     from anchor.node.diagnostics.du.tally import Child
+    from anchor.node.store import Store
 
 DEFAULT_LIMIT, MAX_LIMIT = 20, 1000
 
@@ -30,7 +30,7 @@ def get_usage(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Re
     """Measure the keys with a prefix; raises Problem or NodeError."""
     consistency = request_consistency(req)
     query = _parse(raw_query(req), limits.max_key_bytes)
-    usage = store.measure_usage(query, consistency, limits.request_timeout)
+    usage = store.admin.measure_usage(query, consistency, limits.request_timeout)
     send(json_response(_document(query, usage)), resp)
     resp.set_header("X-Consistency", consistency.value)
 

@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
     from anchor.node.reads.sessions import ListedSession
+    from anchor.node.store import Store
 
 _NUMBER = re.compile(rb"[0-9A-Fa-f]{16}")
 _AFTER_EVERY_TOKEN = b"\xff" * SESSION_ID_BYTES
@@ -34,7 +34,7 @@ def list_sessions(store: Store, limits: Limits, req: falcon.Request, resp: falco
     parameters = parse_query(raw_query(req), ("after", "limit"))
     limit, start = parse_limit(parameters), _start(parameters.get("after", b""))
     store.read(b"", consistency, limits.request_timeout)
-    page = [_describe(store, each) for each in islice(store.sessions_from(start), limit + 1)]
+    page = [_describe(store, each) for each in islice(store.reads.sessions_from(start), limit + 1)]
     next_after = page[limit - 1]["session"] if len(page) > limit else None
     send(json_response({"sessions": page[:limit], "next": next_after}), resp)
     resp.set_header("X-Consistency", consistency.value)
@@ -47,7 +47,7 @@ def _describe(store: Store, listed: ListedSession) -> dict[str, object]:
         "session": session.id[:NUMBER_BYTES].hex(),
         "owner": session.owner.decode(errors="replace") or None,
         "ttl_seconds": int(ttl_seconds) if ttl_seconds.is_integer() else ttl_seconds,
-        "seconds_left": round(store.seconds_left(Expiry(session=session.id)), 1),
+        "seconds_left": round(store.state.seconds_left(Expiry(session=session.id)), 1),
         "keys": listed.key_count,
     }
 

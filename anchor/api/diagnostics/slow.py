@@ -5,31 +5,31 @@ from __future__ import annotations
 from operator import itemgetter
 from typing import TYPE_CHECKING
 
-from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.http.key_json import bytes_field
 from anchor.api.http.query import parse_query
 from anchor.api.http.responses import json_response, send
 from anchor.api.kv.collection import raw_query
 from anchor.api.kv.listing import parse_limit
+from anchor.api.store import caller_permissions
 from anchor.fsm import key_range_of, prefix_end
 from anchor.node.diagnostics.inspection import missing_members
 from anchor.node.diagnostics.slow.log import TOPIC
-from anchor.security.permissions import ALL_PERMISSIONS, Permissions
 from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     import falcon
 
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
     from anchor.node.diagnostics.inspection import Document
+    from anchor.security.permissions import Permissions
 
 DEFAULT_LIMIT = b"100"
 
 
-def list_slow_requests(store: Store, req: falcon.Request, resp: falcon.Response) -> None:
+def list_slow_requests(store: ApiStore, req: falcon.Request, resp: falcon.Response) -> None:
     """Return the requests, without the keys that the caller may not read."""
     limit = parse_limit({"limit": DEFAULT_LIMIT} | parse_query(raw_query(req), ("limit",)))
-    reports = store.inspection.collect(TOPIC, {"limit": limit})
+    reports = store.admin.inspection.collect(TOPIC, {"limit": limit})
     documents = {each.member_id: each.document for each in reports if each.document is not None}
     requests = [
         {"time": request["time"], "member": member_id, **request}
@@ -37,7 +37,7 @@ def list_slow_requests(store: Store, req: falcon.Request, resp: falcon.Response)
         for request in document["requests"]
     ]
     requests.sort(key=itemgetter("time"), reverse=True)
-    permissions, yielder, shown = _permissions(store), Yielder(), []
+    permissions, yielder, shown = caller_permissions(store), Yielder(), []
     for request in requests[:limit]:
         shown.append(_present(request, permissions))
         yielder.maybe_yield()
@@ -48,12 +48,6 @@ def list_slow_requests(store: Store, req: falcon.Request, resp: falcon.Response)
     content = {"requests": shown, "members": members, "missing": missing_members(reports)}
     send(json_response(content), resp)
     resp.set_header("Cache-Control", "no-store")
-
-
-def _permissions(store: Store) -> Permissions:
-    if isinstance(store, AuthorizedStore):
-        return store.authorizer.permissions() or Permissions()
-    return ALL_PERMISSIONS
 
 
 def _present(request: Document, permissions: Permissions) -> Document:

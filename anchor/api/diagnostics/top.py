@@ -5,10 +5,10 @@ from __future__ import annotations
 import heapq
 from typing import TYPE_CHECKING, Any
 
-from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.http.key_json import bytes_field
 from anchor.api.http.query import parse_query
 from anchor.api.http.responses import bad_request, json_response, send
+from anchor.api.store import caller_permissions
 from anchor.node.diagnostics.inspection import missing_members
 from anchor.node.diagnostics.load.report import TOPIC, Load, Selection
 from anchor.node.diagnostics.load.window import (
@@ -19,18 +19,17 @@ from anchor.node.diagnostics.load.window import (
     prefixes_of,
     requests_of,
 )
-from anchor.security.permissions import ALL_KEYS, ALL_PERMISSIONS, NO_PERMISSIONS
+from anchor.security.permissions import ALL_KEYS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     import falcon
 
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
     from anchor.node.diagnostics.load.accesses import Client
     from anchor.node.diagnostics.load.report import LaggingWatcher
     from anchor.node.diagnostics.load.window import Counts, Table
-    from anchor.security.permissions import Permissions
 
 DEFAULT_LIMIT, MAX_LIMIT = 10, 100
 # One sample of a rare key has the weight of many requests, so such estimates are not listed.
@@ -38,16 +37,16 @@ _MAX_RELATIVE_ERROR = 0.5
 _Fields = dict[str, Any]
 
 
-def get_top(store: Store, req: falcon.Request, resp: falcon.Response) -> None:
+def get_top(store: ApiStore, req: falcon.Request, resp: falcon.Response) -> None:
     """Respond with the part of the recent load that the caller may see; raises Problem."""
     query = req.env["QUERY_STRING"].encode("latin-1")
     parameters = parse_query(query, ("prefix", "seconds", "limit"))
     prefix = parameters.get("prefix", b"")
     seconds = _integer(parameters, "seconds", SLOT_SECONDS, WINDOW_SECONDS) or WINDOW_SECONDS
     limit = _integer(parameters, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
-    request = Selection(prefix, _permissions(store).reads).parameters(seconds)
-    reports = store.inspection.collect(TOPIC, request)
-    permissions = _permissions(store)  # They may have changed meanwhile.
+    request = Selection(prefix, caller_permissions(store).reads).parameters(seconds)
+    reports = store.admin.inspection.collect(TOPIC, request)
+    permissions = caller_permissions(store)  # They may have changed meanwhile.
     load = Load(Selection(prefix, permissions.reads))
     for report in reports:
         if report.document is not None:
@@ -62,12 +61,6 @@ def get_top(store: Store, req: falcon.Request, resp: falcon.Response) -> None:
     }
     send(json_response(document), resp)
     resp.set_header("Cache-Control", "no-store")
-
-
-def _permissions(store: Store) -> Permissions:
-    if isinstance(store, AuthorizedStore):
-        return store.authorizer.permissions() or NO_PERMISSIONS
-    return ALL_PERMISSIONS
 
 
 def _integer(parameters: dict[str, bytes], name: str, least: int, most: int) -> int | None:

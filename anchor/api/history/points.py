@@ -12,9 +12,9 @@ from anchor.api.http.revision_header import require_revisions
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.api.store import Store
     from anchor.client.history.points import Point
     from anchor.node.consistency import Consistency
+    from anchor.node.store import Store
 
 READ_AS = "X-Read-As"
 
@@ -70,4 +70,4 @@ class Points:
         require_revisions(store, timeout_seconds)
         if text is not None:
             return parse_revision(text, "revision")
-        return store.resolve_point(point, consistency, timeout_seconds).revision
+        return store.reads.resolve_point(point, consistency, timeout_seconds).revision

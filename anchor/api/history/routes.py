@@ -29,8 +29,8 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
     from anchor.fsm import KeyRange
+    from anchor.node.store import Store
 
 _SHARED_PARAMETERS = ("key", "prefix", "readable", "limit", "after")
 _HEADERS = b"Content-Type: application/json\r\nCache-Control: no-store\r\n"
@@ -48,7 +48,7 @@ def list_changes(store: Store, limits: Limits, req: falcon.Request, resp: falcon
         with_values=parse_choice(query.parameters, "values", b"false", b"true"),
         descending=descending,
     )
-    page = store.history_changes(request, query.consistency, limits.request_timeout)
+    page = store.reads.history_changes(request, query.consistency, limits.request_timeout)
     cursor = page.cursor and encode_cursor(kind, page.cursor)
     head = {"since": page.start, "until": page.end, "restricted": page.restricted, "next": cursor}
     query.respond(resp, page.end, _encode_page(head, "changes", map(change_fields, page.items)))
@@ -64,7 +64,7 @@ def list_differences(
     )
     if request.start is None and request.cursor is None:
         raise bad_request("from is missing; give the point to compare with, such as from=1h")
-    page = store.history_differences(request, query.consistency, limits.request_timeout)
+    page = store.reads.history_differences(request, query.consistency, limits.request_timeout)
     cursor = page.cursor and encode_cursor(DIFFERENCES, page.cursor)
     head = {"from": page.start, "to": page.end, "restricted": page.restricted, "next": cursor}
     body = _encode_page(head, "differences", map(difference_fields, page.items))
@@ -74,7 +74,9 @@ def list_differences(
 def resolve_point(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
     """Return the revision and the time of a point; raises Problem or NodeError."""
     query = _Query(store, limits, req, ("at",))
-    found = store.resolve_point(query.points.get("at"), query.consistency, limits.request_timeout)
+    found = store.reads.resolve_point(
+        query.points.get("at"), query.consistency, limits.request_timeout
+    )
     document = {"revision": found.revision, "time": time_text(found.time_ms), **found.available}
     query.respond(resp, found.revision, _encode(document).encode() + b"\n")
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.etcd.store import ensure_revisions
+from anchor.node.store import ensure_revisions
 from anchor.replica.errors import UpgradeInProgress
 
 if TYPE_CHECKING:
-    from anchor.api.store import Store
+    from anchor.node.store import Store
 
 
 def require_revisions(store: Store, timeout_seconds: float) -> None:

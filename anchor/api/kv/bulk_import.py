@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
     from anchor.api.http.responses import Response
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
+    from anchor.node.store import Store
 
 ENTRY_LINES = 2000
 ENTRY_BYTES = 512 << 10
@@ -102,7 +102,7 @@ class BulkImport:
         response = json_response(
             {"lines_done": self._reader.count, "deleted": self._reader.deleted}
         )
-        revision = self._revision or self._store.revision
+        revision = self._revision or self._store.state.revision
         return response._replace(headers=response.headers + revision_header(revision))
 
     def _read_all(self, read: Callable[[int], bytes]) -> None:
@@ -135,7 +135,7 @@ class BulkImport:
         self._wait_for_commit()
         if not self._commands:
             return
-        record_import(self._store.load_meter, self._commands, self._size_bytes)
+        record_import(self._store.admin.load_meter, self._commands, self._size_bytes)
         self._committing = spawn_with_context(self._commit, self._commands, self._line_numbers)
         self._committing_last_line = self._reader.count - exclude
         self._commands, self._line_numbers, self._size_bytes = [], [], 0

@@ -22,8 +22,9 @@ if TYPE_CHECKING:
 
     from anchor.api.kv.bulk_import import BulkImporter
     from anchor.api.limits import Limits
-    from anchor.api.store import Entries, Store
+    from anchor.api.store import ApiStore
     from anchor.node.consistency import Consistency
+    from anchor.node.reads.listing import EntryStream
 
 NDJSON = "application/x-ndjson"
 
@@ -31,7 +32,7 @@ NDJSON = "application/x-ndjson"
 _UNSUPPORTED_HEADERS = (*CONDITION_HEADER_NAMES, "Content-Range")
 
 
-def get_keys(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
+def get_keys(store: ApiStore, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
     """List keys, or export keys and values if the client accepts NDJSON."""
     consistency = request_consistency(req)
     if NDJSON in map(_media_type, req.accept.split(",")):
@@ -45,7 +46,7 @@ def get_keys(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Res
 
 
 def _export(
-    store: Store,
+    store: ApiStore,
     limits: Limits,
     req: falcon.Request,
     resp: falcon.Response,
@@ -55,7 +56,7 @@ def _export(
     points = Points(parameters)
     revision = points.revision(store, consistency, limits.request_timeout)
     prefix = parameters.get("prefix", b"")
-    entries = store.entries(prefix, consistency, limits.request_timeout, revision)
+    entries = store.reads.entries(prefix, consistency, limits.request_timeout, revision)
     resp.content_type = NDJSON
     if points.readings:
         resp.set_header(READ_AS, points.readings)
@@ -69,7 +70,7 @@ def _export(
 
 
 def import_keys(
-    store: Store, importer: BulkImporter, req: falcon.Request, resp: falcon.Response
+    store: ApiStore, importer: BulkImporter, req: falcon.Request, resp: falcon.Response
 ) -> None:
     """Import the NDJSON lines in the body."""
     parse_query(raw_query(req), ())
@@ -79,11 +80,13 @@ def import_keys(
         if req.get_header(name) is not None:
             raise Problem(501, "not_implemented", f"{name} is for one key; nothing was done")
     send(importer(req.env["wsgi.input"].read), resp)
-    resp.set_header("X-Applied-Index", str(store.applied_index))
+    resp.set_header("X-Applied-Index", str(store.state.applied_index))
     _set_raft_headers(store, resp)
 
 
-def delete_keys(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
+def delete_keys(
+    store: ApiStore, limits: Limits, req: falcon.Request, resp: falcon.Response
+) -> None:
     """Delete the keys with a prefix, up to the limit of one command."""
     parameters = parse_query(raw_query(req), ("prefix", "all"))
     prefix = parameters.get("prefix", b"")
@@ -94,19 +97,19 @@ def delete_keys(store: Store, limits: Limits, req: falcon.Request, resp: falcon.
         raise bad_request(f"{detail}; nothing was done")
     conditions = request_headers(req.env).conditions
     send(delete_prefix(store, prefix, conditions, limits.request_timeout), resp)
-    resp.set_header("X-Applied-Index", str(store.applied_index))
+    resp.set_header("X-Applied-Index", str(store.state.applied_index))
     _set_raft_headers(store, resp)
 
 
-def _set_raft_headers(store: Store, resp: falcon.Response) -> None:
-    resp.set_header("X-Raft-Leader", store.leader_id or "")
-    resp.set_header("X-Raft-Term", str(store.term))
+def _set_raft_headers(store: ApiStore, resp: falcon.Response) -> None:
+    resp.set_header("X-Raft-Leader", store.state.leader_id or "")
+    resp.set_header("X-Raft-Term", str(store.state.term))
 
 
 class ExportStream:
     """Streams keys and values as NDJSON."""
 
-    def __init__(self, entries: Entries) -> None:
+    def __init__(self, entries: EntryStream) -> None:
         self._entries = entries
 
     def __iter__(self) -> Iterator[bytes]:

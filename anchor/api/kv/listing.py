@@ -21,10 +21,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
     from anchor.fsm import CommonPrefix, Expiry
     from anchor.node.consistency import Consistency
     from anchor.node.reads.listing import KeyPage, LockPage
+    from anchor.node.store import Store
 
 MAX_PAGE_SIZE = 1000
 _PARAMETERS = (
@@ -42,7 +42,7 @@ def list_keys(store: Store, limits: Limits, query: bytes, consistency: Consisten
     revision = points.revision(store, consistency, limits.request_timeout)
     if keys.with_values:  # The client needs this page's revision to read the next one.
         require_revisions(store, limits.request_timeout)
-    page = store.keys(keys, limit, consistency, limits.request_timeout, revision)
+    page = store.reads.keys(keys, limit, consistency, limits.request_timeout, revision)
     describe_expiry_of = (
         describe_expiry if page.position.as_of else partial(describe_current_expiry, store=store)
     )

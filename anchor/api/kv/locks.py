@@ -18,9 +18,9 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
     from anchor.fsm import Lock, LockQueueEntry
     from anchor.node.consistency import Consistency
+    from anchor.node.store import Store
 
 
 def list_locks(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
@@ -36,7 +36,7 @@ def _list(store: Store, limits: Limits, query: bytes, consistency: Consistency) 
     names = ListQuery(parameters.get("prefix", b""), parameters.get("after", b""))
     if parse_choice(parameters, "readable", b"false", b"true"):
         names = names._replace(within=(prefix_range(names.prefix),))
-    page = store.locks(names, parse_limit(parameters), consistency, limits.request_timeout)
+    page = store.reads.locks(names, parse_limit(parameters), consistency, limits.request_timeout)
     locks = [_describe_lock(store, lock) for lock in page.locks]
     return page_response("locks", json.dumps(locks, ensure_ascii=False), page)
 

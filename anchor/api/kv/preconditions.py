@@ -24,7 +24,7 @@ from anchor.fsm import (
 
 if TYPE_CHECKING:
     from anchor.api.http.request_headers import ConditionHeaders
-    from anchor.api.store import Store
+    from anchor.node.store import Store
 
 MAX_SEQUENCE = 2**63 - 1
 _MAX_DIGITS = len(str(MAX_SEQUENCE))

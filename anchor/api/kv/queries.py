@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from anchor.api.kv.single_key import SingleKeyHandler
     from anchor.api.limits import Limits
     from anchor.api.net.watch_limit import WatchLimit
-    from anchor.api.store import Store
     from anchor.fsm import Change, KeyValue
+    from anchor.node.store import Store
     from anchor.replica.errors import NodeError
 
 MAX_WAIT_SECONDS = 600.0
@@ -67,7 +67,9 @@ class KeyQueries:
         require_revisions(self._store, self._limits.request_timeout)
         points = Points(parameters)
         if revision := points.revision(self._store, consistency, self._limits.request_timeout):
-            entry = self._store.read_as_of(key, revision, consistency, self._limits.request_timeout)
+            entry = self._store.reads.read_as_of(
+                key, revision, consistency, self._limits.request_timeout
+            )
             if entry is None:
                 missing = self._not_found_at(key, revision)
                 missing.headers = points.header
@@ -94,7 +96,7 @@ class KeyQueries:
         """Return a 404 with the revision of the deletion, so that a client can look before it."""
         problem = not_found(f"there was no such key at revision {revision}")
         problem.revision = revision
-        deleted_revision = self._store.last_deletion(key, revision)
+        deleted_revision = self._store.reads.last_deletion(key, revision)
         if deleted_revision is not None:
             problem.extra = {"deleted_revision": deleted_revision}
         return problem
@@ -130,7 +132,7 @@ class LongPoll:
         if self._since is not None:  # so that changes after ``since`` are reported at once
             # Every read yields, even a stale one, so the current value is read last.
             initial_index = _mod_index(
-                store.read_as_of(key, self._since, consistency, timeout_seconds)
+                store.reads.read_as_of(key, self._since, consistency, timeout_seconds)
             )
             consistency = Consistency.STALE
         entry, revision = execute(store, Read(key, consistency, timeout_seconds))

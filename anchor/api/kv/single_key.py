@@ -7,7 +7,6 @@ import re
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.http.etags import parse_read_conditions
 from anchor.api.http.key_json import encode_key_json
 from anchor.api.http.key_path import parse_key
@@ -44,7 +43,7 @@ if TYPE_CHECKING:
     from anchor.api.http.etags import ReadConditions
     from anchor.api.http.request_headers import HeaderValues, WriteConditions
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
     from anchor.fsm import KeyValue, Lifetime, Result
 
 _log = logging.getLogger("anchor.api")
@@ -75,11 +74,10 @@ Encoder: TypeAlias = "Callable[[Any], Response]"
 class SingleKeyHandler:
     """Serves ``/kv/{key}`` for both HTTP parsers."""
 
-    def __init__(self, store: Store, limits: Limits) -> None:
+    def __init__(self, store: ApiStore, limits: Limits) -> None:
         self._store = store
-        # The node's state in the response headers needs no authorization, so skip the wrapper.
-        self._node = store.node if isinstance(store, AuthorizedStore) else store
-        self._authorizer = store.authorizer if isinstance(store, AuthorizedStore) else None
+        self._state = store.state
+        self._authorizer = store.authorizer
         self._limits = limits
         self._supports_conditions = False  # once all members do, that never changes
         self._leader: tuple[str | None, int] = (None, -1)
@@ -210,8 +208,8 @@ class SingleKeyHandler:
             return problem.to_response(
                 None
             )  # an unauthenticated client learns nothing about the cluster
-        response = problem.to_response(store.leader_id)
-        state = self._state_lines(problem.revision or store.revision)
+        response = problem.to_response(store.state.leader_id)
+        state = self._state_lines(problem.revision or store.state.revision)
         return response._replace(headers=response.headers + state)
 
     def read_response(
@@ -225,7 +223,7 @@ class SingleKeyHandler:
         if conditions is not None and not conditions.should_send(found.mod_index):
             status, type_line, body = 304, b"", b""
         elif as_json:
-            is_now = revision == self._store.revision
+            is_now = revision == self._store.state.revision
             expiry_fields = (
                 describe_current_expiry(found.expiry, self._store)
                 if is_now
@@ -243,13 +241,13 @@ class SingleKeyHandler:
 
     def _state_lines(self, revision: int) -> bytes:
         """Return the headers for the applied index, revision, leader and term, which are cached."""
-        store = self._node
-        leader = store.leader_id, store.term
+        state = self._state
+        leader = state.leader_id, state.term
         if leader != self._leader:
             name = _NOT_IN_A_HEADER.sub("?", leader[0] or "")
             self._leader_lines = f"X-Raft-Leader: {name}\r\nX-Raft-Term: {leader[1]}\r\n".encode()
             self._leader, self._revision = leader, -1
-        index = store.applied_index
+        index = state.applied_index
         if revision != self._revision or index != self._applied_index:
             self._revision, self._applied_index = revision, index
             self._lines = b"X-Applied-Index: %d\r\n%s%s" % (

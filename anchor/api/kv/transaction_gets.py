@@ -15,10 +15,10 @@ from anchor.node.reads.stream import ResponseStream
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from anchor.api.store import Store
     from anchor.fsm import KeyValue
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.stream import Section
+    from anchor.node.store import Store
 
 _BLOCK_CHARACTERS = 64 << 10
 
@@ -36,7 +36,7 @@ class LargeGet(dict[str, object]):
     def read(self) -> KeyValue | None:
         """Read the value. This may wait for a scan slot, and raises a NodeError."""
         key_range = key_range_of(self._key, b"")
-        for _, record in self._store.between(key_range, self._revision, self._context):
+        for _, record in self._store.reads.between(key_range, self._revision, self._context):
             return decode_value(record)
         return None
 
@@ -63,7 +63,7 @@ def get_result(
 ) -> dict[str, object]:
     """Return the result of a get. Without a context it always contains the value."""
     if context is None:
-        entry = store.get_as_of(key, revision)
+        entry = store.reads.get_as_of(key, revision)
     else:
         context.yielder.maybe_yield()
         large = LargeGet(store, key, revision, context)

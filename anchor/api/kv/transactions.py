@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.diagnostics.http_load import TRANSACTION
 from anchor.api.http.body import parse_json
 from anchor.api.http.key_json import bytes_field, bytes_to_text
@@ -50,7 +49,7 @@ if TYPE_CHECKING:
 
     from anchor.api.http.request_headers import ConditionHeaders, WriteConditions
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
     from anchor.fsm import Operation, SessionResult
 
 MAX_BYTES = 3 << 20
@@ -63,7 +62,7 @@ _TOO_LARGE = Problem(413, "body_too_large", f"a transaction may have at most {MA
 
 
 def apply_transaction(
-    store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response
+    store: ApiStore, limits: Limits, req: falcon.Request, resp: falcon.Response
 ) -> None:
     """Apply a transaction; raises Problem or NodeError."""
     reject_query(req)
@@ -85,7 +84,7 @@ def apply_transaction(
 
 
 def delete_prefix(
-    store: Store, prefix: bytes, conditions: ConditionHeaders | None, timeout_seconds: float
+    store: ApiStore, prefix: bytes, conditions: ConditionHeaders | None, timeout_seconds: float
 ) -> Response:
     """Delete keys by prefix, up to the limit of one command, and report the next remaining key.
 
@@ -97,7 +96,7 @@ def delete_prefix(
     result = transact(store, transaction, conditions, timeout_seconds)
     (deleted,) = decode_counts(result.counts)
     try:
-        remaining_key = store.get_first(prefix) if deleted else None
+        remaining_key = store.reads.get_first(prefix) if deleted else None
     except NodeError:  # e.g. permission was revoked; the client's next request reports it
         remaining_key = prefix
     next_key = None if remaining_key is None else bytes_to_text(remaining_key)
@@ -111,7 +110,7 @@ def delete_prefix(
 
 
 def transact(
-    store: Store,
+    store: ApiStore,
     transaction: Transaction,
     headers: ConditionHeaders | WriteConditions | None,
     timeout_seconds: float,
@@ -147,7 +146,7 @@ def transact(
     return result
 
 
-def _error_for(transaction: Transaction, result: Result, store: Store) -> Exception:
+def _error_for(transaction: Transaction, result: Result, store: ApiStore) -> Exception:
     reason = AbortReason(result.version)
     if reason in {AbortReason.NO_SESSION, AbortReason.SESSION_FULL}:
         # The result does not identify the session. Usually there is only one.
@@ -156,9 +155,9 @@ def _error_for(transaction: Transaction, result: Result, store: Store) -> Except
         expiries = [item.lifetime for item in stores if item.lifetime and item.lifetime.session]
         return attach_error(reason, expiries[0], store)
     if reason is AbortReason.COMPACTED:
-        return Compacted(store.compacted)
+        return Compacted(store.state.compacted)
     if reason is AbortReason.FUTURE_REVISION:
-        return FutureRevision(f"the newest revision is {store.revision}")
+        return FutureRevision(f"the newest revision is {store.state.revision}")
     if reason is AbortReason.NO_VALUE:
         return bad_request("a put with keep_ttl needs a key that exists; nothing was done")
     detail = f"it would delete more than {MAX_SCANNED_KEYS} keys, or 16 MiB; nothing was done"
@@ -166,7 +165,7 @@ def _error_for(transaction: Transaction, result: Result, store: Store) -> Except
 
 
 def operation_results(
-    store: Store, transaction: Transaction, result: Result, context: ReadContext | None = None
+    store: ApiStore, transaction: Transaction, result: Result, context: ReadContext | None = None
 ) -> list[dict[str, object]]:
     """Return the result of each operation, reading the gets as of the transaction.
 
@@ -182,8 +181,8 @@ def operation_results(
             # A get sees the earlier operations of the transaction, but not the later ones.
             precedes_write = not _writes_key(operations[:index], operation.key)
             as_of = before if precedes_write else result.revision
-            is_readable = store.can_read(as_of) or (context and context.snapshot)
-            if as_of < store.compacted and (result.replayed or not is_readable):
+            is_readable = store.state.can_read(as_of) or (context and context.snapshot)
+            if as_of < store.state.compacted and (result.replayed or not is_readable):
                 # to clients, this code means "applied"
                 raise Problem(409, "sequence_forgotten", _RESULTS_COMPACTED)
             try:
@@ -197,10 +196,10 @@ def operation_results(
     return results
 
 
-def _write_result(store: Store, operation: Operation, count: int) -> dict[str, object]:
+def _write_result(store: ApiStore, operation: Operation, count: int) -> dict[str, object]:
     if isinstance(operation, Put):
         fields = bytes_field("put", "key_encoding", operation.key)
-        if isinstance(store, AuthorizedStore) and not store.authorizer.may_read(operation.key):
+        if store.authorizer is not None and not store.authorizer.may_read(operation.key):
             return {**fields}  # the version would reveal whether the key existed
         return {**fields, "version": count}
     assert isinstance(operation, DeleteRange)  # noqa: S101 - the parser creates no other kind

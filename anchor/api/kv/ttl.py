@@ -18,8 +18,8 @@ from anchor.fsm import MAX_ATTACHED, AbortReason, Lifetime, session_id
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.api.store import Store
     from anchor.fsm import Expiry
+    from anchor.node.store import Store
 
 EXPIRY_PARAMETERS = ("ttl", "session")
 MAX_TTL_SECONDS = 365 * 86_400
@@ -90,5 +90,5 @@ def describe_current_expiry(expiry: Expiry | None, store: Store) -> dict[str, ob
     fields = describe_expiry(expiry)
     if expiry is None:
         return fields
-    left = {"seconds_left": round(store.seconds_left(expiry), 1)}
+    left = {"seconds_left": round(store.state.seconds_left(expiry), 1)}
     return {name: {**content, **left} for name, content in fields.items()}  # type: ignore[dict-item]

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from anchor.api.limits import Limits
     from anchor.api.net.connection import Connection
     from anchor.api.net.watch_limit import WatchLimit
-    from anchor.api.store import Store
+    from anchor.node.store import Store
 
 _PARAMETERS = ("key", "prefix", "since", "previous")
 _LAST_CHUNK = b"0\r\n\r\n"
@@ -68,7 +68,7 @@ class WatchHandler:
             watch_format = ChangeFormat(as_events=True, chunked=False)
             resume_id = watch_format.keepalive(int(since)) if since else b""
             resp.data = b"retry: 1000\n" + resume_id + watch_format.error_event(error)
-            _set_headers(resp, self._store.revision, as_events=True)
+            _set_headers(resp, self._store.state.revision, as_events=True)
             return
         _set_headers(resp, revision, as_events=as_events)
         if req.method == "HEAD":
@@ -87,10 +87,10 @@ class WatchHandler:
         if since is None:
             # Skip the writes that were acknowledged before this request.
             store.read(b"", Consistency.LINEARIZABLE, self._limits.request_timeout)
-            return store.revision
+            return store.state.revision
         # The changes at the compaction revision are still available, but no earlier ones.
-        if since < store.compacted - 1 or not store.watches.has_changes_after(since):
-            raise Compacted(store.compacted)
+        if since < store.state.compacted - 1 or not store.watches.has_changes_after(since):
+            raise Compacted(store.state.compacted)
         return since
 
 
@@ -190,7 +190,7 @@ class HttpWatcher:
         would receive events that it already has.
         """
         store, connection = self._store, self._connection
-        if store.revision >= self._revision:
+        if store.state.revision >= self._revision:
             return True
         if self._format.as_events:
             connection.send_stream(self._format.keepalive(self._revision))
@@ -200,7 +200,7 @@ class HttpWatcher:
         try:
             while connection.sleep():
                 store.watches.check()
-                if store.revision >= self._revision:
+                if store.state.revision >= self._revision:
                     return True
                 connection.send_stream(self._format.keepalive(self._revision))
             return False

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from anchor.api.http.origin_policy import OriginPolicy
     from anchor.api.limits import Limits
     from anchor.api.net.tls_accept import TlsAcceptor
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
     from anchor.etcd.methods import Service
 
 _log = logging.getLogger("anchor.api")
@@ -53,7 +53,7 @@ class ClientSecurity(NamedTuple):
 
 def serve(
     limits: Limits,
-    start_node: Callable[[], Store],
+    start_node: Callable[[], ApiStore],
     listener: socket.socket,
     directory: str = "",
     security: ClientSecurity | None = None,
@@ -107,7 +107,7 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
     def __init__(
         self,
         limits: Limits,
-        start_node: Callable[[], Store],
+        start_node: Callable[[], ApiStore],
         listener: socket.socket,
         directory: str,
         security: ClientSecurity,
@@ -136,7 +136,6 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
 
     def _load(self) -> object:
         from anchor.api.app import create_app, etcd_service  # noqa: PLC0415 - only in the worker
-        from anchor.api.auth.authorized_store import AuthorizedStore  # noqa: PLC0415
         from anchor.api.diagnostics.http_load import HttpLoad  # noqa: PLC0415
         from anchor.api.etcd_gateway import UnaryGateway  # noqa: PLC0415
         from anchor.api.kv.single_key import SingleKeyHandler  # noqa: PLC0415
@@ -145,18 +144,15 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
         from anchor.node.diagnostics.slow.recorder import SlowRecorder  # noqa: PLC0415
 
         store, limits, counters = self._start_node(), self.limits, RequestCounters()
-        authorizer = store.authorizer if isinstance(store, AuthorizedStore) else None
         self.etcd = etcd_service(store, limits)
         key_values = SingleKeyHandler(store, limits)
-        gateway = UnaryGateway(self.etcd, key_values.error_response, store.load_meter)
-        load = HttpLoad(store.load_meter)
+        gateway = UnaryGateway(self.etcd, key_values.error_response, store.admin.load_meter)
+        load = HttpLoad(store.admin.load_meter)
         slow_log = SlowLog(limits.slow_threshold)
-        store.inspection.register(TOPIC, slow_log.report)
+        store.admin.inspection.register(TOPIC, slow_log.report)
         recorder = SlowRecorder(limits.slow_threshold, slow_log)
         tls = self.security.tls_acceptor
-        self.context = ServerContext(
-            store, authorizer, tls, key_values, gateway, counters, load, recorder
-        )
+        self.context = ServerContext(store, tls, key_values, gateway, counters, load, recorder)
         return create_app(
             store,
             limits,

@@ -90,8 +90,8 @@ class Dispatcher:
         self._store = context.store
         self._tls_acceptor = context.tls_acceptor
         self._key_values = context.key_values
-        self._authorizer = context.authorizer
-        self._submit_as = context.submit_as
+        self._authorizer = context.store.authorizer
+        self._submit_as = context.store.submit_as
         self._gateway = context.gateway
         self.connections = connections
         self._limits = connections.limits

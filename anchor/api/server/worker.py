@@ -79,19 +79,19 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
 
         application = self.app.wsgi()
         context, limits = self.app.context, self.app.limits
-        counters, authorizer = context.counters, context.authorizer
+        counters, authorizer = context.counters, context.store.authorizer
         connections = counters.connections = Connections(limits)
         admit = None if authorizer is None else partial(authorize_grpc_call, authorizer)
         fast_path = FastPathService(
             context.store,
             limits.request_timeout,
             limits.max_value_bytes,
-            context.submit_as,
+            context.store.submit_as,
         )
         self.grpc_server = counters.grpc_server = GrpcServer(
             self.app.etcd, context.store, admit, fast_path, counters.watch_limit
         )
-        self.grpc_server.load = EtcdLoad(context.store.load_meter, GRPC)
+        self.grpc_server.load = EtcdLoad(context.store.admin.load_meter, GRPC)
         self.grpc_server.recorder = context.slow_recorder
         self.dispatcher = Dispatcher(self, context, connections, self.grpc_server)
         self.wsgi = partial(self.dispatcher.fallback.call_wsgi, application)
@@ -130,13 +130,12 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         _log.info("shutdown requested")
         started_at = time.monotonic()
         self.grpc_server.stop()
-        self.app.context.store.events.end()  # releases long polls, which would delay the shutdown
-        self.app.context.store.watches.cancel_all(
-            Stopping("the node is stopping; continue with another node")
-        )
+        store = self.app.context.store
+        store.admin.events.end()  # releases long polls, which would delay the shutdown
+        store.watches.cancel_all(Stopping("the node is stopping; continue with another node"))
         self._drain(started_at + DRAIN_SECONDS)
         try:
-            self.app.context.store.stop(NODE_STOP_SECONDS)
+            store.admin.stop(NODE_STOP_SECONDS)
         except Exception as error:  # noqa: BLE001 - the process exits in any case
             _log.error("the node did not stop cleanly: %r", error, exc_info=error)
         self._drain(started_at + STOP_SECONDS)

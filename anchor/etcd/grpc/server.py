@@ -47,8 +47,8 @@ if TYPE_CHECKING:
     from anchor.etcd.grpc.socket_protocol import ClientSocket, WatchLimit
     from anchor.etcd.load import EtcdLoad
     from anchor.etcd.methods import Method, Service
+    from anchor.etcd.require_leader import LeaderSource
     from anchor.etcd.services.fast_path import FastPathService
-    from anchor.etcd.store import Store
     from anchor.system.request_trace import Recorder
 
     Authenticate: TypeAlias = Callable[[bytes | None, ClientSocket, str], None]
@@ -80,7 +80,7 @@ class GrpcServer:
     def __init__(
         self,
         service: Service,
-        store: Store,
+        store: LeaderSource,
         authenticate: Authenticate | None = None,
         fast_path: FastPathService | None = None,
         watch_limit: WatchLimit | None = None,
@@ -234,7 +234,9 @@ class GrpcServer:
         connection.running_calls += 1
         call.uncounted = message
         submit = self._callback_handlers.get(call.handler.name)
-        if submit is not None and not (call.requires_leader and self._store.leader_id is None):
+        if submit is not None and not (
+            call.requires_leader and self._store.state.leader_id is None
+        ):
             # The memory of a request stays in use until its outcome, even if the client cancels.
             call.is_running = bool(call.held_bytes or call.reserved_bytes)
             if submit(message, _CallbackCall(self, connection, call)):

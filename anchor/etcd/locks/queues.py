@@ -70,7 +70,7 @@ class Queues:
         """Return the position of a key, waiting for a leader if necessary."""
 
         def locate(source: RangeSource) -> tuple[int, bytes]:
-            own = self._store.get_as_of(key, source.revision)
+            own = self._store.reads.get_as_of(key, source.revision)
             created = 0 if own is None else own.create_revision
             closest = _find(source, prefix, before=created) if created > 1 else None
             return created, b"" if closest is None else closest[0]
@@ -85,7 +85,7 @@ class Queues:
         while True:
             try:
                 store.read(b"", Consistency.LINEARIZABLE, self._context.timeout_seconds)
-                revision = store.revision
+                revision = store.state.revision
                 with closing(ReadContext()) as context:
                     return revision, select(RangeSource(store, revision, context))
             except NodeError as error:

@@ -14,8 +14,8 @@ if TYPE_CHECKING:
 
     from anchor.etcd.responses.key_values import Record
     from anchor.etcd.responses.large import Position, Records
-    from anchor.etcd.store import Store
     from anchor.node.reads.context import ReadContext
+    from anchor.node.store import Store
 
 ChangeSlice: TypeAlias = tuple[int, int, int]
 """A revision, and the start and end of a slice of its changes."""
@@ -23,14 +23,14 @@ ChangeSlice: TypeAlias = tuple[int, int, int]
 
 def check_not_compacted(store: Store, revision: int) -> None:
     """Raise an EtcdError if the revision is compacted, so that the result cannot be read."""
-    if not store.can_read(revision):
+    if not store.state.can_read(revision):
         raise server_error(Code.UNAVAILABLE, "request timed out")
 
 
 def replaced_at(store: Store, revision: int) -> list[tuple[bytes, bytes | None]]:
     """Return what a revision replaced. Raises an EtcdError if that is compacted."""
     check_not_compacted(store, revision - 1)
-    return store.replaced_at(revision)
+    return store.reads.replaced_at(revision)
 
 
 class PreviousValues:
@@ -50,7 +50,7 @@ class PreviousValues:
         if cached_revision != revision:
             changes = replaced_at(self._store, revision)
             size = sum([len(before) for _, before in changes if before])
-            if size <= INLINE_BYTES // 8 or revision <= self._store.compacted:
+            if size <= INLINE_BYTES // 8 or revision <= self._store.state.compacted:
                 # It is small, or the node keeps no history from which to read it again.
                 self._pinned[revision] = changes
             else:

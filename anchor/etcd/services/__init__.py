@@ -2,7 +2,7 @@
 
 ====================  ================================================================
 ``kv.py``             Range, Put, DeleteRange, Txn and Compact
-``fast_path.py``      plain gets, puts, counts and transactions, without a greenlet
+``fast_path.py``      plain gets, puts and transactions, without a greenlet
 ``range.py``          filters, sorts and limits the keys of a range
 ``txn_request.py``    validates a transaction and converts it to a command
 ``txn_response.py``   builds a transaction's response from the MVCC history

@@ -38,7 +38,7 @@ class ClusterService:
     def status(self, _request: pb.StatusRequest) -> pb.StatusResponse:
         """Return this node's status."""
         context = self._context
-        status = cast("Mapping[str, Any]", context.store.status())
+        status = cast("Mapping[str, Any]", context.store.admin.status())
         leader_id = status["leader_id"]
         size_bytes = status["disk"]["used_bytes"]
         errors = [] if leader_id else ["etcdserver: no leader"]
@@ -74,7 +74,7 @@ class ClusterService:
         return pb.AlarmResponse(header=self._context.header(), alarms=alarms)
 
     def _alarms(self) -> list[pb.AlarmMember]:
-        names = self._context.store.members_out_of_space()
+        names = self._context.store.admin.members_out_of_space()
         return [pb.AlarmMember(memberID=numeric_id(name), alarm=pb.NOSPACE) for name in names]
 
     def _wait_for_end(self, alarm: pb.AlarmMember) -> list[pb.AlarmMember]:

@@ -45,9 +45,9 @@ if TYPE_CHECKING:
     from contextvars import Context
 
     from anchor.etcd.responses.large import LargeResponse
-    from anchor.etcd.store import Store
     from anchor.fsm import KeyValue, Result
     from anchor.node.requests.request import OnDone, SubmitAs
+    from anchor.node.store import Store
 
 _KEY_TAG = pb.RangeRequest.KEY_FIELD_NUMBER << 3 | 2
 _HEADER_BYTES = 2  # of a short key: its tag and its length
@@ -160,7 +160,7 @@ class FastPathService:
         return author_tag(host, message)
 
     def _submit(self, request: Read | Write | Txn, call: UnaryCall, on_done: OnDone) -> bool:
-        if not self._store.revision:  # enabling revisions blocks
+        if not self._store.state.revision:  # enabling revisions blocks
             return False
         if self._submit_as is None:
             self._store.submit(request, on_done)

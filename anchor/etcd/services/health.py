@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
 
     from anchor.etcd.context import ServiceContext
-    from anchor.etcd.store import Store
+    from anchor.node.store import Store
 
 POLL_SECONDS = 1.0
 
@@ -30,9 +30,9 @@ def health_failure(
     A ``serializable`` check needs no leader. ``excluded`` names the alarms to ignore. The reason
     names no member, because probes are not authenticated.
     """
-    if "NOSPACE" not in excluded and store.members_out_of_space():
+    if "NOSPACE" not in excluded and store.admin.members_out_of_space():
         return "ALARM NOSPACE"
-    if not serializable and store.leader_id is None:
+    if not serializable and store.state.leader_id is None:
         return "RAFT NO LEADER"
     consistency = Consistency.STALE if serializable else Consistency.LINEARIZABLE
     try:

@@ -104,7 +104,7 @@ class KvService:
                 return single
             else:
                 yield_fairly()  # Many reads of a large value may share one read index.
-                revision = self._store.revision
+                revision = self._store.state.revision
             with ReadContext() as context:
                 while True:
                     waits = context.waits
@@ -118,7 +118,7 @@ class KvService:
                         return response
                     # The wait dropped the records, and their revision may be compacted by now.
                     context.restart()
-                    revision = self._store.revision
+                    revision = self._store.state.revision
         except NodeError as error:
             raise to_etcd_error(error) from None
 
@@ -151,13 +151,13 @@ class KvService:
         """
         store = self._store
         store.read(b"", consistency, self._timeout)
-        if revision > store.revision and consistency is Consistency.STALE:
+        if revision > store.state.revision and consistency is Consistency.STALE:
             store.read(b"", Consistency.LINEARIZABLE, self._timeout)
-        if revision > store.revision:
+        if revision > store.state.revision:
             raise FutureRevision("")
-        if 0 < revision < store.compacted:
-            raise Compacted(store.compacted)
-        return revision if revision > 0 else store.revision
+        if 0 < revision < store.state.compacted:
+            raise Compacted(store.state.compacted)
+        return revision if revision > 0 else store.state.revision
 
     def put(self, request: pb.PutRequest) -> pb.PutResponse | LargeResponse:
         """Write a key."""
@@ -165,7 +165,7 @@ class KvService:
         key, value, lease = request.key, request.value, request.lease
         _check_size(len(key) + len(value))
         _check_size(len(value), self._max_value_bytes)
-        if not self._store.revision:
+        if not self._store.state.revision:
             self._member.require_revisions()
         try:
             if request.prev_kv:
@@ -308,14 +308,18 @@ class KvService:
         store, revision = self._store, request.revision
         try:
             store.read(b"", Consistency.LINEARIZABLE, self._timeout)
-            if revision > store.revision:
+            if revision > store.state.revision:
                 raise FutureRevision("")
             # A new store counts as compacted at 1, whereas etcd's accepts a compaction at 0 or 1.
-            if revision <= store.compacted and not (store.compacted == 1 and revision >= 0):
-                raise Compacted(store.compacted)
+            if revision <= store.state.compacted and not (
+                store.state.compacted == 1 and revision >= 0
+            ):
+                raise Compacted(store.state.compacted)
             command = Compact(max(1, revision))  # without a revision, it needs no permission
             store.write(encode_command(command), None, self._timeout)
-            while request.physical and store.would_compact(command):  # each removes a bounded part
+            while request.physical and store.state.would_compact(
+                command
+            ):  # each removes a bounded part
                 store.write(encode_command(command), None, self._timeout)
         except NodeError as error:
             raise to_etcd_error(error) from None

@@ -91,7 +91,7 @@ class LeaseService:
         self._store = context.store
         self._max_sessions = max_sessions
         self._random_bytes = random_bytes
-        self._min_ttl_seconds = math.ceil(context.store.election_timeout_seconds * 1.5)
+        self._min_ttl_seconds = math.ceil(context.store.state.election_timeout_seconds * 1.5)
 
     def grant(self, request: pb.LeaseGrantRequest) -> pb.LeaseGrantResponse:
         """Create a lease. Its TTL is raised if necessary, so that it survives a failover."""
@@ -186,10 +186,10 @@ class LeaseService:
         """Return a lease's remaining TTL and, on request, its keys."""
         self._read_barrier()
         store = self._store
-        session = store.session(_session_number(request.ID))
+        session = store.state.session(_session_number(request.ID))
         response = pb.LeaseTimeToLiveResponse(header=self._context.header(), ID=request.ID, TTL=-1)
         if session is not None:
-            response.TTL = int(store.seconds_left(Expiry(session=session.id)))
+            response.TTL = int(store.state.seconds_left(Expiry(session=session.id)))
             response.grantedTTL = session.ttl_ms // 1000
             if request.keys:
                 try:
@@ -211,7 +211,9 @@ class LeaseService:
                     yield key, b""
 
         with ReadContext() as context:
-            keys = collect_keys(context, self._store.keys_of_session(session, context), reread)
+            keys = collect_keys(
+                context, self._store.reads.keys_of_session(session, context), reread
+            )
             if isinstance(keys, Keys):
                 return LargeResponse(PartialMessage(response, "keys", keys), context)
         context.close()
@@ -221,7 +223,7 @@ class LeaseService:
     def list(self, _request: pb.LeaseLeasesRequest) -> pb.LeaseLeasesResponse:
         """Return all leases, ordered by expiry."""
         self._read_barrier()
-        leases = [lease_id(Expiry(session=each.id)) for each in self._store.sessions()]
+        leases = [lease_id(Expiry(session=each.id)) for each in self._store.reads.sessions()]
         statuses = [pb.LeaseStatus(ID=lease) for lease in leases]
         return pb.LeaseLeasesResponse(header=self._context.header(), leases=statuses)
 

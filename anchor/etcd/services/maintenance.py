@@ -14,10 +14,10 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.responses.key_values import record_lease
-from anchor.etcd.store import ensure_revisions
 from anchor.fsm.encoding.records import header_bytes, unpack_header
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
+from anchor.node.store import ensure_revisions
 from anchor.replica.errors import (
     Compacted,
     FutureRevision,
@@ -81,10 +81,10 @@ class MaintenanceService:
             with suppress(NoLeader, RequestTimeout):
                 # Half of the timeout leaves time to respond before etcdctl gives up.
                 self._catch_up(self._context.timeout_seconds / 2)
-            revision = request.revision if request.revision > 0 else store.revision
-            compacted = store.compacted
-            if revision > store.revision:
-                raise FutureRevision(f"the newest revision is {store.revision}")
+            revision = request.revision if request.revision > 0 else store.state.revision
+            compacted = store.state.compacted
+            if revision > store.state.revision:
+                raise FutureRevision(f"the newest revision is {store.state.revision}")
             if revision < compacted:
                 raise Compacted(compacted)
             checksum = self._checksum(revision, is_current=request.revision <= 0)
@@ -105,7 +105,7 @@ class MaintenanceService:
     def defragment(self, _request: pb.DefragmentRequest) -> pb.DefragmentResponse:
         """Return the space of deleted and compacted data to the file system now."""
         try:
-            self._context.store.defragment()
+            self._context.store.admin.defragment()
         except NodeError as error:
             raise to_etcd_error(error) from None
         return pb.DefragmentResponse(header=self._context.header())
@@ -122,10 +122,10 @@ class MaintenanceService:
             try:
                 is_current = self._catch_up(timeout_seconds)
             except (NoLeader, RequestTimeout):
-                if store.leader_id is not None:
+                if store.state.leader_id is not None:
                     raise
                 is_current = False
-            state = store.pin_state()
+            state = store.reads.pin_state()
         except NodeError as error:
             if isinstance(error, Stopping) or to_etcd_error(error).code is not Code.UNAVAILABLE:
                 raise
@@ -138,7 +138,7 @@ class MaintenanceService:
     def _catch_up(self, timeout_seconds: float) -> bool:
         """Apply all acknowledged writes, or return False if no leader is known."""
         store = self._context.store
-        if store.leader_id is None:
+        if store.state.leader_id is None:
             return False
         store.read(b"", Consistency.LINEARIZABLE, timeout_seconds)
         return True
@@ -147,7 +147,7 @@ class MaintenanceService:
         checksum = 0
         # The current revision is pinned at once, so that a compaction cannot overtake the request.
         with closing(ReadContext(after_write=is_current)) as context:
-            for key, record in self._context.store.between(ALL_KEYS, revision, context):
+            for key, record in self._context.store.reads.between(ALL_KEYS, revision, context):
                 value = memoryview(record)[header_bytes(record) :]
                 _, _, *numbers = unpack_header(record)
                 fields = _HASHED_FIELDS.pack(len(key), len(value), *numbers, record_lease(record))

@@ -69,7 +69,7 @@ class MemberService:
             members = self._latest_members()
             _check_unused(address, members)
             try:
-                name = self._store.membership.add_node_at(
+                name = self._store.admin.membership.add_node_at(
                     address, voter=not request.isLearner, timeout_seconds=self._timeout_seconds
                 )
             except MembershipError as error:
@@ -86,8 +86,10 @@ class MemberService:
         """Remove a member, which may be this node or the leader."""
         with _etcd_errors():
             name = _find(request.ID, self._latest_members())["id"]
-            self._store.membership.remove_member(name, self._timeout_seconds)
-            members = self._members() if name == self._store.member_id else self._latest_members()
+            self._store.admin.membership.remove_member(name, self._timeout_seconds)
+            members = (
+                self._members() if name == self._store.state.member_id else self._latest_members()
+            )
         remaining = [each for each in members if each["id"] != name]
         return pb.MemberRemoveResponse(header=self._header(), members=self._messages(remaining))
 
@@ -98,7 +100,7 @@ class MemberService:
             members = self._latest_members()
             name = _find(request.ID, members)["id"]
             _check_unused(address, [each for each in members if each["id"] != name])
-            self._store.membership.plan_move(name, address, self._timeout_seconds)
+            self._store.admin.membership.plan_move(name, address, self._timeout_seconds)
             members = self._latest_members()
         return pb.MemberUpdateResponse(header=self._header(), members=self._messages(members))
 
@@ -111,7 +113,7 @@ class MemberService:
             if not member["connected"]:
                 raise server_error(*_NOT_IN_SYNC)
             try:
-                self._store.membership.promote(member["id"], self._timeout_seconds)
+                self._store.admin.membership.promote(member["id"], self._timeout_seconds)
             except RequestTimeout:
                 raise server_error(*_NOT_IN_SYNC) from None
         members = self._messages(self._members())
@@ -119,15 +121,15 @@ class MemberService:
 
     def move_leader(self, request: pb.MoveLeaderRequest) -> pb.MoveLeaderResponse:
         """Transfer leadership to a voter. As in etcd, only the leader accepts this call."""
-        if self._store.leader_id != self._store.member_id:
+        if self._store.state.leader_id != self._store.state.member_id:
             raise server_error(Code.FAILED_PRECONDITION, "not leader")
         name = _find(request.targetID, self._members(), _BAD_TRANSFEREE)["id"]
         with _etcd_errors():
-            self._store.membership.transfer_leadership(name, self._timeout_seconds)
+            self._store.admin.membership.transfer_leadership(name, self._timeout_seconds)
         return pb.MoveLeaderResponse(header=self._header())
 
     def _members(self) -> list[_MemberView]:
-        return cast("list[_MemberView]", self._store.membership.members()["members"])
+        return cast("list[_MemberView]", self._store.admin.membership.members()["members"])
 
     def _latest_members(self) -> list[_MemberView]:
         self._store.read(b"", Consistency.LINEARIZABLE, self._timeout_seconds)

@@ -14,10 +14,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.etcd.responses.key_values import Record
-    from anchor.etcd.store import Store
     from anchor.fsm import KeyRange
     from anchor.node.reads.caches import ReadCaches
     from anchor.node.reads.context import ReadContext
+    from anchor.node.store import Store
 
 Undone: TypeAlias = dict[bytes, bytes | None]
 """The records that some changes replaced, by key. None means that a change created the key."""
@@ -48,7 +48,7 @@ class RangeSource:
 
     def read(self, key_range: KeyRange, limit: int = 0) -> Iterable[Record]:
         """Return the records of a range, at most ``limit`` unless that is 0; a list if few."""
-        records = self._store.between(
+        records = self._store.reads.between(
             key_range, self.revision, self.context, limit, keys_only=self.keys_only
         )
         self._advance()
@@ -61,7 +61,7 @@ class RangeSource:
 
     def caches(self, key_range: KeyRange) -> ReadCaches | None:
         """Return the node's caches, or None if they cannot serve this range."""
-        return self._store.read_caches(key_range) if _suits_index(key_range) else None
+        return self._store.reads.read_caches(key_range) if _suits_index(key_range) else None
 
     def count(self, key_range: KeyRange) -> int:
         """Return the number of keys in a range."""
@@ -70,7 +70,7 @@ class RangeSource:
 
     def indexed_count(self, key_range: KeyRange) -> int | None:
         """Count a range that suits the index, or return None if that needs a scan."""
-        count = self._store.count(key_range, self.revision, self.context)
+        count = self._store.reads.count(key_range, self.revision, self.context)
         self._advance()
         return count
 
@@ -78,7 +78,7 @@ class RangeSource:
         """Estimate where the last ``keys`` keys of a range begin."""
         if not _suits_index(key_range):
             return key_range[0]
-        start = self._store.start_of_last(key_range, self.revision, keys, self.context)
+        start = self._store.reads.start_of_last(key_range, self.revision, keys, self.context)
         self._advance()
         return start
 

@@ -19,8 +19,8 @@ from anchor.system.yielding import Yielder, yield_to_loop
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from anchor.etcd.store import Watches
     from anchor.etcd.watch.watcher import Watcher
+    from anchor.node.watch.fan_out import WatchHub
 
 ALL_WATCHES = -1
 """The watch ID of a response that is not about one watch."""
@@ -38,7 +38,7 @@ class ProgressReporter:
 
     def __init__(
         self,
-        watches: Watches,
+        watches: WatchHub,
         watchers: Mapping[int, Watcher],
         queue: Callable[[int, int], None],
         await_client: Callable[[], None],

@@ -175,7 +175,7 @@ class EventSender:
             (watcher.scope, watcher.event_format, events.after), events.revision
         )
         if len(part.payload) != events.size:  # a compaction has removed previous values
-            raise Compacted(self._context.store.compacted)
+            raise Compacted(self._context.store.state.compacted)
         return part.payload
 
     def _load_rest(self, events: QueuedEvents) -> Payload:

@@ -264,7 +264,7 @@ class _WatchStream:
         as unsynced instead.
         """
         is_synced = False
-        if watcher.revision <= self._store.revision:
+        if watcher.revision <= self._store.state.revision:
             with suppress(NodeError):
                 is_synced = self._subscribe(watcher)
         if not is_synced:
@@ -333,14 +333,14 @@ class _WatchStream:
             rejection.watch_id = ALL_WATCHES
             self._queue_response(rejection)
             return
-        if not start or start > self._store.revision + 1:
+        if not start or start > self._store.state.revision + 1:
             self._read_barrier()
         with suppress(NoLeader):  # a node that cannot apply must not report a stale revision
             self._store.watches.check()
         # Revision 1 is the empty store and has no events.
-        revision = max(1, start - 1) if start else self._store.revision
+        revision = max(1, start - 1) if start else self._store.state.revision
         scope, event_format = parsed
-        event_format = event_format.starting_at(start, self._store.compacted)
+        event_format = event_format.starting_at(start, self._store.state.compacted)
         watch_id = watch_id or self._allocate_watch_id()
         watcher = Watcher(self, watch_id, scope, event_format, revision)
         watcher.start_revision, watcher.wants_progress = start, request.progress_notify
@@ -348,8 +348,10 @@ class _WatchStream:
             self._progress.notify_periodically(self._service.progress_seconds)
         self._watchers[watcher.watch_id] = watcher
         self._queue_response(pb.WatchResponse(watch_id=watcher.watch_id, created=True))
-        if start and start < self._store.compacted:
-            self._cancel_with(watcher, pb.WatchResponse(compact_revision=self._store.compacted))
+        if start and start < self._store.state.compacted:
+            self._cancel_with(
+                watcher, pb.WatchResponse(compact_revision=self._store.state.compacted)
+            )
         elif not self._subscribe(watcher):
             self.mark_unsynced(watcher)
 
@@ -368,7 +370,7 @@ class _WatchStream:
 
     def _read_barrier(self) -> None:
         """Catch up with the leader, so that a new watch skips writes acknowledged before it."""
-        if self._store.leader_id is not None:
+        if self._store.state.leader_id is not None:
             with suppress(NodeError):
                 self._store.read(b"", Consistency.LINEARIZABLE, READ_INDEX_SECONDS)
 
@@ -383,7 +385,7 @@ class _WatchStream:
     def _subscribe(self, watcher: Watcher) -> bool:
         """Subscribe a watch now or at its future start. Return False if it must catch up first."""
         watches = self._store.watches
-        if watcher.revision > self._store.revision:
+        if watcher.revision > self._store.state.revision:
             watches.call_at(watcher.revision, watcher.on_start_revision)
             return True
         try:
@@ -424,7 +426,7 @@ class _WatchStream:
     def _advance(self, watcher: Watcher) -> None:
         """Queue the next chunk of history, once the client has read the previous responses."""
         # up to date, but it cannot subscribe without a leader
-        if watcher.revision == self._store.revision:
+        if watcher.revision == self._store.state.revision:
             self._leaderless.append(watcher)
             return
         self._is_drained.wait()
@@ -446,7 +448,7 @@ class _WatchStream:
         """Cancel a watch whose next events were compacted."""
         # A watch from ``compact_revision`` must succeed, so that has to be after the revision that
         # failed here.
-        oldest = max(self._store.compacted, watcher.revision + 2)
+        oldest = max(self._store.state.compacted, watcher.revision + 2)
         self._cancel_with(watcher, pb.WatchResponse(compact_revision=oldest))
 
     def _cancel_with(self, watcher: Watcher, response: pb.WatchResponse) -> None:

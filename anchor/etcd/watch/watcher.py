@@ -7,9 +7,8 @@ from typing import TYPE_CHECKING, Protocol
 from anchor.etcd import etcd_pb2 as pb
 
 if TYPE_CHECKING:
-    from anchor.etcd.store import Watches
     from anchor.etcd.watch.events import EventFormat
-    from anchor.node.watch.fan_out import WatchScope
+    from anchor.node.watch.fan_out import WatchHub, WatchScope
     from anchor.replica.errors import NodeError
 
 
@@ -66,7 +65,7 @@ class Watcher:
         self.is_open = True
         self.is_synced = False
 
-    def unsubscribe(self, watches: Watches) -> None:
+    def unsubscribe(self, watches: WatchHub) -> None:
         """Unsubscribe from the node's changes."""
         self.is_open = self.is_synced = False
         watches.unsubscribe(self, self.scope, self.event_format)

@@ -3,33 +3,20 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NodeError
 
 if TYPE_CHECKING:
-    from anchor.client.history.points import Point
     from anchor.fsm import Compact
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
-    from anchor.node.reads.history import ResolvedPoint
+    from anchor.node.store import Store
 
 _AGE_MARGIN = 1.1  # a busy node's oldest change is always just about to be compacted
 
 
-class _Store(Protocol):
-    @property
-    def revision(self) -> int: ...
-
-    @property
-    def compacted(self) -> int: ...
-
-    def resolve_point(
-        self, point: Point | None, consistency: Consistency, timeout_seconds: float
-    ) -> ResolvedPoint: ...
-
-
-def room(space: DiskSpaceMonitor, store: _Store, history: Compact) -> dict[str, int | None]:
+def room(space: DiskSpaceMonitor, store: Store, history: Compact) -> dict[str, int | None]:
     """Return the room on the disk, below the quota and in the history; None means no limit."""
     return {
         "disk_bytes": space.free_bytes - space.reserve_bytes,
@@ -45,18 +32,20 @@ def _quota_room(space: DiskSpaceMonitor) -> int | None:
     return 0 if space.is_over_quota else space.quota_bytes - space.used_bytes
 
 
-def _spare_revisions(store: _Store, history: Compact) -> int | None:
+def _spare_revisions(store: Store, history: Compact) -> int | None:
     """Return the writes after which a quiet store starts to lose changes older than ``--history``.
 
     Such changes are kept only because they are among the most recent revisions.
     """
     from anchor.client.history.points import Point  # noqa: PLC0415 - slows the start
 
-    retained = store.revision - store.compacted
+    retained = store.state.revision - store.state.compacted
     if not 0 < retained <= 2 * history.kept_revisions:
         return None
     try:
-        oldest_ms = store.resolve_point(Point(store.compacted + 1), Consistency.STALE, 1.0).time_ms
+        oldest_ms = store.reads.resolve_point(
+            Point(store.state.compacted + 1), Consistency.STALE, 1.0
+        ).time_ms
     except NodeError:  # it was compacted just now
         return None
     if oldest_ms is not None and 1000 * time.time() - oldest_ms < _AGE_MARGIN * history.kept_ms:

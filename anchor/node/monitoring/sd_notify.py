@@ -38,7 +38,7 @@ def notify_until_stopped(node: Node, manager: ServiceManager) -> None:
 
 def is_up(node: Node) -> bool:
     """Return whether the node serves, or has no cluster yet, which may last indefinitely."""
-    if not node.cluster_id:
+    if not node.state.cluster_id:
         return True
     return all(check.passed for check in node.health() if check.name != "membership")
 

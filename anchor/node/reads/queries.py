@@ -33,8 +33,8 @@ from anchor.node.reads.listing import (
     with_yields,
     yielding,
 )
+from anchor.node.reads.sessions import sessions_from
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
-from anchor.node.requests.blocking import BlockingCalls
 from anchor.node.snapshots.backups import BackupStream, Downloads
 from anchor.replica.errors import Compacted, FutureRevision
 from anchor.storage.backup.writer import StateView
@@ -45,10 +45,10 @@ from anchor.system.request_trace import Queueing
 from anchor.system.yielding import Slots, Yielder
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from anchor.client.history.points import Point
-    from anchor.fsm import Compact, KeyRange, KeyValue, ListQuery, Transaction
+    from anchor.fsm import KeyRange, KeyValue, ListQuery, SessionInfo, Transaction
     from anchor.fsm.batches import Batch
     from anchor.fsm.queries import Difference, LoggedChange
     from anchor.node.dependencies import NodeDependencies
@@ -56,6 +56,7 @@ if TYPE_CHECKING:
     from anchor.node.reads.counting import Steps
     from anchor.node.reads.history import HistoryPage, HistoryRequest, ResolvedPoint
     from anchor.node.reads.pinned_state import PinnedState
+    from anchor.node.reads.sessions import ListedSession
     from anchor.node.work_loop import WorkLoop
 
 _T = TypeVar("_T")
@@ -68,11 +69,17 @@ _MAX_STEPS_AT_ONCE = 4  # of a query of the count index; more need a scan slot
 _PURGE_POLL_SECONDS = 0.01
 
 
-class Queries(BlockingCalls):
-    """The base class of ``Node`` that has these reads."""
+class Reads:
+    """The part ``reads`` of a store. ``read`` is the node's blocking read of one key."""
 
-    def __init__(self, loop: WorkLoop, dependencies: NodeDependencies) -> None:
-        self.loop = loop
+    def __init__(
+        self,
+        loop: WorkLoop,
+        dependencies: NodeDependencies,
+        read: Callable[[bytes, Consistency, float], object],
+    ) -> None:
+        self._read = read
+        self._loop = loop
         self._machine = dependencies.machine
         self._directory = dependencies.directory
         self._backups = Downloads(dependencies.directory, dependencies.version)
@@ -86,10 +93,25 @@ class Queries(BlockingCalls):
     def read_as_of(
         self, key: bytes, revision: int, consistency: Consistency, timeout_seconds: float
     ) -> KeyValue | None:
-        """Read a key at a revision; return None if it did not exist."""
+        """Read a key at a revision, once that is applied here; return None if it did not exist."""
         self._await_revision(revision, consistency, timeout_seconds)
         with self._reading_storage():
             return self._machine.get_as_of(key, revision)
+
+    def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
+        """Read a key at a revision that is applied here and not compacted."""
+        with self._loop.read_guard:
+            return self._machine.get_as_of(key, revision)
+
+    def last_deletion(self, key: bytes, revision: int) -> int | None:
+        """Return the revision of a key's last deletion up to ``revision``; None if compacted."""
+        with self._loop.read_guard:
+            return self._machine.last_deletion(key, revision)
+
+    def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
+        """Return the keys that changed at a revision, in order, with their previous records."""
+        with self._loop.read_guard:
+            return self._machine.replaced_at(revision)
 
     def _await_readable(
         self, revision: int, consistency: Consistency, timeout_seconds: float
@@ -97,13 +119,13 @@ class Queries(BlockingCalls):
         if revision:
             self._await_revision(revision, consistency, timeout_seconds)
         else:
-            self.read(b"", consistency, timeout_seconds)
+            self._read(b"", consistency, timeout_seconds)
 
     def _catch_up(self, revision: int, consistency: Consistency, timeout_seconds: float) -> None:
         """Wait for the consistency, and for a revision that only the leader may have so far."""
-        self.read(b"", consistency, timeout_seconds)
+        self._read(b"", consistency, timeout_seconds)
         if revision > self._machine.revision and consistency is not Consistency.LINEARIZABLE:
-            self.read(b"", Consistency.LINEARIZABLE, timeout_seconds)
+            self._read(b"", Consistency.LINEARIZABLE, timeout_seconds)
 
     def _await_revision(
         self, revision: int, consistency: Consistency, timeout_seconds: float
@@ -124,7 +146,7 @@ class Queries(BlockingCalls):
         timeout_seconds: float,
         revision: int = 0,
     ) -> KeyPage:
-        """List keys from one snapshot, or at a revision."""
+        """List keys from one snapshot, or at a revision. The page may be shorter than the limit."""
         self._await_readable(revision, consistency, timeout_seconds)
         with self._listings, self._reading_storage():
             self._check_listing()
@@ -140,7 +162,7 @@ class Queries(BlockingCalls):
 
     def _check_listing(self) -> None:
         """Raise a NodeError if the node stops or the client of a listing has given up."""
-        self.loop.check_serving()
+        self._loop.check_serving()
         check_cancelled(current_requester.get(), others_wait=self._listings.locked())
 
     def resolve_point(
@@ -154,14 +176,14 @@ class Queries(BlockingCalls):
     def history_changes(
         self, request: HistoryRequest, consistency: Consistency, timeout_seconds: float
     ) -> HistoryPage[LoggedChange]:
-        """Read a page of changes from one snapshot."""
+        """Read a page of changes from one snapshot. It may be short or empty before the end."""
         with self._history(request.highest_revision, consistency, timeout_seconds) as history:
             return history.changes(request)
 
     def history_differences(
         self, request: HistoryRequest, consistency: Consistency, timeout_seconds: float
     ) -> HistoryPage[Difference]:
-        """Read a page of differences from one snapshot."""
+        """Read a page of differences from one snapshot. It may be short or empty before the end."""
         with self._history(request.highest_revision, consistency, timeout_seconds) as history:
             return history.differences(request)
 
@@ -182,7 +204,7 @@ class Queries(BlockingCalls):
 
             with closing(StateView(self._directory.state, pause, fill_cache=True)) as view:
                 source = HistorySource(view, pause, self._caches.history_windows)
-                leader_now_ms = self.loop.replica.wall_clock.leader_time_ms()
+                leader_now_ms = self._loop.replica.wall_clock.leader_time_ms()
                 yield HistoryView(source, time.time() * 1000, leader_now_ms)
 
     def between(
@@ -198,11 +220,12 @@ class Queries(BlockingCalls):
 
         At most ``limit`` keys are read, unless that is 0. A short range is returned as a list. For
         a longer one this waits for a scan slot, gives the context a snapshot and returns a
-        ``Scan``. Raises a NodeError, also during the iteration.
+        ``Scan``. With ``keys_only``, a record may end anywhere after its header. Raises a
+        NodeError, also during the iteration.
         """
         head: Batch = []
         if context.snapshot is None:
-            with self.loop.read_guard:
+            with self._loop.read_guard:
                 found = read_at_once(
                     self._machine, key_range, revision, context, limit, head, keys_only=keys_only
                 )
@@ -222,7 +245,7 @@ class Queries(BlockingCalls):
             context.take_scan_slot()
 
     def read_caches(self, key_range: KeyRange) -> ReadCaches:  # noqa: ARG002
-        """Return the caches. With ``--secure``, the store that wraps this one checks the range."""
+        """Return the caches. With ``--secure``, the wrapper of this part checks the range."""
         return self._caches
 
     def count(self, key_range: KeyRange, revision: int, context: ReadContext) -> int | None:
@@ -243,7 +266,7 @@ class Queries(BlockingCalls):
         steps_at_once = _MAX_STEPS_AT_ONCE
         while True:
             try:
-                with self.loop.read_guard:
+                with self._loop.read_guard:
                     next(steps)
             except StopIteration as stop:
                 result: _T = stop.value
@@ -256,32 +279,29 @@ class Queries(BlockingCalls):
             if context.snapshot is None:
                 self._open_snapshot(revision, context)
             context.yielder.maybe_yield()
-            self.loop.check_serving()
+            self._loop.check_serving()
             context.check_cancelled()
 
-    def _maintain_counts(self) -> None:
-        self._counter.maintain(lambda: self.loop.is_serving)
+    def maintain_counts(self) -> None:
+        """Keep the count index up to date while the node serves."""
+        self._counter.maintain(lambda: self._loop.is_serving)
 
-    def _trim_caches(self) -> None:
+    def trim_caches(self) -> None:
+        """Discard unused cache entries periodically, forever."""
         while True:
             gevent.sleep(aligned_timers.until(KEEP_SECONDS))
             self._caches.discard_unused()
 
     def authorize_reads(self, transaction: Transaction) -> None:
-        """Allow every read. With ``--secure``, the store that wraps this one checks them."""
-
-    def would_compact(self, command: Compact) -> bool:
-        """Return whether the command would advance the compaction or remove old records."""
-        with self.loop.read_guard:
-            return self._machine.would_compact(command)
+        """Allow every read. With ``--secure``, the wrapper of this part checks them."""
 
     def _open_snapshot(self, oldest: int, context: ReadContext) -> ReadSnapshot:
         def check_serving() -> None:
-            self.loop.check_serving()
+            self._loop.check_serving()
             context.check_cancelled()
 
         check_serving()
-        with self.loop.read_guard:
+        with self._loop.read_guard:
             open_view = partial(
                 StateView, self._directory.state, yielding(check_serving), fill_cache=True
             )
@@ -291,24 +311,32 @@ class Queries(BlockingCalls):
 
     def _checked(self, items: Iterator[_T]) -> Iterator[_T]:
         """Yield the items, and stop the node if they find the state unreadable."""
-        with self.loop.read_guard:
+        with self._loop.read_guard:
             yield from items
 
     def get_first(self, prefix: bytes) -> bytes | None:
         """Return the first key with ``prefix`` in the local state, or None."""
         while True:
             try:
-                with self.loop.read_guard:
+                with self._loop.read_guard:
                     return self._machine.get_first(prefix)
             except PurgeNeededError:
-                self.await_purge()
+                self._await_purge()
+
+    def sessions(self) -> list[SessionInfo]:
+        """Return all sessions in the local state, in order of expiry."""
+        return self._machine.sessions()
+
+    def sessions_from(self, start: bytes) -> Iterator[ListedSession]:
+        """Yield the sessions in the local state, in order from an id on."""
+        return sessions_from(self._machine, start)
 
     def keys_of_session(self, session: bytes, context: ReadContext) -> Iterable[bytes]:
         """Return the keys attached to the session with this id, in order.
 
         For a long list this waits for a scan slot and gives the context a snapshot.
         """
-        with self.loop.read_guard:
+        with self._loop.read_guard:
             keys = self._machine.keys_of_session(session, limit=_MAX_KEYS_AT_ONCE + 1)
         if len(keys) <= _MAX_KEYS_AT_ONCE:
             return keys
@@ -318,14 +346,14 @@ class Queries(BlockingCalls):
 
     def first_key_of_session(self, session: bytes, start: bytes) -> bytes | None:
         """Return the first key from ``start`` on that is attached to a session, or None."""
-        with self.loop.read_guard:
+        with self._loop.read_guard:
             return next(iter(self._machine.keys_of_session(session, start, 1)), None)
 
     def locks(
         self, query: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
     ) -> LockPage:
         """List locks from one snapshot."""
-        self.read(b"", consistency, timeout_seconds)
+        self._read(b"", consistency, timeout_seconds)
         with self._listings, self._reading_storage():
             self._check_listing()
             moment = ReadPosition(self._machine.applied_index, self._machine.revision)
@@ -339,7 +367,7 @@ class Queries(BlockingCalls):
         Like a long range, an export waits while too many others run.
         """
         deadline = time.monotonic() + MAX_WAIT_SECONDS
-        self.await_purge()
+        self._await_purge()
         self._await_readable(revision, consistency, timeout_seconds)
         while self._backups.is_full:
             with Queueing():
@@ -350,24 +378,24 @@ class Queries(BlockingCalls):
         moment = ReadPosition(self._machine.applied_index, self._machine.revision, revision)
         with self._reading_storage():
             stream = self._backups.begin_entries(prefix, moment)
-            for _ in with_yields(stream.load_history(), self.loop.check_serving):
+            for _ in with_yields(stream.load_history(), self._loop.check_serving):
                 pass
             return stream
 
     def backup(self, consistency: Consistency, timeout_seconds: float) -> BackupStream:
         """Start a backup of the whole state."""
-        self.read(b"", consistency, timeout_seconds)
-        self.await_purge()
+        self._read(b"", consistency, timeout_seconds)
+        self._await_purge()
         with self._reading_storage():
             return self._backups.begin()
 
     def pin_state(self) -> PinnedState:
         """Return the whole local state. It counts as a backup until it is closed."""
-        self.loop.check_serving()
+        self._loop.check_serving()
         with self._reading_storage():
-            return self._backups.pin(self.loop.read_guard)
+            return self._backups.pin(self._loop.read_guard)
 
-    def await_purge(self) -> None:
+    def _await_purge(self) -> None:
         """Wait until the keys of ended sessions are purged, but not longer than a scan would wait.
 
         A download would otherwise skip all of them between two chunks, without yielding.
@@ -375,9 +403,9 @@ class Queries(BlockingCalls):
         deadline = time.monotonic() + MAX_WAIT_SECONDS
         while self._machine.revocations and time.monotonic() < deadline:
             gevent.sleep(_PURGE_POLL_SECONDS)
-            self.loop.check_serving()
+            self._loop.check_serving()
 
-    def _close_readers(self, timeout_seconds: float) -> None:
+    def close(self, timeout_seconds: float) -> None:
         """End the reads that still use the data directory, so that it can be closed."""
         for context in list(self._scanning):
             context.close()
@@ -387,6 +415,6 @@ class Queries(BlockingCalls):
     @contextmanager
     def _reading_storage(self) -> Iterator[None]:
         """Flush the write buffer, so that the block can read the database directly."""
-        with self.loop.read_guard:
+        with self._loop.read_guard:
             self._machine.flush()
             yield

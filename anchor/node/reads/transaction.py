@@ -7,7 +7,7 @@ caller then reads the results of the ranges at the result's revision.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from anchor.fsm import (
     MAX_SCANNED_KEYS,
@@ -26,35 +26,16 @@ from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import Compacted
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from anchor.fsm import Comparison, KeyRange
-
-
-class ReadStore(Protocol):
-    """The part of :class:`anchor.etcd.store.Store` that an evaluation needs."""
-
-    @property
-    def revision(self) -> int: ...
-
-    @property
-    def compacted(self) -> int: ...
-
-    def read(self, key: bytes, consistency: Consistency, timeout_seconds: float) -> object: ...
-
-    def authorize_reads(self, transaction: Transaction) -> None: ...
-
-    def between(
-        self, key_range: KeyRange, revision: int, context: ReadContext
-    ) -> Iterable[tuple[bytes, bytes]]: ...
+    from anchor.fsm import Comparison
+    from anchor.node.store import Store
 
 
 def evaluate_read_only(
-    store: ReadStore, transaction: Transaction, consistency: Consistency, timeout_seconds: float
+    store: Store, transaction: Transaction, consistency: Consistency, timeout_seconds: float
 ) -> Result:
     """Return the result of a transaction that has no puts or deletes. Raises a NodeError."""
     store.read(b"", consistency, timeout_seconds)
-    store.authorize_reads(transaction)
+    store.reads.authorize_reads(transaction)
     while True:
         context = ReadContext()
         try:
@@ -72,10 +53,10 @@ def evaluate_read_only(
 class _Evaluation:
     """One attempt, at the store's current revision."""
 
-    def __init__(self, store: ReadStore, context: ReadContext) -> None:
+    def __init__(self, store: Store, context: ReadContext) -> None:
         self._store = store
         self._context = context
-        self._revision = store.revision
+        self._revision = store.state.revision
         self._counts: list[int] = []
         self._range_revisions: list[int] = []
         self._scanned_keys = self._scanned_bytes = 0
@@ -107,13 +88,13 @@ class _Evaluation:
         for revision in self._range_revisions:
             if revision > self._revision:
                 raise AbortError(AbortReason.FUTURE_REVISION)
-            if 0 < revision < self._store.compacted:
+            if 0 < revision < self._store.state.compacted:
                 raise AbortError(AbortReason.COMPACTED)
 
     def _holds(self, comparison: Comparison) -> bool:
         self._context.yielder.maybe_yield()
         key_range, is_empty = key_range_of(comparison.key, comparison.range_end), True
-        for _, record in self._store.between(key_range, self._revision, self._context):
+        for _, record in self._store.reads.between(key_range, self._revision, self._context):
             is_empty = False
             if comparison.range_end:
                 self._scanned_keys += 1

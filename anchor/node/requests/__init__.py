@@ -1,9 +1,9 @@
 """The one path that client requests take through a node.
 
 Every protocol adapter decodes a request into one of the types in ``request.py`` and calls
-``store.submit(request, on_done)``. Two stores implement that method:
+``store.submit(request, on_done)``. There are two implementations:
 
-- ``Node`` admits the request and queues it for Raft (``pipeline.py``);
+- the node's pipeline admits the request and queues it for Raft (``pipeline.py``);
 - the authorizing store of ``--secure`` checks permissions and passes the request on.
 
 ``submit`` never blocks and never raises. ``on_done`` is called exactly once, on the event loop

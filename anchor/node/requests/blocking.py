@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
@@ -16,10 +17,10 @@ from anchor.system.request_trace import current_trace
 if TYPE_CHECKING:
     from anchor.fsm import KeyValue, Result, SessionResult
     from anchor.node.consistency import Consistency
-    from anchor.node.requests.request import OnDone, Request, Submitter
+    from anchor.node.requests.request import Request, Submit
 
 
-def wait_for(store: Submitter, request: Request) -> Any:  # noqa: ANN401 - depends on the request
+def wait_for(store: BlockingCalls, request: Request) -> Any:  # noqa: ANN401 - depends on the request
     """Submit a request, block the greenlet, and return the result or the exception.
 
     On the event loop, which cannot block, this raises without submitting anything.
@@ -42,7 +43,7 @@ def wait_for(store: Submitter, request: Request) -> Any:  # noqa: ANN401 - depen
         waiter.clear()  # the store may hold the callback for longer than the result is needed
 
 
-def execute(store: Submitter, request: Request) -> Any:  # noqa: ANN401 - as above
+def execute(store: BlockingCalls, request: Request) -> Any:  # noqa: ANN401 - as above
     """Like ``wait_for``, but raise an exception instead of returning it."""
     outcome = wait_for(store, request)
     if not isinstance(outcome, Exception):
@@ -53,15 +54,14 @@ def execute(store: Submitter, request: Request) -> Any:  # noqa: ANN401 - as abo
         del outcome  # avoids a reference cycle through this frame, which holds the request
 
 
+@dataclass(eq=False)
 class BlockingCalls:
-    """Gives a store that implements ``submit`` its blocking methods, which raise NodeError.
+    """A ``submit`` function with its blocking forms, which raise NodeError.
 
     Writes are attributed to the client whose request the greenlet serves.
     """
 
-    def submit(self, request: Request, on_done: OnDone) -> None:
-        """Start a request. ``on_done`` is called later with its result or an exception."""
-        raise NotImplementedError
+    submit: Submit
 
     def read(self, key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
         """Read a key; return None if it does not exist. Even a stale read yields."""

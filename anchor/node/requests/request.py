@@ -6,7 +6,7 @@ it was not, except for ``PartialBatchError``, which says how far a batch got.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -57,15 +57,11 @@ class WriteAll(NamedTuple):
 WriteRequest: TypeAlias = Write | Txn | WriteAll
 Request: TypeAlias = Read | WriteRequest
 OnDone: TypeAlias = "Callable[[Any], None]"
+Submit: TypeAlias = "Callable[[Request, OnDone], None]"
+"""Starts a request. The callback later gets its result or an exception."""
+
 SubmitAs: TypeAlias = "Callable[[bytes | None, str, str, Request, OnDone, str], bool]"
 """Submits a request for a token, certificate user and host; False if the user is not yet known.
 
 A write is attributed to that user, with the message in the last argument.
 """
-
-
-class Submitter(Protocol):
-    """Accepts requests: see :mod:`anchor.node.requests`."""
-
-    def submit(self, request: Request, on_done: OnDone) -> None:
-        """Start a request. ``on_done`` is called later with its result or an exception."""

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.auth.authorized_store import with_authorization
 from anchor.api.limits import Limits
+from anchor.api.store import with_authorization
 from anchor.fsm import SetAccess, encode_command
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.permissions import Permissions, prefix_range, single_key_range

@@ -10,9 +10,9 @@ from falcon.testing import TestClient
 
 from anchor.api.app import create_app, etcd_service
 from anchor.api.auth.audit import MAX_DENIAL_GROUPS, SUMMARY_INTERVAL_SECONDS, AuditLog
-from anchor.api.auth.authorized_store import with_authorization
 from anchor.api.auth.certificate_monitor import CertificateMonitor
 from anchor.api.limits import Limits
+from anchor.api.store import with_authorization
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from anchor.node.events import Events

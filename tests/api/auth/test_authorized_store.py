@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import json
+from dataclasses import fields
 from typing import TYPE_CHECKING
+from unittest.mock import Mock
 
 import pytest
 from gevent.event import AsyncResult
 
 from anchor.api.app import etcd_service
 from anchor.api.limits import Limits
-from anchor.api.store import Store
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
@@ -25,8 +26,11 @@ from anchor.fsm import (
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
 from anchor.node.reads.history import HistoryRequest
+from anchor.node.reads.queries import Reads
 from anchor.node.requests.blocking import execute
 from anchor.node.requests.request import Read, Write
+from anchor.node.state import NodeState
+from anchor.node.store import Admin, Store
 from anchor.replica.errors import Forbidden, PermissionsChanged
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import NO_PERMISSIONS
@@ -35,7 +39,7 @@ from tests.api.auth.secured_app import USERS, SecuredApp
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.api.auth.authorized_store import AuthorizedStore
+    from anchor.api.store import ApiStore
     from anchor.fsm import Result, SessionResult
 
 KEY, PREFIX, NEWEST = b"app/k", b"app/", Consistency.LINEARIZABLE
@@ -43,26 +47,28 @@ KEY_RANGE = PREFIX, b"app0"
 
 
 HISTORY = HistoryRequest((KEY_RANGE,))
-KEY_OPERATIONS: dict[str, Callable[[AuthorizedStore], object]] = {
+KEY_OPERATIONS: dict[str, Callable[[ApiStore], object]] = {
     "read": lambda store: store.read(KEY, NEWEST, 1.0),
     "submit": lambda store: execute(store, Read(KEY, NEWEST, 1.0)),
-    "read_as_of": lambda store: store.read_as_of(KEY, 1, NEWEST, 1.0),
-    "get_as_of": lambda store: store.get_as_of(KEY, 1),
-    "last_deletion": lambda store: store.last_deletion(KEY, 1),
-    "get_first": lambda store: store.get_first(PREFIX),
-    "between": lambda store: store.between(KEY_RANGE, 1, ReadContext()),
-    "read_caches": lambda store: store.read_caches(KEY_RANGE),
-    "count": lambda store: store.count(KEY_RANGE, 1, ReadContext()),
-    "start_of_last": lambda store: store.start_of_last(KEY_RANGE, 1, 1, ReadContext()),
-    "authorize_reads": lambda store: store.authorize_reads(Transaction((), (), (Range(KEY),))),
-    "keys": lambda store: store.keys(ListQuery(PREFIX), 9, NEWEST, 1.0),
-    "locks": lambda store: store.locks(ListQuery(PREFIX), 9, NEWEST, 1.0),
-    "entries": lambda store: store.entries(PREFIX, NEWEST, 1.0),
-    "backup": lambda store: store.backup(NEWEST, 1.0),
-    "first_key_of_session": lambda store: store.first_key_of_session(bytes(16), KEY),
-    "history_changes": lambda store: store.history_changes(HISTORY, NEWEST, 1.0),
-    "history_differences": lambda store: store.history_differences(HISTORY, NEWEST, 1.0),
-    "defragment": lambda store: store.defragment(),
+    "read_as_of": lambda store: store.reads.read_as_of(KEY, 1, NEWEST, 1.0),
+    "get_as_of": lambda store: store.reads.get_as_of(KEY, 1),
+    "last_deletion": lambda store: store.reads.last_deletion(KEY, 1),
+    "get_first": lambda store: store.reads.get_first(PREFIX),
+    "between": lambda store: store.reads.between(KEY_RANGE, 1, ReadContext()),
+    "read_caches": lambda store: store.reads.read_caches(KEY_RANGE),
+    "count": lambda store: store.reads.count(KEY_RANGE, 1, ReadContext()),
+    "start_of_last": lambda store: store.reads.start_of_last(KEY_RANGE, 1, 1, ReadContext()),
+    "authorize_reads": lambda store: store.reads.authorize_reads(
+        Transaction((), (), (Range(KEY),))
+    ),
+    "keys": lambda store: store.reads.keys(ListQuery(PREFIX), 9, NEWEST, 1.0),
+    "locks": lambda store: store.reads.locks(ListQuery(PREFIX), 9, NEWEST, 1.0),
+    "entries": lambda store: store.reads.entries(PREFIX, NEWEST, 1.0),
+    "backup": lambda store: store.reads.backup(NEWEST, 1.0),
+    "first_key_of_session": lambda store: store.reads.first_key_of_session(bytes(16), KEY),
+    "history_changes": lambda store: store.reads.history_changes(HISTORY, NEWEST, 1.0),
+    "history_differences": lambda store: store.reads.history_differences(HISTORY, NEWEST, 1.0),
+    "defragment": lambda store: store.admin.defragment(),
     "write": lambda store: store.write(encode_put(KEY, b"x"), KEY, 1.0),
     "write_all": lambda store: store.write_all([encode_put(KEY, b"x")], 1.0),
     "transact": lambda store: store.transact(
@@ -89,28 +95,27 @@ AUTHORIZED_ELSEWHERE = {
     "pin_state",
     "status",
 }
-UNRESTRICTED = {
+UNRESTRICTED = {"resolve_point", "sessions", "stop"}
+UNRESTRICTED_STATE = {
+    "access_change_callbacks",
     "access_records",
     "applied_index",
+    "can_read",
     "cluster_id",
     "compacted",
     "election_timeout_seconds",
     "leader_id",
     "member_id",
-    "can_read",
-    "would_compact",
-    "resolve_point",
     "revision",
     "seconds_left",
     "session",
-    "sessions",
     "supports_compaction_permission",
     "supports_history",
     "supports_sessions",
-    "stop",
     "term",
-    "access_change_callbacks",
+    "would_compact",
 }
+ONLY_FOR_THE_NODE = {"close", "maintain_counts", "trim_caches"}
 
 
 @pytest.fixture
@@ -119,10 +124,25 @@ def app() -> Iterator[SecuredApp]:
     current_caller.set(NO_CALLER)
 
 
+def public(names) -> set[str]:
+    return {name for name in names if not name.startswith("_")}
+
+
 def test_every_store_method_is_classified() -> None:
     """Otherwise a new method could be added without authorization."""
-    methods = {name for kind in Store.__mro__ for name in vars(kind) if not name.startswith("_")}
-    assert methods == KEY_OPERATIONS.keys() | AUTHORIZED_ELSEWHERE | UNRESTRICTED
+    members = public([*dir(Store), *dir(Reads)]) | {f.name for f in fields(Store) + fields(Admin)}
+    members -= {"reads", "admin", "state", *ONLY_FOR_THE_NODE}
+    assert members == KEY_OPERATIONS.keys() | AUTHORIZED_ELSEWHERE | UNRESTRICTED
+
+
+def test_the_state_has_only_members_that_need_no_authorization() -> None:
+    assert public(dir(NodeState(Mock(), Mock(), Mock()))) == UNRESTRICTED_STATE
+
+
+def test_the_wrappers_inherit_nothing_and_cover_every_read(app: SecuredApp) -> None:
+    store = app.authorized_store
+    assert type(store.reads).__bases__ == type(store.watches).__bases__ == (object,)
+    assert public(dir(store.reads)) == public(dir(Reads)) - ONLY_FOR_THE_NODE
 
 
 @pytest.mark.parametrize("name", KEY_OPERATIONS)
@@ -157,9 +177,9 @@ def test_previous_values_need_read_permission(app: SecuredApp) -> None:
     """A write-only user still sees which key changed."""
     app.authorizer.authorize(b"sender", "")
     app.authorized_store.write(encode_put(KEY, b"new"), KEY, 1.0)
-    assert app.authorized_store.replaced_at(app.store.revision) == [(KEY, None)]
+    assert app.authorized_store.reads.replaced_at(app.store.revision) == [(KEY, None)]
     app.authorizer.authorize(b"reader", "")
-    ((_, before),) = app.authorized_store.replaced_at(app.store.revision)
+    ((_, before),) = app.authorized_store.reads.replaced_at(app.store.revision)
     assert before
 
 
@@ -178,13 +198,13 @@ def revoking_app(app: SecuredApp) -> SecuredApp:
         app.grant("writer", NO_PERMISSIONS)
         return result
 
-    authorize_reads = app.authorized_store.authorize_reads
+    authorize_reads = app.authorized_store.reads.authorize_reads
 
     def authorize_and_revoke(transaction: Transaction) -> None:
         authorize_reads(transaction)
         app.grant("writer", NO_PERMISSIONS)
 
-    app.authorized_store.authorize_reads = authorize_and_revoke
+    app.authorized_store.reads.authorize_reads = authorize_and_revoke
     app.store.transact = transact_and_revoke  # type: ignore[method-assign]
     return app
 

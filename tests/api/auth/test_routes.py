@@ -194,8 +194,8 @@ def test_a_write_only_user_does_not_learn_whether_a_key_existed(app: SecuredApp)
     assert expected[:2] == expected[2:]
     for user, more in (("sender", b"app/"), ("writer", b"app/k")):
         app.authorizer.authorize(user.encode(), "")
-        assert app.authorized_store.get_first(b"app/") == more
-        assert app.authorized_store.get_first(b"app/none") is None
+        assert app.authorized_store.reads.get_first(b"app/") == more
+        assert app.authorized_store.reads.get_first(b"app/none") is None
 
 
 @pytest.mark.parametrize(

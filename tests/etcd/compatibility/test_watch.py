@@ -175,9 +175,9 @@ def test_watch_responses_match_etcd(tmp_path: Path) -> None:
                 script(transcript := Transcript(client, stubs.call))
             theirs += transcript.steps
     with running_node(tmp_path / "node") as node:
-        service = EtcdService(node)
+        service = EtcdService(node.store)
         for script in scripts:
-            with open_watch_stream(WatchService(ServiceContext(node, 5.0))) as stream:
+            with open_watch_stream(WatchService(ServiceContext(node.store, 5.0))) as stream:
                 script(transcript := Transcript(stream, lambda request: _call(service, request)))
             ours += transcript.steps
     for step, (expected, found) in enumerate(zip(theirs, ours, strict=True)):

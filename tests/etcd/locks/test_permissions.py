@@ -4,7 +4,7 @@ import gevent
 import pytest
 from gevent.event import Event
 
-from anchor.api.auth.authorized_store import with_authorization
+from anchor.api.store import with_authorization
 from anchor.etcd import election_pb2, lock_pb2
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
@@ -24,7 +24,7 @@ class Users:
 
     def __init__(self, node):
         self._node = node
-        self._store = with_authorization(node, Policy(), TIMEOUT_SECONDS)
+        self._store = with_authorization(node.store, Policy(), TIMEOUT_SECONDS)
         self._service = EtcdService(self._store, TIMEOUT_SECONDS)
 
     def grant(self, name, permissions):
@@ -32,8 +32,8 @@ class Users:
             (USER + name.encode(), User(permissions).encode()),
             (token_record_name(hash_token(name.encode())), Token(name).encode()),
         )
-        command = SetAccess(self._node.access_records.access_version, records)
-        self._node.write(encode_command(command), None, TIMEOUT_SECONDS)
+        command = SetAccess(self._node.state.access_records.access_version, records)
+        self._node.store.write(encode_command(command), None, TIMEOUT_SECONDS)
 
     def start(self, user, method, *arguments):
         def run():
@@ -102,12 +102,12 @@ def test_call_that_is_cancelled_during_its_write_undoes_only_that(users, node, i
     request = lock_pb2.LockRequest(name=name, lease=lease)
     if is_holder:
         users.call("ann", "lock", request)
-    revision, call = node.revision, users.start("ann", "lock", request)
+    revision, call = node.state.revision, users.start("ann", "lock", request)
     gevent.sleep(0)
     call.kill()
     waiters = users._service.lock.__self__._waiters
     run_until(lambda: not waiters._calls, TIMEOUT_SECONDS)
-    assert (node.revision - revision, users.count(name)) == ((1, 1) if is_holder else (2, 0))
+    assert (node.state.revision - revision, users.count(name)) == ((1, 1) if is_holder else (2, 0))
 
 
 def test_late_cleanup_of_a_repeated_call_does_not_release_the_first_call(users, monkeypatch):

@@ -44,13 +44,13 @@ def test_alarms_are_empty_and_auth_is_disabled(service: EtcdService) -> None:
 
 def test_disarming_fails_while_the_node_is_out_of_space(service, node, monkeypatch):
     monkeypatch.setattr(cluster, "DISARM_SECONDS", 0)
-    monkeypatch.setattr(type(node), "members_out_of_space", lambda _: ["n1"])
+    monkeypatch.setattr(node.store.admin, "members_out_of_space", lambda: ["n1"])
     (alarm,) = service.alarm(pb.AlarmRequest()).alarms
     disarm = pb.AlarmRequest(action="DEACTIVATE", memberID=alarm.memberID, alarm="NOSPACE")
     with pytest.raises(EtcdError, match=f"member {alarm.memberID:x} is still out of space"):
         service.alarm(disarm)
     states = iter([["n1"], []])
-    monkeypatch.setattr(type(node), "members_out_of_space", lambda _: next(states))
+    monkeypatch.setattr(node.store.admin, "members_out_of_space", lambda: next(states))
     assert list(service.alarm(disarm).alarms) == [alarm]
 
 

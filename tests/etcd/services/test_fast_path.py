@@ -53,10 +53,10 @@ class Call:
 @pytest.fixture
 def fast_path(node: Node, service: EtcdService) -> FastPathService:
     """The adapter, on a node with some keys. Setting it up depends on no linearizable read."""
-    run_until(lambda: node.supports_history, TIMEOUT_SECONDS)
+    run_until(lambda: node.state.supports_history, TIMEOUT_SECONDS)
     for key, value in KEYS.items():
         service.put(pb.PutRequest(key=key, value=value))
-    return FastPathService(node, TIMEOUT_SECONDS, 1 << 20)
+    return FastPathService(node.store, TIMEOUT_SECONDS, 1 << 20)
 
 
 def test_reads_have_the_same_bytes_as_the_ordinary_handler(
@@ -134,6 +134,7 @@ def test_puts_may_have_a_long_key_a_lease_or_no_value(fast_path, service) -> Non
         pb.RangeRequest(key=b"a", range_end=b"b", count_only=True, revision=1),
         pb.RangeRequest(key=b"a", range_end=b"b", count_only=True, serializable=True),
         pb.RangeRequest(range_end=b"b", count_only=True),
+        pb.RangeRequest(key=b"a", range_end=b"b", count_only=True),
         pb.RangeRequest(key=b"a", range_end=b"H\x01"),  # It ends as a count does.
         pb.PutRequest(),
         pb.PutRequest(value=b"1"),

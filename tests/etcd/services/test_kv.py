@@ -35,7 +35,7 @@ def service(node: Node) -> BufferingService:
 
 
 def _put_many(node: Node, count: int) -> None:
-    node.write_all([encode_put(b"%06d" % each, b"value") for each in range(count)], 10)
+    node.store.write_all([encode_put(b"%06d" % each, b"value") for each in range(count)], 10)
 
 
 def test_put_with_unknown_outcome_is_unavailable(
@@ -46,7 +46,7 @@ def test_put_with_unknown_outcome_is_unavailable(
     def lose(*_: object) -> NoReturn:
         raise CommitUnknown("it may happen yet")
 
-    monkeypatch.setattr(node, "write", lose)
+    monkeypatch.setattr(node.store, "write", lose)
     with pytest.raises(EtcdError) as raised:
         service.put(pb.PutRequest(key=b"a"))
     assert raised.value.code is Code.UNAVAILABLE
@@ -56,14 +56,14 @@ def test_put_with_unknown_outcome_is_unavailable(
 def test_key_size_limit_is_that_of_the_http_api(service: BufferingService, node: Node) -> None:
     """Otherwise HTTP could not read, delete or import such keys."""
     longest = b"k" * MAX_KEY_BYTES
-    assert service.put(pb.PutRequest(key=longest)).header.revision == node.revision
-    revision, longer = node.revision, pb.PutRequest(key=longest + b"k")
+    assert service.put(pb.PutRequest(key=longest)).header.revision == node.state.revision
+    revision, longer = node.state.revision, pb.PutRequest(key=longest + b"k")
     in_transaction = pb.TxnRequest(success=[pb.RequestOp(request_put=longer)])
     for write in (lambda: service.put(longer), lambda: service.txn(in_transaction)):
         with pytest.raises(EtcdError, match=r"^etcdserver: request is too large$") as raised:
             write()
         assert raised.value.code is Code.INVALID_ARGUMENT
-    assert node.revision == revision
+    assert node.state.revision == revision
 
 
 @pytest.mark.parametrize("later_puts", [0, 1, MAX_CHANGES + 1])
@@ -71,17 +71,17 @@ def test_large_range_is_read_at_one_revision_despite_concurrent_writes(
     service: BufferingService, node: Node, monkeypatch: pytest.MonkeyPatch, later_puts: int
 ) -> None:
     _put_many(node, 2000)
-    revision, is_historical = node.revision, later_puts > 0
+    revision, is_historical = node.state.revision, later_puts > 0
     if is_historical:
         service.delete_range(pb.DeleteRangeRequest(key=b"001", range_end=b"002"))
         _put_many(node, later_puts)
-    expected_revision = node.revision
+    expected_revision = node.state.revision
     monkeypatch.setattr(yielding, "YIELD_INTERVAL_SECONDS", 0.0)
     range_request = pb.RangeRequest(
         key=ALL, range_end=ALL, revision=revision if is_historical else 0, limit=1500
     )
     reading = gevent.spawn(service.range, range_request)
-    while node.revision == expected_revision:
+    while node.state.revision == expected_revision:
         service.put(pb.PutRequest(key=b"000000", value=b"later"))
         service.put(pb.PutRequest(key=b"0"))
     response = reading.get()
@@ -98,7 +98,7 @@ def test_large_delete_is_split_and_reports_the_last_revision(
     range_request = pb.DeleteRangeRequest(key=b"000001", range_end=b"\0", prev_kv=True)
     response = service.delete_range(range_request)
     assert response.deleted == len(response.prev_kvs) == MAX_SCANNED_KEYS + 4
-    assert response.header.revision == node.revision
+    assert response.header.revision == node.state.revision
     assert [each.key for each in service.range(pb.RangeRequest(key=ALL, range_end=ALL)).kvs] == [
         b"000000"
     ]
@@ -137,7 +137,7 @@ def test_transaction_reads_one_revision_despite_a_concurrent_compaction(
         response = build_range_response(*arguments)
         for value in (b"later", b"latest"):
             service.put(pb.PutRequest(key=b"000000", value=value))
-        service.compact(pb.CompactionRequest(revision=node.revision))
+        service.compact(pb.CompactionRequest(revision=node.state.revision))
         return response
 
     monkeypatch.setattr(txn_response, "build_range_response", read_then_compact)
@@ -176,10 +176,10 @@ def test_unknown_sort_target_is_ignored(service: BufferingService) -> None:
 @pytest.mark.parametrize("keys", [3, 600], ids=["at once", "from a snapshot"])
 def test_keys_only_and_counts_do_not_read_large_values(service, node, monkeypatch, keys):
     values = {b"%06d" % each: b"%06d" % -each * 1500 for each in range(keys)}
-    node.write_all([encode_put(key, value) for key, value in values.items()], 10)
-    then = node.revision
+    node.store.write_all([encode_put(key, value) for key, value in values.items()], 10)
+    then = node.state.revision
     service.put(pb.PutRequest(key=b"000001", value=b"x" * 9000))
-    node.pin_state().close()  # This moves the buffered writes to RocksDB.
+    node.reads.pin_state().close()  # This moves the buffered writes to RocksDB.
 
     def read(**options):
         return service.range(pb.RangeRequest(key=ALL, range_end=ALL, **options))

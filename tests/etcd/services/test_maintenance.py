@@ -44,7 +44,7 @@ def test_hash_of_a_revision_survives_writes_and_compaction(service):
 def test_hash_differs_if_one_byte_differs_on_disk(node, service):
     service.put(pb.PutRequest(key=b"damaged", value=b"a"))
     before = service.hash_kv(pb.HashKVRequest())
-    state = node._directory.state
+    state = node._deps.directory.state
     record = run_until(lambda: state.get(b"kdamaged"))  # the node flushes when it is idle
     state.write({b"kdamaged": record[:-1] + b"b"})
     after = service.hash_kv(pb.HashKVRequest())
@@ -55,7 +55,7 @@ def test_hash_differs_if_one_byte_differs_on_disk(node, service):
 @pytest.mark.system
 def test_defragment_frees_the_space_of_compacted_values(node, service, monkeypatch):
     monkeypatch.setattr(SpaceReclaimer, "is_due", lambda _: False)
-    state = node._directory.state
+    state = node._deps.directory.state
     for _ in range(12):
         put = service.put(pb.PutRequest(key=b"k", value=os.urandom(1 << 20)))
     service.defragment(pb.DefragmentRequest())
@@ -64,4 +64,4 @@ def test_defragment_frees_the_space_of_compacted_values(node, service, monkeypat
     calls = [gevent.spawn(service.defragment, pb.DefragmentRequest()) for _ in range(3)]
     gevent.joinall(calls, raise_error=True)
     assert state.table_bytes() < 3 << 20
-    assert len(node.get_as_of(b"k", put.header.revision).value) == 1 << 20
+    assert len(node.reads.get_as_of(b"k", put.header.revision).value) == 1 << 20

@@ -117,7 +117,7 @@ def test_the_index_is_rebuilt_in_the_background_after_the_state_is_replaced(node
     for first in range(0, 1000, 125):
         service.txn(pb.TxnRequest(success=[put(b"b/%04d" % (first + each)) for each in range(125)]))
     machine.flush()
-    machine.load(node._directory.state)
+    machine.load(node._deps.directory.state)
     run_until(lambda: not machine.counts.needs_refining, TIMEOUT_SECONDS)
     scans, scan_keys = [], queries.scan_keys
     monkeypatch.setattr(

@@ -31,7 +31,7 @@ def service(node):
     service = BufferingService(node)
     service.delete_range(pb.DeleteRangeRequest(**WHOLE))
     node.replica.machine.listeners.clear()
-    node.read_caches((b"", None)).close()
+    node.reads.read_caches((b"", None)).close()
     return service
 
 
@@ -121,7 +121,7 @@ def test_cached_ranges_and_queues_agree_with_a_model(node, service, monkeypatch,
     for _ in range(60):
         rng.choices((lambda: model.write(rng.randint(1, 5)), model.revoke), (15, 1))[0]()
         if rng.random() < 0.1:
-            node.read_caches((b"", None)).discard_unused()
+            node.reads.read_caches((b"", None)).discard_unused()
         for _ in range(3):
             start, end = sorted(rng.sample([b"c/", b"c0", *KEYS], 2))
             model.check(
@@ -176,7 +176,7 @@ def test_a_list_keeps_its_revision_while_its_blocks_are_overwritten_and_compacte
 
 def test_a_compacted_revision_is_refused_although_its_blocks_are_cached(node, service):
     fill(service, 125)
-    request = pb.RangeRequest(**WHOLE, revision=node.revision)
+    request = pb.RangeRequest(**WHOLE, revision=node.state.revision)
     assert service.range(request).count == 125
     service.compact(
         pb.CompactionRequest(revision=service.put(pb.PutRequest(key=b"x")).header.revision)
@@ -193,7 +193,7 @@ def test_unused_caches_free_their_memory_and_cost_writes_nothing(node, service):
     fill(service, 250)
     service.range(pb.RangeRequest(**WHOLE))
     service.range(pb.RangeRequest(**WHOLE, limit=1, sort_target=CREATE))
-    caches, listeners = node.read_caches((b"", None)), node.replica.machine.listeners
+    caches, listeners = node.reads.read_caches((b"", None)), node.replica.machine.listeners
     assert (len(listeners), SPARE_BYTES.used > 0) == (2, True)
     caches.discard_unused()
     caches.discard_unused()
@@ -202,7 +202,7 @@ def test_unused_caches_free_their_memory_and_cost_writes_nothing(node, service):
 
 def test_a_long_queue_is_scanned_only_once(node, service, values_read):
     fill(service, 1000)
-    queues = Queues(ServiceContext(node, TIMEOUT_SECONDS), None)
+    queues = Queues(ServiceContext(node.store, TIMEOUT_SECONDS), None)
     owner = pb.RangeRequest(**WHOLE, limit=1, sort_target=CREATE, sort_order=ASCEND)
     assert service.range(owner).kvs[0].key == b"c/0000"
     service.put(pb.PutRequest(key=b"c/waiter"))
@@ -223,9 +223,9 @@ def test_a_long_queue_is_scanned_only_once(node, service, values_read):
 
 
 def blocks_of(node):
-    cache, start, blocks = node.read_caches((b"", None)).with_values, b"c/", []
+    cache, start, blocks = node.reads.read_caches((b"", None)).with_values, b"c/", []
     while start < b"c0":
-        block = cache.get(start, node.revision)
+        block = cache.get(start, node.state.revision)
         blocks += [block] if block else []
         start = block.end if block else cache.next_start(start, b"c0")
     return blocks
@@ -287,7 +287,7 @@ def test_many_keys_of_a_queue_are_read_from_a_snapshot_so_that_it_can_yield(
     node, service, monkeypatch
 ):
     fill(service, 125)
-    request = pb.RangeRequest(**WHOLE, limit=100, sort_target=CREATE, revision=node.revision)
+    request = pb.RangeRequest(**WHOLE, limit=100, sort_target=CREATE, revision=node.state.revision)
     expected = service.range(request).kvs
     fill(service, 125, b"new")
     at_once, machine = [], node.replica.machine
@@ -329,7 +329,7 @@ def test_the_caches_do_not_outlive_an_installed_snapshot(node, service, values_r
     before = [service.range(each) for each in requests]
     machine = node.replica.machine
     machine.flush()
-    machine.load(node._directory.state)
+    machine.load(node._deps.directory.state)
     for request, expected in zip(requests, before, strict=True):
         values_read.clear()
         assert service.range(request) == expected
@@ -338,5 +338,5 @@ def test_the_caches_do_not_outlive_an_installed_snapshot(node, service, values_r
 
 def test_a_short_queue_is_not_counted(node, service, monkeypatch):
     service.put(pb.PutRequest(key=b"c/owner"))
-    monkeypatch.setattr(node, "count", lambda *_: pytest.fail("A count may flush the state."))
+    monkeypatch.setattr(node.reads, "count", lambda *_: pytest.fail("A count may flush the state."))
     assert service.range(pb.RangeRequest(**WHOLE, limit=1, sort_target=CREATE)).count == 1

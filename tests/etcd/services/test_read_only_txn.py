@@ -7,6 +7,7 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
+from anchor.api.store import without_authorization
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.service import EtcdService
@@ -29,7 +30,10 @@ def get(key=b"a", **fields):
 
 def test_no_api_appends_a_log_entry(node, service):
     service.put(pb.PutRequest(key=b"a", value=b"1"))
-    index, http = node.applied_index, TestClient(create_app(node))
+    index, http = (
+        node.state.applied_index,
+        TestClient(create_app(without_authorization(node.store))),
+    )
     nested = pb.RequestOp(request_txn=pb.TxnRequest(success=[get()]))
     response = service.txn(pb.TxnRequest(compare=[pb.Compare(key=b"a")], failure=[nested]))
     assert response.responses[0].response_txn.responses[0].response_range.kvs[0].value == b"1"
@@ -38,12 +42,15 @@ def test_no_api_appends_a_log_entry(node, service):
     )
     assert in_json.json["responses"][0]["response_range"]["count"] == "1"
     native = http.simulate_post("/txn", json={"then": [{"get": "a"}]})
-    assert (native.json["results"][0]["value"], native.json["revision"]) == ("1", node.revision)
-    assert node.applied_index == index
+    assert (native.json["results"][0]["value"], native.json["revision"]) == (
+        "1",
+        node.state.revision,
+    )
+    assert node.state.applied_index == index
 
 
 def test_a_transaction_with_an_idempotency_key_is_still_replayed(node, service):
-    http = TestClient(create_app(node))
+    http = TestClient(create_app(without_authorization(node.store)))
     for value in (b"first", b"second"):
         service.put(pb.PutRequest(key=b"a", value=value))
         response = http.simulate_post(
@@ -118,7 +125,9 @@ def test_comparisons_see_one_revision_and_restart_if_it_is_compacted(monkeypatch
 
 
 def test_a_range_comparison_has_the_same_limit_as_in_a_write(node, service):
-    node.write_all([encode_put(b"n%06d" % each, b"") for each in range(MAX_SCANNED_KEYS + 1)], 60)
+    node.store.write_all(
+        [encode_put(b"n%06d" % each, b"") for each in range(MAX_SCANNED_KEYS + 1)], 60
+    )
     compare = pb.Compare(key=b"n000001", range_end=b"o", version=1)
     assert service.txn(pb.TxnRequest(compare=[compare])).succeeded
     compare.key = b"n"

@@ -14,8 +14,8 @@ import gevent
 import pytest
 from gevent import socket
 
-from anchor.api.auth.authorized_store import with_authorization
 from anchor.api.auth.authorizer import authorize_grpc_call
+from anchor.api.store import with_authorization
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.grpc import GrpcServer
@@ -101,8 +101,8 @@ def update(key, revision, value=b"v", lease=0):
 
 
 def set_access(node, *changes):
-    command = SetAccess(node.access_records.access_version, changes)
-    node.write(encode_command(command), None, TIMEOUT_SECONDS)
+    command = SetAccess(node.state.access_records.access_version, changes)
+    node.store.write(encode_command(command), None, TIMEOUT_SECONDS)
 
 
 @pytest.fixture
@@ -113,7 +113,7 @@ def secured(node, service):
     for name, permissions in users.items():
         token = token_record_name(hash_token(name.encode())), Token(name).encode()
         set_access(node, (USER + name.encode(), User(permissions).encode()), token)
-    store = with_authorization(node, Policy(), TIMEOUT_SECONDS)
+    store = with_authorization(node.store, Policy(), TIMEOUT_SECONDS)
     with connected(store, store.authorizer) as client:
         yield client
 
@@ -132,7 +132,7 @@ def test_random_writes_get_the_responses_of_the_ordinary_handler(tmp_path):
     generator, without_greenlet = RequestGenerator(random.Random(39)), 0
     with running_node(tmp_path / "1") as first, running_node(tmp_path / "2") as second:
         ordinary = BufferingService(second)
-        with connected(first) as client:
+        with connected(first.store) as client:
             for _ in range(400):
                 request = generator.draw()
                 if not isinstance(request, pb.TxnRequest | pb.PutRequest | pb.LeaseGrantRequest):
@@ -172,11 +172,11 @@ def test_every_key_and_lease_of_a_transaction_is_authorized(secured, node):
     leased = update(b"app/new", 0, lease=lease)
     nested = pb.TxnRequest(success=[pb.RequestOp(request_txn=leased)])
     denied = [(each, "a") for each in (compares, writes, reads, leased, nested)]
-    revision = node.revision
+    revision = node.state.revision
     for request, user in [*denied, (update(b"app/new", 0), "sender"), (previous, "sender")]:
         with pytest.raises(EtcdError, match="permission denied"):
             secured.call(request, token=user)
-    assert node.revision == revision
+    assert node.state.revision == revision
 
 
 def test_results_are_read_as_the_caller_of_the_transaction(secured):
@@ -189,18 +189,18 @@ def test_results_are_read_as_the_caller_of_the_transaction(secured):
 
 def test_a_lost_leader_rejects_new_transactions_but_not_applied_ones(node, service, monkeypatch):
     service.put(pb.PutRequest(key=b"led"))
-    request = update(b"led", node.revision, b"applied")
+    request = update(b"led", node.state.revision, b"applied")
     request.success.add().request_range.key = b"led"
-    submit = node.submit
+    submit = node.store.submit
 
     def submit_and_lose_leader(*arguments):
         submit(*arguments)
-        monkeypatch.setattr(type(node), "leader_id", None)
+        monkeypatch.setattr(type(node.state), "leader_id", None)
 
-    monkeypatch.setattr(node, "submit", submit_and_lose_leader)
-    with connected(node) as client:
+    monkeypatch.setattr(node.store, "submit", submit_and_lose_leader)
+    with connected(node.store) as client:
         response = client.call(request, hasleader="true")
         assert response.responses[1].response_range.kvs[0].value == b"applied"
         with pytest.raises(EtcdError, match="no leader"):
             client.call(update(b"unled", 0), hasleader="true")
-    assert node.revision == response.header.revision
+    assert node.state.revision == response.header.revision

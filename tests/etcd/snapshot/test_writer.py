@@ -95,7 +95,7 @@ def test_snapshot_has_the_keys_of_its_start_in_revision_order(service, opened):
 
 
 def test_snapshot_contains_the_records_of_a_native_backup(node, service, opened):
-    with closing(node.backup(Consistency.LINEARIZABLE, TIMEOUT_SECONDS)) as stream:
+    with closing(node.reads.backup(Consistency.LINEARIZABLE, TIMEOUT_SECONDS)) as stream:
         native = BackupReader(io.BytesIO(b"".join(stream)).read, "native")
     backup = BackupReader(embedded.open_backup(Database(opened(save(service)))), "embedded")
     actual, expected = (dict(chain.from_iterable(each.batches())) for each in (backup, native))
@@ -145,16 +145,16 @@ def test_stalled_readers_are_limited_and_then_dropped(node, service, monkeypatch
     monkeypatch.setattr(maintenance, "SEND_SECONDS", 0.01)
     with pytest.raises(EtcdError, match="request timed out"):
         service.snapshot(iter(()), stall)
-    assert not node._directory.state.views
+    assert not node._deps.directory.state.views
 
 
 @pytest.mark.usefixtures("tiny_runs")
 def test_failure_of_the_temporary_file_fails_only_the_snapshot(node, service, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(node._directory, "path", node._directory.path / "missing")
+        patch.setattr(node._deps.directory, "path", node._deps.directory.path / "missing")
         with pytest.raises(EtcdError, match=r"cannot sort the keys .* `anchor.pyz snapshot save`"):
             save(service)
-    assert not node._directory.state.views
+    assert not node._deps.directory.state.views
     assert save(service)
 
 
@@ -165,7 +165,7 @@ def test_member_that_cannot_catch_up_with_its_leader_refuses(node, service, monk
     def fail(*_):
         raise error("the reason")
 
-    monkeypatch.setattr(node, "read", fail)
+    monkeypatch.setattr(node.store, "read", fail)
     with pytest.raises(EtcdError, match=r"the reason; .* another member") as raised:
         save(service)
     assert raised.value.code is Code.FAILED_PRECONDITION
@@ -180,10 +180,10 @@ def test_cluster_without_revisions_refuses(service, monkeypatch):
 
 def test_member_that_loses_its_leader_sends_what_it_has(node, service, monkeypatch, caplog):
     def lose_leader(*_):
-        monkeypatch.setattr(type(node), "leader_id", None)
+        monkeypatch.setattr(type(node.state), "leader_id", None)
         raise NoLeader("no leader")
 
-    monkeypatch.setattr(node, "read", lose_leader)
+    monkeypatch.setattr(node.store, "read", lose_leader)
     assert save(service)
     assert "it may lack recent writes" in caplog.text
 

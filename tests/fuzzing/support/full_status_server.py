@@ -10,7 +10,7 @@ from tests.api import serving
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
     from tests.api.fakes import FakeStore
 
 start_node = serving._start_node
@@ -34,7 +34,7 @@ def extend_status() -> None:
     FakeStore.status = status  # type: ignore[assignment, method-assign]
 
 
-def _start_node() -> Store:
+def _start_node() -> ApiStore:
     extend_status()
     return start_node()
 

@@ -9,12 +9,12 @@ from unittest import mock
 from tests.api import serving
 
 if TYPE_CHECKING:
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
 
 start_node = serving._start_node
 
 
-def _start_node() -> Store:
+def _start_node() -> ApiStore:
     """Disable the fast path in the worker, after the fork."""
     from anchor.api.http import fast_parser  # noqa: PLC0415
     from anchor.api.server import dispatch  # noqa: PLC0415

@@ -114,9 +114,9 @@ AUTHORIZATION = (
     Mutant(
         "store-method-without-a-rule",
         "a new store method has no access rule",
-        "api/store.py",
-        "    def write_all(",
-        "    def new(self) -> None: ...\n\n    def write_all(",
+        "node/reads/queries.py",
+        "    def get_first(",
+        "    def new(self) -> None: ...\n\n    def get_first(",
         Tested(
             "tests/api/auth/test_authorized_store.py::test_every_store_method_is_classified",
         ),
@@ -124,9 +124,9 @@ AUTHORIZATION = (
     Mutant(
         "store-method-unauthorized",
         "a store method reveals other users' keys to any authenticated user",
-        "api/auth/authorized_store.py",
-        "check_reads(single_key_range(key))\n        return self._store.last_deletion",
-        "permissions()\n        return self._store.last_deletion",
+        "api/auth/authorized_reads.py",
+        "check_reads(single_key_range(key))\n        return self._reads.last_deletion",
+        "permissions()\n        return self._reads.last_deletion",
         Tested(
             "tests/api/auth/test_authorized_store.py"
             "::test_every_key_operation_is_denied_without_permission[last_deletion]",
@@ -155,7 +155,7 @@ AUTHORIZATION = (
         "version-without-read-permission",
         "a write-only user learns a key's version",
         "api/kv/transactions.py",
-        "if isinstance(store, AuthorizedStore) and not store.authorizer.may_read(operation.key):",
+        "if store.authorizer is not None and not store.authorizer.may_read(operation.key):",
         "if False:",
         Tested(
             "tests/api/auth/test_routes.py"
@@ -176,8 +176,8 @@ AUTHORIZATION = (
     Mutant(
         "readiness-leaks-peers",
         "an unauthenticated readiness check reveals the node's peers",
-        "api/auth/authorized_store.py",
-        "if self._authorizer.permissions() is not None:\n            return checks",
+        "api/auth/authorized_admin.py",
+        "if authorizer.permissions() is not None:\n            return checks",
         "if True:\n            return checks",
         Tested(
             "tests/api/auth/test_routes.py"

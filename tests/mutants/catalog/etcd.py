@@ -40,7 +40,7 @@ ETCD = (
         "        transaction = to_transaction(request)\n",
         "        transaction = to_transaction(request)\n"
         "        seen = {\n"
-        "            each.key: self._store.get_as_of(each.key, self._store.revision)\n"
+        "            each.key: self._store.reads.get_as_of(each.key, self._store.state.revision)\n"
         "            for each in transaction.comparisons\n"
         "        }\n"
         "        if all(\n"
@@ -55,7 +55,7 @@ ETCD = (
         "a range is read at the revision before the one it reports",
         "etcd/services/kv.py",
         "RangeSource(self._store, revision, context)",
-        "RangeSource(self._store, max(revision - 1, self._store.compacted), context)",
+        "RangeSource(self._store, max(revision - 1, self._store.state.compacted), context)",
         Simulated(plans.ETCD_CLIENTS, "wrong range result"),
     ),
     Mutant(

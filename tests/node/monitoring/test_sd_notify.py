@@ -26,7 +26,7 @@ class FakeNode:
 
     def __init__(self, *checks: Check, cluster_id: str = "c") -> None:
         self.checks = list(checks)
-        self.cluster_id = cluster_id
+        self.state = SimpleNamespace(cluster_id=cluster_id)
         self.events = Events()
         self.notifications: list[tuple[str, ...]] = []
         manager: Any = SimpleNamespace(

@@ -1,4 +1,4 @@
-"""``Node.submit`` on a real single-node cluster."""
+"""The store's ``submit`` on a real single-node cluster."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ READS: list[Request] = [Read(b"k", level, TIMEOUT) for level in Consistency]
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
     """A node whose periodic checks do not reset the conditions that a test sets."""
     with running_node(tmp_path) as running:
-        running.write(*WRITE[:3])
+        running.store.write(*WRITE[:3])
         monkeypatch.setattr(running, "_sweep", lambda: None)
         yield running
 
@@ -50,33 +50,33 @@ def test_every_request_completes_once_later_and_on_the_event_loop(node: Node) ->
     requests: list[Request] = [*WRITES, *READS]
     calls: list[tuple[object, object]] = []
     for request in requests:
-        node.submit(request, lambda outcome: calls.append((gevent.getcurrent(), outcome)))
+        node.store.submit(request, lambda outcome: calls.append((gevent.getcurrent(), outcome)))
     assert not calls
-    node.write(*WRITE[:3])
+    node.store.write(*WRITE[:3])
     gevent.idle()
     assert [greenlet for greenlet, _ in calls] == [gevent.get_hub()] * len(requests)
     assert not any(isinstance(outcome, Exception) for _, outcome in calls)
 
 
 def test_a_read_returns_the_revision_of_its_value(node: Node) -> None:
-    result = execute(node, Write(encode_put(b"k", b"new"), b"k", TIMEOUT))
+    result = execute(node.store, Write(encode_put(b"k", b"new"), b"k", TIMEOUT))
     for read in READS:
-        found, revision = execute(node, read)
+        found, revision = execute(node.store, read)
         assert (found.value, revision) == (b"new", result.revision)
 
 
 def test_the_quota_rejects_every_kind_of_write(node: Node) -> None:
     node.space.rejects_writes = node.space.is_over_quota = True
-    assert [type(wait_for(node, write)) for write in WRITES] == [QuotaExceeded] * len(WRITES)
-    assert isinstance(node.write(encode_delete(b"k"), b"k", TIMEOUT), Result)
+    assert [type(wait_for(node.store, write)) for write in WRITES] == [QuotaExceeded] * len(WRITES)
+    assert isinstance(node.store.write(encode_delete(b"k"), b"k", TIMEOUT), Result)
     assert node.stats.requests.failed_writes == {QuotaExceeded.code: len(WRITES)}
 
 
 def test_a_stalled_node_serves_no_write_and_no_linearizable_read(node: Node) -> None:
     node.apply_stall.reason = "stalled"
-    assert {type(wait_for(node, write)) for write in WRITES} == {StalledWrite}
-    assert isinstance(wait_for(node, Read(b"k", Consistency.LINEARIZABLE, TIMEOUT)), Stalled)
-    assert node.read(b"k", Consistency.STALE, TIMEOUT) is not None
+    assert {type(wait_for(node.store, write)) for write in WRITES} == {StalledWrite}
+    assert isinstance(wait_for(node.store, Read(b"k", Consistency.LINEARIZABLE, TIMEOUT)), Stalled)
+    assert node.store.read(b"k", Consistency.STALE, TIMEOUT) is not None
 
 
 @pytest.mark.parametrize("permissions_change", [False, True])
@@ -84,10 +84,10 @@ def test_a_write_waits_for_disk_cleanup(node: Node, *, permissions_change: bool)
     """It is not in the write queue meanwhile, which would notice a change of permissions."""
     node.space.needs_cleanup = True
     node.space._cleanup_done.clear()
-    writer = gevent.spawn(wait_for, node, WRITE)
-    node.write(encode_delete(b"k"), b"k", TIMEOUT)  # a deletion does not wait
+    writer = gevent.spawn(wait_for, node.store, WRITE)
+    node.store.write(encode_delete(b"k"), b"k", TIMEOUT)  # a deletion does not wait
     assert not writer.ready()
-    node.access_records.access_version += permissions_change
+    node.state.access_records.access_version += permissions_change
     node.space.release_waiters()
     assert type(writer.get()) is (PermissionsChanged if permissions_change else Result)
 
@@ -95,27 +95,27 @@ def test_a_write_waits_for_disk_cleanup(node: Node, *, permissions_change: bool)
 def test_a_stop_fails_the_writes_that_wait_for_cleanup_and_all_later_requests(node: Node) -> None:
     node.space.needs_cleanup = True
     node.space._cleanup_done.clear()
-    writer = gevent.spawn(wait_for, node, WRITE)
+    writer = gevent.spawn(wait_for, node.store, WRITE)
     gevent.idle()
     node.stop()
     node.space._cleanup_done.clear()
     with gevent.Timeout(10):
-        outcomes = [writer.get(), *(wait_for(node, request) for request in [*WRITES, *READS])]
+        outcomes = [writer.get(), *(wait_for(node.store, request) for request in [*WRITES, *READS])]
     assert {type(outcome) for outcome in outcomes} == {Stopping}
 
 
 def test_the_event_loop_cannot_wait_and_submits_nothing(node: Node) -> None:
-    revision, errors = node.revision, []
+    revision, errors = node.state.revision, []
 
     def write() -> None:
         with pytest.raises(BlockingSwitchOutError) as error:
-            node.write(*WRITE[:3])
+            node.store.write(*WRITE[:3])
         errors.append(error)
 
     gevent.get_hub().loop.run_callback(write)
     gevent.idle()
     assert errors
-    assert execute(node, WRITE).revision == revision + 1
+    assert execute(node.store, WRITE).revision == revision + 1
 
 
 @pytest.mark.parametrize("is_rejected", [False, True])
@@ -130,7 +130,7 @@ def test_a_completed_request_is_freed_without_the_garbage_collector(
     reference = weakref.ref(commands)
     gc.disable()
     try:
-        outcome = wait_for(node, WriteAll(commands, TIMEOUT))
+        outcome = wait_for(node.store, WriteAll(commands, TIMEOUT))
         del commands
         gevent.idle()
         assert isinstance(outcome, QuotaExceeded) is is_rejected
@@ -148,4 +148,4 @@ def test_an_unexpected_error_completes_the_request(
         monkeypatch.setattr(node.replica, method, lambda *_, **__: 1 // 0)
     for request in (WRITE, Read(b"k", Consistency.LINEARIZABLE, TIMEOUT)):
         with gevent.Timeout(10):
-            assert str(wait_for(node, request)) == "internal error; see the node's log"
+            assert str(wait_for(node.store, request)) == "internal error; see the node's log"

@@ -40,16 +40,16 @@ from anchor.node.consistency import Consistency
 from anchor.node.reads.listing import KeyPage, ReadPosition, page_of
 from anchor.replica.errors import Compacted, NodeError
 from tests.raft.invariants import require
-from tests.simulation.world.etcd_store import StoredView
+from tests.simulation.world.etcd_store import StoredView, machine_store
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Callable
 
     from anchor.api.http.responses import Response as ApiAnswer
-    from anchor.api.store import Store
     from anchor.client.connections import Request
     from anchor.fsm import Expiry, KeyValue, ListQuery
+    from anchor.node.store import Store
     from tests.simulation.world.node import Node
 
 REQUEST_TIMEOUT_MS = 2500.0
@@ -164,7 +164,7 @@ class RequestHandler:
             assert isinstance(result, Result)
             if result.status is not Status.DONE:
                 raise Problem(*_ERRORS[result.status], "nothing was done")
-            results = operation_results(cast("Store", node.replica.machine), transaction, result)
+            results = operation_results(machine_store(node.replica.machine), transaction, result)
             body = {"succeeded": result.existed, "revision": result.revision, "results": results}
             return json_response(body)
 
@@ -221,6 +221,7 @@ class CurrentState:
 
     def __init__(self, node: Node) -> None:
         self._node = node
+        self.reads = self.state = self
 
     def keys(
         self, key_range: ListQuery, limit: int, _: Consistency, _seconds: float, _revision: int = 0

@@ -33,12 +33,12 @@ from anchor.fsm import (
 from anchor.node.consistency import Consistency
 from tests.linearizability import Kind, Operation, Outcome
 from tests.raft.invariants import require
+from tests.simulation.world.etcd_store import machine_store
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Mapping, Sequence
 
-    from anchor.api.store import Store as ApiStore
     from anchor.replica.writes import Pending
     from tests.simulation.world.node import Node
 
@@ -221,7 +221,7 @@ class TransactionRequest(PendingRequest):
         if not isinstance(outcome, Result) or outcome.status is not Status.DONE:
             return outcome
         try:
-            store = cast("ApiStore", node.replica.machine)
+            store = machine_store(node.replica.machine)
             results = operation_results(store, self.transaction, outcome)
         except Problem:
             # The revision has been compacted since the transaction was applied.

@@ -7,6 +7,7 @@ scheduler resumes.
 from __future__ import annotations
 
 from functools import partial
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 
 from greenlet import GreenletExit, getcurrent, greenlet
@@ -26,11 +27,12 @@ from tests.simulation.world.node import TICK_MS
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from anchor.etcd.store import Store
-    from anchor.fsm import Expiry, KeyRange, KeyValue
+    from anchor.api.store import ApiStore
+    from anchor.fsm import Expiry, KeyRange, KeyValue, StateMachine
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.snapshot import View
     from anchor.node.requests.request import Read
+    from anchor.node.store import Store
     from anchor.replica.writes import Pending
     from tests.simulation.world.node import Node
 
@@ -106,14 +108,20 @@ class StoredView:
         """Do nothing: the view holds no resources."""
 
 
+def machine_store(machine: StateMachine) -> ApiStore:
+    """Return a store without authorization whose local reads are those of a state machine."""
+    return cast("ApiStore", SimpleNamespace(reads=machine, state=machine, authorizer=None))
+
+
 class NodeStore:
-    """Adapts a simulated node to :class:`anchor.etcd.store.Store`."""
+    """Adapts a simulated node to :class:`anchor.node.store.Store` and its parts."""
 
     cluster_id = "one"
 
     def __init__(self, node: Node, on_crash: Callable[[object], None]) -> None:
         self._node = node
         self._on_crash = on_crash
+        self.reads = self.state = self
         machine = self._machine = node.replica.machine
         self._caches = ReadCaches(machine, Budget(1 << 20))
         self.member_id = node.id
@@ -188,7 +196,7 @@ class NodeStore:
         *,
         keys_only: bool = False,
     ) -> Iterable[tuple[bytes, bytes]]:
-        """Read a range as ``Node.between`` does."""
+        """Read a range as ``Reads.between`` does."""
         head: list[tuple[bytes, bytes]] = []
         if context.snapshot is None:
             records = read_at_once(

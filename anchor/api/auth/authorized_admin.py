@@ -1,0 +1,79 @@
+"""The part ``admin`` of a store, limited to what the current caller may do and see."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from anchor.node.store import Admin
+from anchor.security.permissions import intersect_ranges
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from anchor.api.auth.authorizer import Authorizer
+    from anchor.api.auth.certificate_monitor import CertificateMonitor
+    from anchor.node.consistency import Consistency
+    from anchor.node.diagnostics.du.meter import Usage, UsageQuery
+    from anchor.node.monitoring.health import Check
+    from anchor.node.monitoring.metrics import Family
+
+
+def authorized_admin(
+    admin: Admin, authorizer: Authorizer, certificate: CertificateMonitor | None
+) -> Admin:
+    """Wrap the part in authorization, and add the certificate to its status and metrics."""
+
+    def defragment() -> None:
+        authorizer.check_admin()
+        admin.defragment()
+
+    def health() -> Sequence[Check]:
+        """Return the health checks. Reasons name members, so unknown callers do not get them."""
+        checks = admin.health()
+        if authorizer.permissions() is not None:
+            return checks
+        return [
+            item._replace(reason="ok" if item.passed else f"{item.name} is not ok")
+            for item in checks
+        ]
+
+    def measure_usage(query: UsageQuery, consistency: Consistency, timeout_seconds: float) -> Usage:
+        """Measure only the keys that the caller may read, so that no total depends on another."""
+        allowed = _narrowed(authorizer, query)
+        while True:  # again if permissions have changed meanwhile
+            usage = admin.measure_usage(allowed, consistency, timeout_seconds)
+            used, allowed = allowed, _narrowed(authorizer, query)
+            if used == allowed:
+                return usage._replace(restricted=allowed.key_ranges != query.key_ranges)
+
+    def status() -> Mapping[str, object]:
+        extra = {} if certificate is None else certificate.status()
+        return {**admin.status(), **extra}
+
+    def metrics() -> Sequence[Family]:
+        extra = () if certificate is None else certificate.metrics()
+        return [*admin.metrics(), *extra]
+
+    return Admin(
+        defragment=defragment,
+        health=health,
+        measure_usage=measure_usage,
+        # The requirement of a route or an etcd call authorizes these.
+        status=status,
+        metrics=metrics,
+        membership=admin.membership,
+        change_witness=admin.change_witness,
+        members_out_of_space=admin.members_out_of_space,
+        events=admin.events,
+        inspection=admin.inspection,
+        load_meter=admin.load_meter,
+        # No request reaches this.
+        stop=admin.stop,
+    )
+
+
+def _narrowed(authorizer: Authorizer, query: UsageQuery) -> UsageQuery:
+    while (permissions := authorizer.permissions()) is None:
+        authorizer.check_authenticated()
+    key_ranges = intersect_ranges(permissions.reads, query.key_ranges)
+    return query._replace(key_ranges=key_ranges, with_storage=permissions.sees_state)

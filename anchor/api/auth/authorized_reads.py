@@ -1,0 +1,206 @@
+"""The part ``reads`` of a store, limited to what the current caller may read.
+
+A read is authorized before it waits for the latest state, and again afterwards if permissions
+changed in the meantime. A caller without read permission is never shown previous values.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, TypeVar
+
+from anchor.api.auth.authorized_history import read_history, read_keys
+from anchor.api.auth.authorized_watches import delegate
+from anchor.fsm import accessed_ranges
+from anchor.security.permissions import contains_key, prefix_range, single_key_range
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from anchor.api.auth.authorizer import Authorizer
+    from anchor.api.auth.ownership import SessionOwnership
+    from anchor.fsm import KeyRange, KeyValue, ListQuery, SessionInfo, Transaction
+    from anchor.fsm.queries import Difference, LoggedChange
+    from anchor.node.consistency import Consistency
+    from anchor.node.reads.caches import ReadCaches
+    from anchor.node.reads.context import ReadContext
+    from anchor.node.reads.history import HistoryPage, HistoryRequest
+    from anchor.node.reads.listing import EntryStream, KeyPage, LockPage
+    from anchor.node.reads.pinned_state import PinnedState
+    from anchor.node.reads.queries import Reads
+    from anchor.node.reads.sessions import ListedSession
+    from anchor.node.snapshots.backups import BackupStream
+else:
+    Reads = object  # Nothing is inherited, so a method without a wrapper cannot be called.
+
+_T = TypeVar("_T")
+
+BY_TRANSACTION = ", which this transaction requires"
+
+
+class AuthorizedReads(Reads):
+    """Authorizes each method of :class:`anchor.node.reads.queries.Reads`."""
+
+    resolve_point = delegate("_reads")  # It returns only a revision and its time.
+
+    def __init__(self, reads: Reads, authorizer: Authorizer, ownership: SessionOwnership) -> None:
+        self._reads = reads
+        self._authorizer = authorizer
+        self._records = authorizer.records
+        self._ownership = ownership
+
+    def _read_authorized(self, key_range: KeyRange, read: Callable[[], _T]) -> _T:
+        """Call ``read``, authorizing the key range before and, if necessary, afterwards."""
+        self._authorizer.check_reads(key_range)
+        version = self._records.access_version
+        result = read()
+        if version != self._records.access_version:
+            self._authorizer.check_reads(key_range)
+        return result
+
+    def read_as_of(
+        self, key: bytes, revision: int, consistency: Consistency, timeout_seconds: float
+    ) -> KeyValue | None:
+        return self._read_authorized(
+            single_key_range(key),
+            lambda: self._reads.read_as_of(key, revision, consistency, timeout_seconds),
+        )
+
+    def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
+        self._authorizer.check_reads(single_key_range(key))
+        return self._reads.get_as_of(key, revision)
+
+    def last_deletion(self, key: bytes, revision: int) -> int | None:
+        self._authorizer.check_reads(single_key_range(key))
+        return self._reads.last_deletion(key, revision)
+
+    def get_first(self, prefix: bytes) -> bytes | None:
+        """Return the first key with a prefix, if the caller may read the whole prefix.
+
+        A caller with only write permission gets the prefix itself in place of the key's name.
+        """
+        permissions, key_range = self._authorizer.permissions(), prefix_range(prefix)
+        if (
+            permissions is not None
+            and permissions.may_write(key_range)
+            and not permissions.may_read(key_range)
+        ):
+            return None if self._reads.get_first(prefix) is None else prefix
+        self._authorizer.check_reads(key_range)
+        return self._reads.get_first(prefix)
+
+    def between(
+        self,
+        key_range: KeyRange,
+        revision: int,
+        context: ReadContext,
+        limit: int = 0,
+        *,
+        keys_only: bool = False,
+    ) -> Iterable[tuple[bytes, bytes]]:
+        self._authorizer.check_reads(key_range)
+        return self._reads.between(key_range, revision, context, limit, keys_only=keys_only)
+
+    def read_caches(self, key_range: KeyRange) -> ReadCaches:
+        self._authorizer.check_reads(key_range)
+        return self._reads.read_caches(key_range)
+
+    def count(self, key_range: KeyRange, revision: int, context: ReadContext) -> int | None:
+        self._authorizer.check_reads(key_range)
+        return self._reads.count(key_range, revision, context)
+
+    def start_of_last(
+        self, key_range: KeyRange, revision: int, keys: int, context: ReadContext
+    ) -> bytes:
+        self._authorizer.check_reads(key_range)
+        return self._reads.start_of_last(key_range, revision, keys, context)
+
+    def authorize_reads(self, transaction: Transaction) -> None:
+        if self._authorizer.permissions() is None:
+            self._authorizer.check_authenticated()
+        reads, _ = accessed_ranges(transaction)
+        self._authorizer.check_reads(*reads, reason=BY_TRANSACTION)
+
+    def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
+        """Return what a revision replaced, omitting values that the caller may not read."""
+        permissions = self._authorizer.permissions()
+        reads = () if permissions is None else permissions.reads
+        return [
+            (key, before if contains_key(reads, key) else None)
+            for key, before in self._reads.replaced_at(revision)
+        ]
+
+    def keys(
+        self,
+        query: ListQuery,
+        limit: int,
+        consistency: Consistency,
+        timeout_seconds: float,
+        revision: int = 0,
+    ) -> KeyPage:
+        return read_keys(
+            self._authorizer,
+            query,
+            lambda each: self._reads.keys(each, limit, consistency, timeout_seconds, revision),
+        )
+
+    def history_changes(
+        self, request: HistoryRequest, consistency: Consistency, timeout_seconds: float
+    ) -> HistoryPage[LoggedChange]:
+        read = self._reads.history_changes
+        return read_history(
+            self._authorizer, request, lambda each: read(each, consistency, timeout_seconds)
+        )
+
+    def history_differences(
+        self, request: HistoryRequest, consistency: Consistency, timeout_seconds: float
+    ) -> HistoryPage[Difference]:
+        read = self._reads.history_differences
+        return read_history(
+            self._authorizer, request, lambda each: read(each, consistency, timeout_seconds)
+        )
+
+    def locks(
+        self, query: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
+    ) -> LockPage:
+        read = self._reads.locks
+        return read_keys(
+            self._authorizer, query, lambda each: read(each, limit, consistency, timeout_seconds)
+        )
+
+    def entries(
+        self, prefix: bytes, consistency: Consistency, timeout_seconds: float, revision: int = 0
+    ) -> EntryStream:
+        return self._read_authorized(
+            prefix_range(prefix),
+            lambda: self._reads.entries(prefix, consistency, timeout_seconds, revision),
+        )
+
+    def backup(self, consistency: Consistency, timeout_seconds: float) -> BackupStream:
+        """Start a backup. It contains all keys and token hashes, so it needs an administrator."""
+        self._authorizer.check_admin()
+        return self._reads.backup(consistency, timeout_seconds)
+
+    def pin_state(self) -> PinnedState:
+        self._authorizer.check_admin()
+        return self._reads.pin_state()
+
+    def sessions(self) -> list[SessionInfo]:
+        return [item for item in self._reads.sessions() if self._ownership.is_visible(item)]
+
+    def sessions_from(self, start: bytes) -> Iterator[ListedSession]:
+        return self._ownership.restrict(self._reads.sessions_from(start))
+
+    def first_key_of_session(self, session: bytes, start: bytes) -> bytes | None:
+        """Return the key to an administrator. Ownership checks use the unwrapped part."""
+        self._authorizer.check_admin()
+        return self._reads.first_key_of_session(session, start)
+
+    def keys_of_session(self, session: bytes, context: ReadContext) -> Iterator[bytes]:
+        """Yield the keys if the caller owns the session, or else as long as it may read them."""
+        is_owner = self._ownership.owns(session)
+        if not is_owner:
+            self._authorizer.check_reads()
+        for key in self._reads.keys_of_session(session, context):
+            if not is_owner:
+                self._authorizer.check_reads(single_key_range(key))
+            yield key
