@@ -47,7 +47,8 @@ The files
 ``limits.py``        the limits on what a client may use
 ``admin/``           membership, users, health, metrics, events and backups
 ``auth/``            authentication, authorization and the audit log
-``history/``         the log, the diff and points in history
+``diagnostics/``     ``/cluster``, ``/doctor``, ``/du``, ``/top``, ``/slow`` and ``/bench``
+``history/``         the log, the diff and the revision of a point
 ``http/``            request parsing and response encoding
 ``kv/``              keys, listings, transactions, locks and watches
 ``net/``             connections, deadlines, TLS and memory budgets

@@ -11,7 +11,6 @@ import falcon
 
 from anchor.api.auth.audit import AuditLog
 from anchor.api.console import BrowserRedirect
-from anchor.api.diagnostics.http_load import HttpLoad
 from anchor.api.etcd_gateway import auth_error_for
 from anchor.api.http.key_path import HOST, KEY_ROUTE
 from anchor.api.http.origin_policy import FOREIGN_PAGE, OriginPolicy
@@ -20,6 +19,7 @@ from anchor.api.http.wsgi import CERT_USER, JSON_BODY
 from anchor.api.kv.message import MessageHeader
 from anchor.api.kv.single_key import METHODS, SingleKeyHandler
 from anchor.api.limits import Limits
+from anchor.api.net.http_load import HttpLoad
 from anchor.api.net.request_counters import RequestCounters
 from anchor.api.router import RawRouter
 from anchor.api.routes import create_routes

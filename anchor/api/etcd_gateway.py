@@ -18,10 +18,10 @@ from gevent import GreenletExit
 from gevent.event import Event
 
 from anchor.api.auth.authorizer import denial_to_etcd_error
-from anchor.api.diagnostics.http_load import MeasuredStream
 from anchor.api.http.responses import Problem, Response, StreamedResponse, send
 from anchor.api.http.wsgi import CONNECTION, read_request_body
 from anchor.api.net.disconnects import run_while_connected
+from anchor.api.net.http_load import MeasuredStream
 from anchor.api.net.streaming import StreamHandoff
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError, server_error

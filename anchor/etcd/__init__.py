@@ -11,6 +11,8 @@ one API is visible through all the others.
 ``context.py``         shared state: the store, the request timeout and response headers
 ``errors.py``          ``EtcdError`` and the status codes
 ``error_mapping.py``   maps node errors to etcd's codes and messages
+``permissions.py``     converts between etcd's permissions and anchor's
+``txn_limits.py``      counts the operations of a transaction before it is parsed
 ``load.py``            counts calls for ``GET /top``
 ``require_leader.py``  fails calls with ``hasleader`` metadata while there is no leader
 ``services/``          the KV, Lease, Auth, Cluster and Maintenance services

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 from anchor.etcd import election_pb2, health_pb2, lock_pb2
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.services.txn_limits import parse_txn
+from anchor.etcd.txn_limits import parse_txn
 
 if TYPE_CHECKING:
     from collections.abc import Callable

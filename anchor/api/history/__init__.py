@@ -1,1 +1,1 @@
-"""The queries of the history: ``/history``, ``/diff``, ``/revision`` and the parameter ``at``."""
+"""The queries of the history: ``/history``, ``/diff`` and ``/revision``."""

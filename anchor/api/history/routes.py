@@ -13,12 +13,12 @@ from anchor.api.history.cursors import (
     encode_cursor,
 )
 from anchor.api.history.documents import change_fields, difference_fields
-from anchor.api.history.points import Points
 from anchor.api.http.query import parse_choice, parse_query
 from anchor.api.http.responses import Problem, Response, bad_request, send
 from anchor.api.http.revision_header import require_revisions, revision_header
 from anchor.api.kv.collection import raw_query, request_consistency
 from anchor.api.kv.listing import parse_limit
+from anchor.api.kv.points import Points
 from anchor.node.reads.history import HistoryRequest, time_text
 from anchor.security.permissions import prefix_range, single_key_range
 from anchor.system.yielding import Yielder

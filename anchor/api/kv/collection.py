@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.history.points import READ_AS, Points
 from anchor.api.http.query import parse_query
 from anchor.api.http.request_headers import CONDITION_HEADER_NAMES
 from anchor.api.http.responses import Problem, bad_request, send
 from anchor.api.http.wsgi import request_headers
 from anchor.api.kv.listing import list_keys
 from anchor.api.kv.ndjson import CHUNK_CHARACTERS, write_line, write_lines
+from anchor.api.kv.points import READ_AS, Points
 from anchor.api.kv.single_key import parse_consistency
 from anchor.api.kv.transactions import delete_prefix
 from anchor.system.yielding import yield_to_loop

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 from gevent.event import Event
 
-from anchor.api.history.points import Points
 from anchor.api.http.etags import parse_read_conditions
 from anchor.api.http.key_path import parse_key
 from anchor.api.http.query import parse_duration, parse_query, parse_revision
 from anchor.api.http.responses import Problem, bad_request, not_found
 from anchor.api.http.revision_header import require_revisions
 from anchor.api.http.wsgi import RERUN
+from anchor.api.kv.points import Points
 from anchor.api.kv.single_key import parse_consistency
 from anchor.api.net.subscribers import DISCONNECT_POLL_SECONDS, has_hung_up
 from anchor.fsm import KEY_PREFIX

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.diagnostics.http_load import TRANSACTION
 from anchor.api.http.body import parse_json
 from anchor.api.http.key_json import bytes_field, bytes_to_text
 from anchor.api.http.responses import (
@@ -21,6 +20,7 @@ from anchor.api.kv.preconditions import REPLAYED_HEADER, parse_write_conditions,
 from anchor.api.kv.transaction_gets import LargeGet, get_result, stream_results
 from anchor.api.kv.transaction_parser import TransactionParser
 from anchor.api.kv.ttl import attach_error
+from anchor.api.net.http_load import TRANSACTION
 from anchor.fsm import (
     MAX_SCANNED_KEYS,
     AbortReason,

@@ -136,9 +136,9 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
 
     def _load(self) -> object:
         from anchor.api.app import create_app, etcd_service  # noqa: PLC0415 - only in the worker
-        from anchor.api.diagnostics.http_load import HttpLoad  # noqa: PLC0415
         from anchor.api.etcd_gateway import UnaryGateway  # noqa: PLC0415
         from anchor.api.kv.single_key import SingleKeyHandler  # noqa: PLC0415
+        from anchor.api.net.http_load import HttpLoad  # noqa: PLC0415
         from anchor.api.net.request_counters import RequestCounters  # noqa: PLC0415
         from anchor.node.diagnostics.slow.log import TOPIC, SlowLog  # noqa: PLC0415
         from anchor.node.diagnostics.slow.recorder import SlowRecorder  # noqa: PLC0415

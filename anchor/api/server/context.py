@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.system.request_trace import NO_RECORDER, Recorder
 
 if TYPE_CHECKING:
-    from anchor.api.diagnostics.http_load import HttpLoad
     from anchor.api.etcd_gateway import UnaryGateway
     from anchor.api.kv.single_key import SingleKeyHandler
+    from anchor.api.net.http_load import HttpLoad
     from anchor.api.net.request_counters import RequestCounters
     from anchor.api.net.tls_accept import TlsAcceptor
     from anchor.api.store import ApiStore

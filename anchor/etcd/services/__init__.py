@@ -6,7 +6,6 @@
 ``range.py``          filters, sorts and limits the keys of a range
 ``txn_request.py``    validates a transaction and converts it to a command
 ``txn_response.py``   builds a transaction's response from the MVCC history
-``txn_limits.py``     counts the operations of a transaction before it is parsed
 ``lease.py``          leases, which are implemented as sessions
 ``auth.py``           users, roles and password authentication
 ``maintenance.py``    Snapshot, HashKV, Hash and Defragment

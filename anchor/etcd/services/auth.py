@@ -16,16 +16,12 @@ from gevent.lock import BoundedSemaphore
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
-from anchor.fsm import FROM_KEY, prefix_end
+from anchor.etcd.permissions import ROOT, permission_range, to_permissions
 from anchor.replica.errors import NodeError
 from anchor.security.access_policy import current_caller
 from anchor.security.passwords import hash_password, login_token, verify_password
 from anchor.security.permissions import (
-    ALL_KEYS,
     Permissions,
-    is_single_key,
-    prefix_range,
-    single_key_range,
 )
 from anchor.security.users import (
     ROLE,
@@ -47,9 +43,7 @@ if TYPE_CHECKING:
 
     _T = TypeVar("_T")
 
-ROOT = "root"
 MAX_CONCURRENT_LOGINS = 2  # hashing a password takes 50 ms of CPU
-_MIN_KEY = b"\0"
 _Permission = pb.Permission
 _READS = {_Permission.READ, _Permission.READWRITE}
 _WRITES = {_Permission.WRITE, _Permission.READWRITE}
@@ -313,39 +307,6 @@ class AuthService:
             return result
         finally:
             self._hash_slots.release()
-
-
-def permission_range(key: bytes, range_end: bytes) -> KeyRange:
-    """Return the key range of a permission. Raises an EtcdError unless it is a key or prefix."""
-    if not range_end:
-        if not key:
-            raise server_error(Code.INVALID_ARGUMENT, "permission not given")
-        return single_key_range(key)
-    if range_end == FROM_KEY and key in {b"", _MIN_KEY}:
-        return ALL_KEYS
-    if range_end != prefix_end(key) or range_end == FROM_KEY:
-        message = "a permission must cover one key or one prefix; other ranges are not supported"
-        raise EtcdError(Code.INVALID_ARGUMENT, message)
-    return prefix_range(key)
-
-
-def to_permissions(granted: Permissions) -> list[pb.Permission]:
-    """Return etcd's permissions for the keys of a role."""
-    if granted.administers:
-        granted = Permissions((ALL_KEYS,), (ALL_KEYS,))
-    key_ranges = dict.fromkeys((*granted.reads, *granted.writes))
-    return [_to_permission(key_range, granted) for key_range in key_ranges]
-
-
-def _to_permission(key_range: KeyRange, granted: Permissions) -> pb.Permission:
-    is_read, is_written = key_range in granted.reads, key_range in granted.writes
-    kind = _Permission.READWRITE if is_read and is_written else _Permission.READ
-    kind = kind if is_read else _Permission.WRITE
-    if is_single_key(key_range):
-        return pb.Permission(permType=kind, key=key_range[0])
-    return pb.Permission(
-        permType=kind, key=key_range[0] or _MIN_KEY, range_end=key_range[1] or FROM_KEY
-    )
 
 
 def _without(granted: Permissions, key_range: KeyRange) -> Permissions:

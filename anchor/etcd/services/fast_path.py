@@ -21,9 +21,9 @@ from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.responses.key_values import value_prefix
 from anchor.etcd.services.kv import abort_error
 from anchor.etcd.services.lease import lease_expiry
-from anchor.etcd.services.txn_limits import parse_txn
 from anchor.etcd.services.txn_request import to_transaction, writes_with_prev_kv
 from anchor.etcd.services.txn_response import TxnResponseBuilder, encode_without_records
+from anchor.etcd.txn_limits import parse_txn
 from anchor.fsm import (
     Status,
     encode_command,

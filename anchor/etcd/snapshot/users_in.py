@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from anchor.etcd.errors import EtcdError
-from anchor.etcd.services.auth import ROOT, permission_range
+from anchor.etcd.permissions import ROOT, permission_range
 from anchor.etcd.snapshot import snapshot_pb2 as pb
 from anchor.etcd.snapshot.errors import quoted
 from anchor.security.passwords import MAX_BCRYPT_COST, is_bcrypt_hash

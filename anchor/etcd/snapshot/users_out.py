@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.etcd.services.auth import ROOT, to_permissions
+from anchor.etcd.permissions import ROOT, to_permissions
 from anchor.etcd.snapshot import snapshot_pb2
 
 if TYPE_CHECKING:

@@ -48,7 +48,7 @@ _STALE, _LEASE = Consistency.STALE, Consistency.LEASE
 
 
 class RequestPipeline:
-    """The implementation of ``Node.submit``."""
+    """Implements the ``submit`` of a node's store."""
 
     def __init__(  # noqa: PLR0913 - one argument for each admission check
         self,
