@@ -31,8 +31,8 @@ The conditions of a write (compare-and-swap, idempotency) are parsed here, stric
 by the state machine when it applies the write. Only the conditions of a read are evaluated here.
 
 With ``--secure`` every handler gets a store that authorizes each key, range and operation for the
-current caller (``store.py``). A route's own requirement is listed in
-``routes.py``; a request without one is denied.
+current caller (``store.py``). A route's own requirement is declared in ``routes.py``; a request
+without one is denied.
 
 The files
 =========

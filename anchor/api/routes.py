@@ -97,7 +97,6 @@ def create_routes(  # noqa: PLR0913, PLR0917 - components that the worker shares
     has_console: bool,
 ) -> list[Route]:
     """Return the routes that this node serves. Those for users exist only with authorization."""
-    authorizer = store.authorizer
     users = cast("UserAdmin", store.user_admin)  # unused without an authorizer
     watch_limit = counters.watch_limit = WatchLimit(limits.max_watches)
     key = KeyHandler(key_values, KeyQueries(store, limits, key_values, watch_limit), limits)
@@ -159,7 +158,7 @@ def create_routes(  # noqa: PLR0913, PLR0917 - components that the worker shares
         Route("GET", "/du", _USER, partial(get_usage, store, limits)),
         Route("POST", "/bench", _USER, BenchHandler(store, limits).run),
         # Users. The first tells a client whether it has to log in.
-        Route("GET", "/whoami", _ANYONE, partial(describe_caller, authorizer)),
+        Route("GET", "/whoami", _ANYONE, partial(describe_caller, store.authorizer)),
         Route("GET", "/users", _ACCOUNTS, partial(list_users, users)),
         Route("GET", "/users/{name}", _ACCOUNTS, partial(get_user, users)),
         Route("POST", "/users/{name}", _ACCOUNTS, partial(change_user, users, limits)),
@@ -179,4 +178,6 @@ def create_routes(  # noqa: PLR0913, PLR0917 - components that the worker shares
         ]
     # The document is the same on every node, so it also describes the routes that are left out.
     routes.append(Route("GET", "/openapi.json", _ANYONE, DocumentHandler(routes).serve))
-    return [each for each in routes if authorizer is not None or each.requirement is not _ACCOUNTS]
+    if store.authorizer is None:
+        return [each for each in routes if each.requirement is not _ACCOUNTS]
+    return routes

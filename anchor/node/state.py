@@ -1,4 +1,4 @@
-"""What any caller may know about a node. Nothing here blocks, or returns a key or a value."""
+"""The read-only state of a node. Nothing here blocks, or returns a key or a value."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ class NodeState:
     """The node's identity and its position in the log. It is not subject to authorization.
 
     ``access_records`` are the users, tokens and permissions that this node has applied. When they
-    change, ``access_change_callbacks`` run before later watch events are sent.
+    change, ``access_change_callbacks`` run before later watch events are sent. ``can_read`` and
+    ``session`` are those of the state machine.
     """
 
     def __init__(self, loop: WorkLoop, deps: NodeDependencies, membership: Membership) -> None:

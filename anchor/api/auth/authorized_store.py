@@ -41,10 +41,7 @@ from anchor.node.requests.blocking import execute
 from anchor.node.requests.request import Read, Txn, Write, WriteAll
 from anchor.replica.errors import PermissionsChanged
 from anchor.security.access_policy import Requirement, current_caller
-from anchor.security.permissions import (
-    ALL_KEYS,
-    single_key_range,
-)
+from anchor.security.permissions import ALL_KEYS, single_key_range
 from anchor.system.request_context import client_address
 from anchor.system.request_trace import ensure_trace
 
