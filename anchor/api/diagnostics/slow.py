@@ -5,59 +5,49 @@ from __future__ import annotations
 from operator import itemgetter
 from typing import TYPE_CHECKING
 
-from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.http.key_json import bytes_field
 from anchor.api.http.query import parse_query
 from anchor.api.http.responses import json_response, send
 from anchor.api.kv.collection import raw_query
 from anchor.api.kv.listing import parse_limit
+from anchor.api.store import caller_permissions
 from anchor.fsm import key_range_of, prefix_end
 from anchor.node.diagnostics.inspection import missing_members
 from anchor.node.diagnostics.slow.log import TOPIC
-from anchor.security.permissions import ALL_PERMISSIONS, Permissions
 from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     import falcon
 
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
     from anchor.node.diagnostics.inspection import Document
+    from anchor.security.permissions import Permissions
 
 DEFAULT_LIMIT = b"100"
 
 
-class SlowResource:
-    """The route ``/slow``. It omits the keys that the caller may not read."""
-
-    def __init__(self, store: Store) -> None:
-        self._store = store
-
-    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        limit = parse_limit({"limit": DEFAULT_LIMIT} | parse_query(raw_query(req), ("limit",)))
-        reports = self._store.inspection.collect(TOPIC, {"limit": limit})
-        documents = {each.member_id: each.document for each in reports if each.document is not None}
-        requests = [
-            {"time": request["time"], "member": member_id, **request}
-            for member_id, document in documents.items()
-            for request in document["requests"]
-        ]
-        requests.sort(key=itemgetter("time"), reverse=True)
-        permissions, yielder, shown = self._permissions(), Yielder(), []
-        for request in requests[:limit]:
-            shown.append(_present(request, permissions))
-            yielder.maybe_yield()
-        members = [
-            {"id": member_id, "threshold_ms": document["threshold_ms"], "count": document["count"]}
-            for member_id, document in documents.items()
-        ]
-        content = {"requests": shown, "members": members, "missing": missing_members(reports)}
-        send(json_response(content), resp)
-        resp.set_header("Cache-Control", "no-store")
-
-    def _permissions(self) -> Permissions:
-        if isinstance(self._store, AuthorizedStore):
-            return self._store.authorizer.permissions() or Permissions()
-        return ALL_PERMISSIONS
+def list_slow_requests(store: ApiStore, req: falcon.Request, resp: falcon.Response) -> None:
+    """Return the requests, without the keys that the caller may not read."""
+    limit = parse_limit({"limit": DEFAULT_LIMIT} | parse_query(raw_query(req), ("limit",)))
+    reports = store.admin.inspection.collect(TOPIC, {"limit": limit})
+    documents = {each.member_id: each.document for each in reports if each.document is not None}
+    requests = [
+        {"time": request["time"], "member": member_id, **request}
+        for member_id, document in documents.items()
+        for request in document["requests"]
+    ]
+    requests.sort(key=itemgetter("time"), reverse=True)
+    permissions, yielder, shown = caller_permissions(store), Yielder(), []
+    for request in requests[:limit]:
+        shown.append(_present(request, permissions))
+        yielder.maybe_yield()
+    members = [
+        {"id": member_id, "threshold_ms": document["threshold_ms"], "count": document["count"]}
+        for member_id, document in documents.items()
+    ]
+    content = {"requests": shown, "members": members, "missing": missing_members(reports)}
+    send(json_response(content), resp)
+    resp.set_header("Cache-Control", "no-store")
 
 
 def _present(request: Document, permissions: Permissions) -> Document:

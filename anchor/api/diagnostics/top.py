@@ -5,10 +5,10 @@ from __future__ import annotations
 import heapq
 from typing import TYPE_CHECKING, Any
 
-from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.http.key_json import bytes_field
 from anchor.api.http.query import parse_query
 from anchor.api.http.responses import bad_request, json_response, send
+from anchor.api.store import caller_permissions
 from anchor.node.diagnostics.inspection import missing_members
 from anchor.node.diagnostics.load.report import TOPIC, Load, Selection
 from anchor.node.diagnostics.load.window import (
@@ -19,18 +19,17 @@ from anchor.node.diagnostics.load.window import (
     prefixes_of,
     requests_of,
 )
-from anchor.security.permissions import ALL_KEYS, ALL_PERMISSIONS, NO_PERMISSIONS
+from anchor.security.permissions import ALL_KEYS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     import falcon
 
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
     from anchor.node.diagnostics.load.accesses import Client
     from anchor.node.diagnostics.load.report import LaggingWatcher
     from anchor.node.diagnostics.load.window import Counts, Table
-    from anchor.security.permissions import Permissions
 
 DEFAULT_LIMIT, MAX_LIMIT = 10, 100
 # One sample of a rare key has the weight of many requests, so such estimates are not listed.
@@ -38,41 +37,30 @@ _MAX_RELATIVE_ERROR = 0.5
 _Fields = dict[str, Any]
 
 
-class TopResource:
-    """The route ``/top``."""
-
-    def __init__(self, store: Store) -> None:
-        self._store = store
-
-    def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Respond with the part of the recent load that the caller may see; raises Problem."""
-        query = req.env["QUERY_STRING"].encode("latin-1")
-        parameters = parse_query(query, ("prefix", "seconds", "limit"))
-        prefix = parameters.get("prefix", b"")
-        seconds = _integer(parameters, "seconds", SLOT_SECONDS, WINDOW_SECONDS) or WINDOW_SECONDS
-        limit = _integer(parameters, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
-        request = Selection(prefix, self._permissions().reads).parameters(seconds)
-        reports = self._store.inspection.collect(TOPIC, request)
-        permissions = self._permissions()  # They may have changed meanwhile.
-        load = Load(Selection(prefix, permissions.reads))
-        for report in reports:
-            if report.document is not None:
-                load.add_report(report.member_id, report.document)
-        document = {
-            "seconds": max(round(load.seconds, 1), 0.1),
-            "exact": load.is_exact,
-            "restricted": permissions.reads != (ALL_KEYS,),
-            "members": [report.member_id for report in reports if report.document is not None],
-            "missing": missing_members(reports),
-            **describe_load(load, limit, sees_state=permissions.sees_state),
-        }
-        send(json_response(document), resp)
-        resp.set_header("Cache-Control", "no-store")
-
-    def _permissions(self) -> Permissions:
-        if isinstance(self._store, AuthorizedStore):
-            return self._store.authorizer.permissions() or NO_PERMISSIONS
-        return ALL_PERMISSIONS
+def get_top(store: ApiStore, req: falcon.Request, resp: falcon.Response) -> None:
+    """Respond with the part of the recent load that the caller may see; raises Problem."""
+    query = req.env["QUERY_STRING"].encode("latin-1")
+    parameters = parse_query(query, ("prefix", "seconds", "limit"))
+    prefix = parameters.get("prefix", b"")
+    seconds = _integer(parameters, "seconds", SLOT_SECONDS, WINDOW_SECONDS) or WINDOW_SECONDS
+    limit = _integer(parameters, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
+    request = Selection(prefix, caller_permissions(store).reads).parameters(seconds)
+    reports = store.admin.inspection.collect(TOPIC, request)
+    permissions = caller_permissions(store)  # They may have changed meanwhile.
+    load = Load(Selection(prefix, permissions.reads))
+    for report in reports:
+        if report.document is not None:
+            load.add_report(report.member_id, report.document)
+    document = {
+        "seconds": max(round(load.seconds, 1), 0.1),
+        "exact": load.is_exact,
+        "restricted": permissions.reads != (ALL_KEYS,),
+        "members": [report.member_id for report in reports if report.document is not None],
+        "missing": missing_members(reports),
+        **describe_load(load, limit, sees_state=permissions.sees_state),
+    }
+    send(json_response(document), resp)
+    resp.set_header("Cache-Control", "no-store")
 
 
 def _integer(parameters: dict[str, bytes], name: str, least: int, most: int) -> int | None:

@@ -8,11 +8,11 @@ from functools import partial
 from json.encoder import encode_basestring
 from typing import TYPE_CHECKING
 
-from anchor.api.history.points import Points
 from anchor.api.http.key_json import bytes_to_text
 from anchor.api.http.query import parse_choice, parse_query
 from anchor.api.http.responses import Response, bad_request
 from anchor.api.http.revision_header import require_revisions, revision_header
+from anchor.api.kv.points import Points
 from anchor.api.kv.ttl import describe_current_expiry, describe_expiry
 from anchor.fsm import ListedKey, ListQuery
 from anchor.security.permissions import prefix_range
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
     from anchor.fsm import CommonPrefix, Expiry
     from anchor.node.consistency import Consistency
     from anchor.node.reads.listing import KeyPage, LockPage
+    from anchor.node.store import Store
 
 MAX_PAGE_SIZE = 1000
 _PARAMETERS = (
@@ -33,31 +33,22 @@ _PARAMETERS = (
 _LIMIT = re.compile(rb"[1-9][0-9]{0,3}")
 
 
-class Listing:
-    """Lists keys of a store."""
-
-    def __init__(self, store: Store, limits: Limits) -> None:
-        self._store = store
-        self._timeout = limits.request_timeout
-
-    def __call__(self, query: bytes, consistency: Consistency) -> Response:
-        """Return one page; raises Problem or NodeError."""
-        parameters = parse_query(query, _PARAMETERS)
-        keys = _parse_selection(parameters)
-        limit = parse_limit(parameters)
-        points = Points(parameters)
-        revision = points.revision(self._store, consistency, self._timeout)
-        if keys.with_values:  # The client needs this page's revision to read the next one.
-            require_revisions(self._store, self._timeout)
-        page = self._store.keys(keys, limit, consistency, self._timeout, revision)
-        describe_expiry_of = (
-            describe_expiry
-            if page.position.as_of
-            else partial(describe_current_expiry, store=self._store)
-        )
-        entries = [_encode_entry(listed, describe_expiry_of) for listed in page.keys]
-        response = page_response("entries", f"[{', '.join(entries)}]", page)
-        return response._replace(headers=response.headers + points.header)
+def list_keys(store: Store, limits: Limits, query: bytes, consistency: Consistency) -> Response:
+    """Return one page of keys; raises Problem or NodeError."""
+    parameters = parse_query(query, _PARAMETERS)
+    keys = _parse_selection(parameters)
+    limit = parse_limit(parameters)
+    points = Points(parameters)
+    revision = points.revision(store, consistency, limits.request_timeout)
+    if keys.with_values:  # The client needs this page's revision to read the next one.
+        require_revisions(store, limits.request_timeout)
+    page = store.reads.keys(keys, limit, consistency, limits.request_timeout, revision)
+    describe_expiry_of = (
+        describe_expiry if page.position.as_of else partial(describe_current_expiry, store=store)
+    )
+    entries = [_encode_entry(listed, describe_expiry_of) for listed in page.keys]
+    response = page_response("entries", f"[{', '.join(entries)}]", page)
+    return response._replace(headers=response.headers + points.header)
 
 
 def _parse_selection(parameters: dict[str, bytes]) -> ListQuery:

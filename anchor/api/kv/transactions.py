@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.auth.authorized_store import AuthorizedStore
-from anchor.api.diagnostics.http_load import TRANSACTION
 from anchor.api.http.body import parse_json
 from anchor.api.http.key_json import bytes_field, bytes_to_text
 from anchor.api.http.responses import (
@@ -22,6 +20,7 @@ from anchor.api.kv.preconditions import REPLAYED_HEADER, parse_write_conditions,
 from anchor.api.kv.transaction_gets import LargeGet, get_result, stream_results
 from anchor.api.kv.transaction_parser import TransactionParser
 from anchor.api.kv.ttl import attach_error
+from anchor.api.net.http_load import TRANSACTION
 from anchor.fsm import (
     MAX_SCANNED_KEYS,
     AbortReason,
@@ -50,7 +49,7 @@ if TYPE_CHECKING:
 
     from anchor.api.http.request_headers import ConditionHeaders, WriteConditions
     from anchor.api.limits import Limits
-    from anchor.api.store import Store
+    from anchor.api.store import ApiStore
     from anchor.fsm import Operation, SessionResult
 
 MAX_BYTES = 3 << 20
@@ -62,63 +61,56 @@ _RESULTS_UNAVAILABLE = "this transaction was applied, but the values it read are
 _TOO_LARGE = Problem(413, "body_too_large", f"a transaction may have at most {MAX_BYTES} bytes")
 
 
-class TransactionResource:
-    """The route ``/txn``, which runs a transaction."""
-
-    def __init__(self, store: Store, limits: Limits) -> None:
-        self._store = store
-        self._limits = limits
-
-    def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Apply a transaction; raises Problem or NodeError."""
-        reject_query(req)
-        body = read_request_body(req, _TOO_LARGE, _MAX_BODY_BYTES)
-        transaction = TransactionParser(self._limits).parse(parse_json(body))
-        req.env[TRANSACTION] = transaction
-        require_revisions(self._store, self._limits.request_timeout)
-        conditions = request_headers(req.env).conditions
-        result = transact(self._store, transaction, conditions, self._limits.request_timeout)
-        with ReadContext(after_write=any(decode_counts(result.counts))) as context:
-            results = operation_results(self._store, transaction, result, context)
-            content: dict[str, object] = {"succeeded": result.existed, "revision": result.revision}
-            if any(isinstance(item, LargeGet) for item in results):
-                chunks = stream_results(content, results, context)
-                send(StreamedResponse(_build_response(content, result).headers, chunks), resp)
-            else:
-                context.close()
-                send(_build_response({**content, "results": results}, result), resp)
+def apply_transaction(
+    store: ApiStore, limits: Limits, req: falcon.Request, resp: falcon.Response
+) -> None:
+    """Apply a transaction; raises Problem or NodeError."""
+    reject_query(req)
+    body = read_request_body(req, _TOO_LARGE, _MAX_BODY_BYTES)
+    transaction = TransactionParser(limits).parse(parse_json(body))
+    req.env[TRANSACTION] = transaction
+    require_revisions(store, limits.request_timeout)
+    conditions = request_headers(req.env).conditions
+    result = transact(store, transaction, conditions, limits.request_timeout)
+    with ReadContext(after_write=any(decode_counts(result.counts))) as context:
+        results = operation_results(store, transaction, result, context)
+        content: dict[str, object] = {"succeeded": result.existed, "revision": result.revision}
+        if any(isinstance(item, LargeGet) for item in results):
+            chunks = stream_results(content, results, context)
+            send(StreamedResponse(_build_response(content, result).headers, chunks), resp)
+        else:
+            context.close()
+            send(_build_response({**content, "results": results}, result), resp)
 
 
-class PrefixDeleter:
-    """``DELETE /kv?prefix=``: deletes keys by prefix, up to the limit of one command."""
+def delete_prefix(
+    store: ApiStore, prefix: bytes, conditions: ConditionHeaders | None, timeout_seconds: float
+) -> Response:
+    """Delete keys by prefix, up to the limit of one command, and report the next remaining key.
 
-    def __init__(self, store: Store, timeout_seconds: float) -> None:
-        self._store = store
-        self._timeout = timeout_seconds
-
-    def __call__(self, prefix: bytes, conditions: ConditionHeaders | None) -> Response:
-        """Delete one batch and report the next remaining key; raises Problem or NodeError."""
-        require_revisions(self._store, self._timeout)
-        deletion = DeleteRange(prefix, prefix_end(prefix), MAX_SCANNED_KEYS)
-        transaction = Transaction((), (deletion,))
-        result = transact(self._store, transaction, conditions, self._timeout)
-        (deleted,) = decode_counts(result.counts)
-        try:
-            remaining_key = self._store.get_first(prefix) if deleted else None
-        except NodeError:  # e.g. permission was revoked; the client's next request reports it
-            remaining_key = prefix
-        next_key = None if remaining_key is None else bytes_to_text(remaining_key)
-        content: dict[str, object] = {
-            "deleted": deleted,
-            "revision": result.revision,
-            "next": next_key and next_key[0],
-            "next_encoding": next_key and next_key[1],
-        }
-        return _build_response(content, result)
+    Raises Problem or NodeError.
+    """
+    require_revisions(store, timeout_seconds)
+    deletion = DeleteRange(prefix, prefix_end(prefix), MAX_SCANNED_KEYS)
+    transaction = Transaction((), (deletion,))
+    result = transact(store, transaction, conditions, timeout_seconds)
+    (deleted,) = decode_counts(result.counts)
+    try:
+        remaining_key = store.reads.get_first(prefix) if deleted else None
+    except NodeError:  # e.g. permission was revoked; the client's next request reports it
+        remaining_key = prefix
+    next_key = None if remaining_key is None else bytes_to_text(remaining_key)
+    content: dict[str, object] = {
+        "deleted": deleted,
+        "revision": result.revision,
+        "next": next_key and next_key[0],
+        "next_encoding": next_key and next_key[1],
+    }
+    return _build_response(content, result)
 
 
 def transact(
-    store: Store,
+    store: ApiStore,
     transaction: Transaction,
     headers: ConditionHeaders | WriteConditions | None,
     timeout_seconds: float,
@@ -154,7 +146,7 @@ def transact(
     return result
 
 
-def _error_for(transaction: Transaction, result: Result, store: Store) -> Exception:
+def _error_for(transaction: Transaction, result: Result, store: ApiStore) -> Exception:
     reason = AbortReason(result.version)
     if reason in {AbortReason.NO_SESSION, AbortReason.SESSION_FULL}:
         # The result does not identify the session. Usually there is only one.
@@ -163,9 +155,9 @@ def _error_for(transaction: Transaction, result: Result, store: Store) -> Except
         expiries = [item.lifetime for item in stores if item.lifetime and item.lifetime.session]
         return attach_error(reason, expiries[0], store)
     if reason is AbortReason.COMPACTED:
-        return Compacted(store.compacted)
+        return Compacted(store.state.compacted)
     if reason is AbortReason.FUTURE_REVISION:
-        return FutureRevision(f"the newest revision is {store.revision}")
+        return FutureRevision(f"the newest revision is {store.state.revision}")
     if reason is AbortReason.NO_VALUE:
         return bad_request("a put with keep_ttl needs a key that exists; nothing was done")
     detail = f"it would delete more than {MAX_SCANNED_KEYS} keys, or 16 MiB; nothing was done"
@@ -173,7 +165,7 @@ def _error_for(transaction: Transaction, result: Result, store: Store) -> Except
 
 
 def operation_results(
-    store: Store, transaction: Transaction, result: Result, context: ReadContext | None = None
+    store: ApiStore, transaction: Transaction, result: Result, context: ReadContext | None = None
 ) -> list[dict[str, object]]:
     """Return the result of each operation, reading the gets as of the transaction.
 
@@ -189,8 +181,8 @@ def operation_results(
             # A get sees the earlier operations of the transaction, but not the later ones.
             precedes_write = not _writes_key(operations[:index], operation.key)
             as_of = before if precedes_write else result.revision
-            is_readable = store.can_read(as_of) or (context and context.snapshot)
-            if as_of < store.compacted and (result.replayed or not is_readable):
+            is_readable = store.state.can_read(as_of) or (context and context.snapshot)
+            if as_of < store.state.compacted and (result.replayed or not is_readable):
                 # to clients, this code means "applied"
                 raise Problem(409, "sequence_forgotten", _RESULTS_COMPACTED)
             try:
@@ -204,10 +196,10 @@ def operation_results(
     return results
 
 
-def _write_result(store: Store, operation: Operation, count: int) -> dict[str, object]:
+def _write_result(store: ApiStore, operation: Operation, count: int) -> dict[str, object]:
     if isinstance(operation, Put):
         fields = bytes_field("put", "key_encoding", operation.key)
-        if isinstance(store, AuthorizedStore) and not store.authorizer.may_read(operation.key):
+        if store.authorizer is not None and not store.authorizer.may_read(operation.key):
             return {**fields}  # the version would reveal whether the key existed
         return {**fields, "version": count}
     assert isinstance(operation, DeleteRange)  # noqa: S101 - the parser creates no other kind

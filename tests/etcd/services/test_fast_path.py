@@ -10,7 +10,6 @@ from gevent.event import AsyncResult
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.services.fast_path import FastPathService
-from anchor.node.reads import counting
 from anchor.replica.errors import NoLeader, Overloaded
 from anchor.settings import MAX_KEY_BYTES
 from tests.etcd.nodes import TIMEOUT_SECONDS
@@ -54,10 +53,10 @@ class Call:
 @pytest.fixture
 def fast_path(node: Node, service: EtcdService) -> FastPathService:
     """The adapter, on a node with some keys. Setting it up depends on no linearizable read."""
-    run_until(lambda: node.supports_history, TIMEOUT_SECONDS)
+    run_until(lambda: node.state.supports_history, TIMEOUT_SECONDS)
     for key, value in KEYS.items():
         service.put(pb.PutRequest(key=key, value=value))
-    return FastPathService(node, TIMEOUT_SECONDS, 1 << 20)
+    return FastPathService(node.store, TIMEOUT_SECONDS, 1 << 20)
 
 
 def test_reads_have_the_same_bytes_as_the_ordinary_handler(
@@ -89,24 +88,6 @@ def test_a_large_value_is_left_to_the_ordinary_handler(
     call.wait()
     found = service.range(pb.RangeRequest.FromString(call.retried))
     assert [each.value for each in found.kvs] == [LARGE]
-
-
-def test_counts_of_any_range_are_answered_while_keys_are_created(
-    fast_path, service, node, monkeypatch
-):
-    monkeypatch.setattr(counting, "MAX_BURST_SECONDS", 600)
-    service.range(pb.RangeRequest(key=b"\0", range_end=b"\0", count_only=True))  # builds the index
-    for number in range(5):
-        service.put(pb.PutRequest(key=b"k%d" % number))
-        request = pb.RangeRequest(key=b"k%d" % (number // 2), range_end=b"l", count_only=True)
-        call = Call()
-        assert fast_path.range(request.SerializeToString(), call)
-        assert call.wait() == service.range(request).SerializeToString()
-    monkeypatch.setattr(node, "known_count", lambda _: None)
-    call = Call()
-    assert fast_path.range(request.SerializeToString(), call)
-    call.wait()
-    assert service.range(pb.RangeRequest.FromString(call.retried)) == service.range(request)
 
 
 def test_each_write_has_its_own_revision(fast_path: FastPathService, service: EtcdService) -> None:
@@ -153,6 +134,7 @@ def test_puts_may_have_a_long_key_a_lease_or_no_value(fast_path, service) -> Non
         pb.RangeRequest(key=b"a", range_end=b"b", count_only=True, revision=1),
         pb.RangeRequest(key=b"a", range_end=b"b", count_only=True, serializable=True),
         pb.RangeRequest(range_end=b"b", count_only=True),
+        pb.RangeRequest(key=b"a", range_end=b"b", count_only=True),
         pb.RangeRequest(key=b"a", range_end=b"H\x01"),  # It ends as a count does.
         pb.PutRequest(),
         pb.PutRequest(value=b"1"),

@@ -15,7 +15,7 @@ from anchor.api.http.key_path import parse_key
 from anchor.api.http.query import parse_duration
 from anchor.api.http.responses import Problem, json_response, not_found, ok
 from anchor.api.http.revision_header import revision_header
-from anchor.api.kv.listing import Listing
+from anchor.api.kv import listing
 from anchor.api.kv.transaction_parser import TransactionParser
 from anchor.api.kv.transactions import operation_results
 from anchor.api.kv.watch_format import value_fields
@@ -40,16 +40,16 @@ from anchor.node.consistency import Consistency
 from anchor.node.reads.listing import KeyPage, ReadPosition, page_of
 from anchor.replica.errors import Compacted, NodeError
 from tests.raft.invariants import require
-from tests.simulation.world.etcd_store import StoredView
+from tests.simulation.world.etcd_store import StoredView, machine_store
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Callable
 
     from anchor.api.http.responses import Response as ApiAnswer
-    from anchor.api.store import Store
     from anchor.client.connections import Request
     from anchor.fsm import Expiry, KeyValue, ListQuery
+    from anchor.node.store import Store
     from tests.simulation.world.node import Node
 
 REQUEST_TIMEOUT_MS = 2500.0
@@ -164,7 +164,7 @@ class RequestHandler:
             assert isinstance(result, Result)
             if result.status is not Status.DONE:
                 raise Problem(*_ERRORS[result.status], "nothing was done")
-            results = operation_results(cast("Store", node.replica.machine), transaction, result)
+            results = operation_results(machine_store(node.replica.machine), transaction, result)
             body = {"succeeded": result.existed, "revision": result.revision, "results": results}
             return json_response(body)
 
@@ -175,8 +175,8 @@ class RequestHandler:
     # ----------------------------------------------------------------- reading
 
     def _list(self, query: str) -> ApiAnswer:
-        listing = Listing(cast("Store", CurrentState(self._node)), LIMITS)
-        return listing(query.encode(), Consistency.LINEARIZABLE)
+        store = cast("Store", CurrentState(self._node))
+        return listing.list_keys(store, LIMITS, query.encode(), Consistency.LINEARIZABLE)
 
     def _read(self, path: str, query: str) -> ApiAnswer | None:
         """Read a key. With a query, start a long poll for a change and return None."""
@@ -221,6 +221,7 @@ class CurrentState:
 
     def __init__(self, node: Node) -> None:
         self._node = node
+        self.reads = self.state = self
 
     def keys(
         self, key_range: ListQuery, limit: int, _: Consistency, _seconds: float, _revision: int = 0
