@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.bench.engine import SESSION_TTL_SECONDS
 from anchor.bench.latencies import LABELS
 from anchor.system.plurals import counted
+from anchor.system.units import format_latency
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -16,11 +17,6 @@ _LIMITS = {
     "disk": "because disk space is short",
     "history": "to spare the history",
 }
-
-
-def format_ms(ms: float) -> str:
-    """Format a latency, such as ``0.35 ms`` or ``1.2 s``."""
-    return f"{ms:.3g} ms" if ms < 1000 else f"{ms / 1000:.3g} s"
 
 
 def describe_load(plan: Mapping[str, Any]) -> str:
@@ -57,4 +53,6 @@ def describe_cleanup(result: Mapping[str, Any]) -> str:
 def describe_percentiles(phase: Mapping[str, Any]) -> str:
     """Return the percentiles and the maximum of a phase in which a request has succeeded."""
     latency_ms = phase["latency_ms"]
-    return "  ".join(f"{label} {format_ms(latency_ms[name])}" for name, label in LABELS.items())
+    return "  ".join(
+        f"{label} {format_latency(latency_ms[name])}" for name, label in LABELS.items()
+    )

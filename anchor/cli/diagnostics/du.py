@@ -9,8 +9,8 @@ from anchor.cli.diagnostics.routes import bytes_of, fetch, reading
 from anchor.cli.errors import print_note
 from anchor.cli.history.printer import Style, show_key, write_lines
 from anchor.cli.output import OK, write_json
-from anchor.cli.progress import format_size
 from anchor.system.plurals import counted
+from anchor.system.units import format_size
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

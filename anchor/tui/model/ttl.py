@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from anchor.tui.widgets.text import format_duration
+from anchor.system.units import format_short_duration
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -27,7 +27,7 @@ class KeyExpiry(NamedTuple):
         return self._replace(seconds_left=self.seconds_left - seconds)
 
     def __str__(self) -> str:
-        return f"expires in {format_duration(self.seconds_left)}  {self.cause}"
+        return f"expires in {format_short_duration(self.seconds_left)}  {self.cause}"
 
 
 def parse_expiry(document: Mapping[str, Any]) -> KeyExpiry | None:
@@ -38,7 +38,7 @@ def parse_expiry(document: Mapping[str, Any]) -> KeyExpiry | None:
     cause = (
         f"session {ends['session']}"
         if "session" in ends
-        else f"ttl {format_duration(ends['ttl_seconds'])}"
+        else f"ttl {format_short_duration(ends['ttl_seconds'])}"
     )
     return KeyExpiry(cause, float(ends["seconds_left"]))
 

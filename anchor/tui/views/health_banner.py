@@ -5,10 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.system.plurals import counted
+from anchor.system.units import format_short_duration
 from anchor.tui.model.cluster import Cluster, Health
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.charts import NUMERALS
-from anchor.tui.widgets.text import clip, format_duration
+from anchor.tui.widgets.text import clip
 
 if TYPE_CHECKING:
     from anchor.tui.model.view_model import ViewModel
@@ -57,7 +58,7 @@ def banner_lines(model: ViewModel) -> tuple[str, str, str]:
     """Return the banner's lines: the headline, its consequence and the details."""
     cluster = model.cluster
     since = model.leader_since
-    duration = f" for {format_duration(model.now - since)}" if since is not None else ""
+    duration = f" for {format_short_duration(model.now - since)}" if since is not None else ""
     up, voters, quorum = cluster.voters_up, cluster.voters, cluster.quorum
     reason = f"{up} of {counted(voters, 'voter')} up, {quorum} needed"
     if 2 * quorum == voters:

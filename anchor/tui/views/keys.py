@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.system.units import format_short_duration, format_short_size
 from anchor.tui.views.key_list import DELIMITER, KeyList, parent_of
 from anchor.tui.views.overview_panels import TWO_COLUMN_WIDTH, halves
 from anchor.tui.views.value_pane import ValuePane
@@ -11,7 +12,7 @@ from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.confirm import ConfirmDialog
 from anchor.tui.widgets.cursor import SCROLL_STEPS
 from anchor.tui.widgets.line_input import LineInput
-from anchor.tui.widgets.text import clip, format_duration, format_size
+from anchor.tui.widgets.text import clip
 
 if TYPE_CHECKING:
     from anchor.client import Client, ListedKey
@@ -147,6 +148,8 @@ class KeysView:
         def delete(client: Client) -> None:
             client.delete_if(entry.key, entry.mod_index)
 
+        size = format_short_size(len(entry.value))
+
         def on_done(error: Exception | None) -> None:
             if error:
                 self._context.notify(f"Not deleted: {error}", Style.BAD)
@@ -155,9 +158,7 @@ class KeysView:
             self._value_has_focus = False
             self.refresh()
 
-        consequence = (
-            f"This deletes {format_size(len(entry.value))}, unless the key has changed meanwhile"
-        )
+        consequence = f"This deletes {size}, unless the key has changed meanwhile"
         dialog = ConfirmDialog(
             f"Delete {name}?", [(consequence, Style.WARN)], "yes",
             lambda: self._context.tasks.run("save", delete, on_done),
@@ -257,9 +258,9 @@ class KeysView:
                 canvas.put(0, y, "▸", Style.FAINT)
             canvas.put(2, y, clip(name, canvas.width - 2), Style.ACCENT)
             return
-        x = canvas.put_right(canvas.width, y, format_size(entry.size_bytes), Style.FAINT)
+        x = canvas.put_right(canvas.width, y, format_short_size(entry.size_bytes), Style.FAINT)
         seconds_left = self._key_list.seconds_left(entry)
         if seconds_left is not None:
-            left = f"{format_duration(seconds_left)} left"
+            left = f"{format_short_duration(seconds_left)} left"
             x = canvas.put_right(canvas.width - SIZE_CELLS, y, left, Style.FAINT)
         canvas.put(2, y, clip(name, x - 3), Style.STRONG if marker else Style.PLAIN)

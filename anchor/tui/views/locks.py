@@ -5,11 +5,12 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from anchor.system.units import format_short_duration
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.cursor import Cursor
 from anchor.tui.widgets.line_input import FilterInput
 from anchor.tui.widgets.table import Column, draw_table
-from anchor.tui.widgets.text import UNKNOWN, clip, format_count, format_duration
+from anchor.tui.widgets.text import UNKNOWN, clip, format_count
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -148,7 +149,7 @@ class LocksView:
         states = ["held by" if entry.holds else "waits" for entry in entries]
         labels = [UNKNOWN if entry.label is None else _text(entry.label) for entry in entries]
         tokens = [format_count(entry.token) for entry in entries]
-        times = [format_duration(entry.seconds_left - elapsed) for entry in entries]
+        times = [format_short_duration(entry.seconds_left - elapsed) for entry in entries]
         return [
             Column("LOCK", [(name, Style.STRONG) for name in names], 5, align_right=False),
             Column("", list(zip(states, styles, strict=True)), 3, align_right=False),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.system.plurals import counted
+from anchor.system.units import format_short_duration, format_short_size
 from anchor.tui.views.overview import (
     GLYPHS,
     last_contact,
@@ -16,14 +17,7 @@ from anchor.tui.views.overview import (
 from anchor.tui.views.overview_panels import TWO_COLUMN_WIDTH, draw_rates, halves
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.table import Column, draw_table
-from anchor.tui.widgets.text import (
-    UNKNOWN,
-    clip,
-    format_count,
-    format_duration,
-    format_size,
-    width_of,
-)
+from anchor.tui.widgets.text import UNKNOWN, clip, format_count, or_unknown, width_of
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -113,7 +107,10 @@ def _log_details(status: Status, clock: dt.datetime) -> list[Detail]:
             "snapshot",
             f"up to {format_count(status.snapshot_index)}" if status.snapshot_index else "none",
         ),
-        ("taken", f"{format_duration((clock - taken).total_seconds())} ago" if taken else UNKNOWN),
+        (
+            "taken",
+            f"{format_short_duration((clock - taken).total_seconds())} ago" if taken else UNKNOWN,
+        ),
         ("term", format_count(status.term)),
         *([("witness", witness_state(status.witness))] if status.witness else []),
     ]
@@ -121,19 +118,21 @@ def _log_details(status: Status, clock: dt.datetime) -> list[Detail]:
 
 def _machine_details(status: Status) -> list[Detail]:
     disk = status.disk
-    quota = f" of {format_size(disk.quota_bytes)} allowed" if disk.quota_bytes else ""
+    quota = f" of {format_short_size(disk.quota_bytes)} allowed" if disk.quota_bytes else ""
     protocol = "" if status.protocol_version is None else f", protocol {status.protocol_version}"
     return [
         (
             "data",
-            UNKNOWN if disk.used_bytes is None else f"about {format_size(disk.used_bytes)}{quota}",
+            UNKNOWN
+            if disk.used_bytes is None
+            else f"about {format_short_size(disk.used_bytes)}{quota}",
         ),
-        ("disk used", format_size(disk.directory_bytes)),
-        ("disk free", format_size(disk.free_bytes)),
-        ("in reserve", format_size(disk.reserve_bytes)),
+        ("disk used", or_unknown(format_short_size, disk.directory_bytes)),
+        ("disk free", or_unknown(format_short_size, disk.free_bytes)),
+        ("in reserve", or_unknown(format_short_size, disk.reserve_bytes)),
         ("sessions", format_count(status.sessions)),
         ("version", f"{status.version or UNKNOWN}{protocol}"),
-        ("up for", format_duration(status.uptime_seconds)),
+        ("up for", or_unknown(format_short_duration, status.uptime_seconds)),
         ("cluster", status.cluster_id or UNKNOWN),
         *_certificate_details(status.certificate_days_left),
     ]

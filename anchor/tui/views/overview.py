@@ -4,20 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.system.units import format_short_duration, format_short_latency, format_short_size
 from anchor.tui.model.cluster import MemberState
 from anchor.tui.views.health_banner import ROWS, draw_banner
 from anchor.tui.views.overview_panels import panels_for
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.charts import HEADROOM, sparkline
 from anchor.tui.widgets.table import Column, draw_table
-from anchor.tui.widgets.text import (
-    UNKNOWN,
-    clip,
-    format_count,
-    format_duration,
-    format_latency,
-    format_size,
-)
+from anchor.tui.widgets.text import UNKNOWN, clip, format_count, or_unknown
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -163,7 +157,7 @@ def state_text(member: Member) -> Text:
     if member.state is MemberState.UP:
         return member.state.value, Style.FAINT
     if member.state is MemberState.DOWN:
-        return f"down {format_duration(member.unreachable_seconds)}", style
+        return f"down {or_unknown(format_short_duration, member.unreachable_seconds)}", style
     return member.state.value, style
 
 
@@ -178,19 +172,25 @@ def _round_trip_cell(member: Member) -> str:
 def last_contact(peer: Peer | None) -> str:
     """Format the time since the last message from a peer; within a heartbeat it is "now"."""
     contact_ms = peer.last_contact_ms if peer else None
-    return "now" if contact_ms is not None and contact_ms < NOW_MS else format_latency(contact_ms)
+    return (
+        "now"
+        if contact_ms is not None and contact_ms < NOW_MS
+        else or_unknown(format_short_latency, contact_ms)
+    )
 
 
 def round_trip(peer: Peer | None) -> str:
     """Format the round-trip time to a peer."""
     trip_ms = peer.round_trip_ms if peer else None
     if trip_ms is None or trip_ms >= 100:
-        return format_latency(trip_ms)
+        return or_unknown(format_short_latency, trip_ms)
     return f"{trip_ms:.{1 if trip_ms < 0.95 else 0}f} ms"  # more digits would flicker
 
 
 def _disk(member: Member) -> str:
-    return format_size(member.status.disk.directory_bytes if member.status else None)
+    return or_unknown(
+        format_short_size, member.status.disk.directory_bytes if member.status else None
+    )
 
 
 def _sparks(model: ViewModel, cells: int) -> list[str]:

@@ -6,11 +6,12 @@ from dataclasses import dataclass
 from statistics import median
 from typing import TYPE_CHECKING
 
+from anchor.system.units import format_short_latency
 from anchor.tui.model.rates import p99_columns, rate_columns, total_of
 from anchor.tui.views.event_list import draw_events, without_duplicates
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.charts import HEADROOM, bar, chart, sparkline
-from anchor.tui.widgets.text import UNKNOWN, clip, format_count, format_latency
+from anchor.tui.widgets.text import UNKNOWN, clip, format_count, or_unknown
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -150,10 +151,10 @@ def _draw_chart(canvas: Canvas, name: str, stats: Mapping[str, RequestStats], no
     x = canvas.put(0, 0, name, Style.FAINT)
     rate = UNKNOWN if total.rate is None else f"{format_count(total.rate)}/s"
     canvas.put(x + 2, 0, rate, Style.STRONG)
-    x = canvas.put_right(canvas.width, 0, format_latency(total.p99_ms))
+    x = canvas.put_right(canvas.width, 0, or_unknown(format_short_latency, total.p99_ms))
     x = canvas.put_right(x - 1, 0, "p99", Style.FAINT)
     if canvas.width >= LATENCIES_CELLS:
-        x = canvas.put_right(x - 2, 0, format_latency(total.p50_ms))
+        x = canvas.put_right(x - 2, 0, or_unknown(format_short_latency, total.p50_ms))
         canvas.put_right(x - 1, 0, "p50", Style.FAINT)
     rows = canvas.height - 1
     has_p99_row = rows >= MAX_TRAFFIC_ROWS - 1

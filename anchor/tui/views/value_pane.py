@@ -9,11 +9,12 @@ import math
 from typing import TYPE_CHECKING
 
 from anchor.client import PreconditionFailed
+from anchor.system.units import format_short_size
 from anchor.tui.model.ttl import recheck_delay
 from anchor.tui.views.history_pane import HistoryPane
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.editor import Editor
-from anchor.tui.widgets.text import clip, format_count, format_size
+from anchor.tui.widgets.text import clip, format_count
 from anchor.tui.widgets.value_format import FORMATS, detect_format, format_value
 
 if TYPE_CHECKING:
@@ -246,7 +247,10 @@ class ValuePane:
                 f"version {format_count(entry.version)}  index {format_count(entry.mod_index)}"
             )
             metadata = [
-                (f"{self._format_for(entry)}  {format_size(size_bytes)}  {numbers}", Style.FAINT)
+                (
+                    f"{self._format_for(entry)}  {format_short_size(size_bytes)}  {numbers}",
+                    Style.FAINT,
+                )
             ]
         if version is None and self._expiry is not None:
             expiry = self._expiry.after(self._context.model.now - self._read_at)

@@ -8,12 +8,11 @@ from typing import TYPE_CHECKING
 from wcwidth import wcwidth  # asciimatics uses it too, and the widths must agree
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 UNKNOWN = "\N{EN DASH}"
 """The placeholder for an unknown value."""
 
-_SIZE_UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 _ESCAPES = {"\n": "\\n", "\r": "\\r", "\t": "\\t"}
 
 
@@ -69,40 +68,6 @@ def format_count(number: float | None) -> str:
     return UNKNOWN if number is None else f"{number:,.0f}"
 
 
-def format_size(size_bytes: float | None) -> str:
-    """Format a size: ``512 B``, ``1.5 MiB``, ``120 GiB``."""
-    if size_bytes is None:
-        return UNKNOWN
-    unit = 0
-    while size_bytes >= 1000 and unit < len(_SIZE_UNITS) - 1:
-        size_bytes, unit = size_bytes / 1024, unit + 1
-    exact = unit > 0 and size_bytes < 99.95
-    return f"{size_bytes:.{1 if exact else 0}f} {_SIZE_UNITS[unit]}"
-
-
-def format_latency(duration_ms: float | None) -> str:
-    """Format a latency: ``0.35 ms``, ``4.2 ms``, ``120 ms``, ``2.5 s``."""
-    if duration_ms is None:
-        return UNKNOWN
-    if duration_ms >= 999.5:
-        return (
-            f"{duration_ms / 1000:.1f} s"
-            if duration_ms < 99_500
-            else format_duration(duration_ms / 1000)
-        )
-    digits = 0 if duration_ms >= 99.95 else 1 if duration_ms >= 0.995 else 2
-    return f"{duration_ms:.{digits}f} ms"
-
-
-def format_duration(seconds: float | None) -> str:
-    """Format a duration in one unit: ``12 s``, ``4 min``, ``5 h``, ``3 days``."""
-    if seconds is None:
-        return UNKNOWN
-    whole = max(0, int(seconds))
-    if whole < 100:
-        return f"{whole} s"
-    if whole < 100 * 60:
-        return f"{whole // 60} min"
-    if whole < 48 * 3600:
-        return f"{whole // 3600} h"
-    return f"{whole // 86400} days"
+def or_unknown(formatter: Callable[[float], str], number: float | None) -> str:
+    """Format a number that a node may not have reported."""
+    return UNKNOWN if number is None else formatter(number)

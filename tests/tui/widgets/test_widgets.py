@@ -4,19 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from anchor.system.units import format_short_size
 from anchor.tui.widgets.canvas import Canvas
 from anchor.tui.widgets.charts import bar, chart, sparkline
 from anchor.tui.widgets.editor import Editor
 from anchor.tui.widgets.line_input import LineInput
-from anchor.tui.widgets.text import (
-    UNKNOWN,
-    clip,
-    escape,
-    format_duration,
-    format_latency,
-    format_size,
-    width_of,
-)
+from anchor.tui.widgets.text import UNKNOWN, clip, escape, or_unknown, width_of
 from anchor.tui.widgets.value_format import detect_format, format_value
 
 
@@ -45,19 +38,8 @@ def test_drawing_outside_a_canvas_is_clipped() -> None:
     assert canvas.lines() == ["", " c a", ""]
 
 
-def test_numbers_are_formatted_with_a_suitable_unit() -> None:
-    assert [format_size(n) for n in (0, 999, 1000, 1 << 20, 250 << 30)] == [
-        "0 B", "999 B", "1.0 KiB", "1.0 MiB", "250 GiB",
-    ]  # fmt: skip
-    assert [format_latency(n) for n in (0.351, 4.21, 120.4, 2500, 400_000, None)] == [
-        "0.35 ms", "4.2 ms", "120 ms", "2.5 s", "6 min", UNKNOWN,
-    ]  # fmt: skip
-    assert [format_duration(n) for n in (12.9, 240, 7200, 9e5)] == [
-        "12 s",
-        "4 min",
-        "2 h",
-        "10 days",
-    ]
+def test_a_missing_number_is_shown_as_a_dash() -> None:
+    assert [or_unknown(format_short_size, n) for n in (0, None)] == ["0 B", UNKNOWN]
 
 
 def test_charts_show_small_values_and_leave_gaps_for_unknown_ones() -> None:

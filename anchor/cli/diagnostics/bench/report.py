@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.bench import wording
 from anchor.cli.history.printer import Style, show_key
+from anchor.system.units import format_latency
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -48,7 +49,7 @@ def _latency_lines(phase: Mapping[str, Any], block: str) -> Iterator[Line]:
         bar = block * math.ceil(BAR_CELLS * bucket["count"] / highest)
         share = bucket["count"] / phase["requests"]
         yield [
-            (f"  up to {wording.format_ms(bucket['up_to_ms']):>8}  ", Style.PLAIN),
+            (f"  up to {format_latency(bucket['up_to_ms']):>8}  ", Style.PLAIN),
             (bar.ljust(BAR_CELLS), Style.POSITION),
             (f" {bucket['count']:>9,} {share:6.1%}", Style.PLAIN),
         ]

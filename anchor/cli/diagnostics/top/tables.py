@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from anchor.cli.config.value_types import printable
 from anchor.cli.diagnostics.routes import bytes_of
 from anchor.cli.history.printer import Style, show_key
-from anchor.cli.progress import format_size
 from anchor.system.plurals import counted
+from anchor.system.units import format_size
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence

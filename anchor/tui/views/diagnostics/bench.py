@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING
 
 from anchor.bench import wording
 from anchor.bench.latencies import LABELS
+from anchor.system.units import format_latency, format_short_latency
 from anchor.tui.views.diagnostics.panel import Panel, describe_error, text_of
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.charts import bar
 from anchor.tui.widgets.confirm import ConfirmDialog
-from anchor.tui.widgets.text import format_count, format_latency
+from anchor.tui.widgets.text import format_count
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -169,14 +170,14 @@ def _draw_phase(canvas: Canvas, name: str, phase: Document) -> None:
         return
     x = 0
     for field, label in LABELS.items():
-        text = format_latency(phase["latency_ms"][field]).replace(" ", "")
+        text = format_short_latency(phase["latency_ms"][field]).replace(" ", "")
         canvas.put(x, 2, label, Style.FAINT)
         x = max(x + len(label), canvas.put(x, 3, text)) + 1
     canvas.put_right(_LABEL_CELLS - 2, 4, "UP TO", Style.FAINT)
     highest = max(bucket["count"] for bucket in phase["histogram"])
     cells = canvas.width - _LABEL_CELLS - len(format_count(highest)) - 2
     for y, bucket in enumerate(phase["histogram"], _FIGURE_ROWS):
-        canvas.put_right(_LABEL_CELLS - 2, y, wording.format_ms(bucket["up_to_ms"]))
+        canvas.put_right(_LABEL_CELLS - 2, y, format_latency(bucket["up_to_ms"]))
         blocks = "█" * math.ceil(cells * bucket["count"] / highest)
         end = canvas.put(_LABEL_CELLS - 1, y, blocks, Style.ACCENT)
         canvas.put(end + bool(blocks), y, format_count(bucket["count"]), Style.FAINT)

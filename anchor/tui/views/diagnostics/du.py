@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
+from anchor.system.units import format_short_size
 from anchor.tui.views.diagnostics.panel import Panel, bytes_of, text_of
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.charts import bar
 from anchor.tui.widgets.cursor import Cursor
 from anchor.tui.widgets.table import Column
-from anchor.tui.widgets.text import format_count, format_size
+from anchor.tui.widgets.text import format_count
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -100,13 +101,15 @@ class UsagePanel(Panel):
         keys = f"{format_count(document['keys'])} {'key' if document['keys'] == 1 else 'keys'}"
         name = text_of(document, "prefix") or "All keys"
         readable = " that you may read" if document["restricted"] else ""
-        page.text(f"{name}: {format_size(document['bytes'])} in {keys}{readable}", Style.STRONG)
+        page.text(
+            f"{name}: {format_short_size(document['bytes'])} in {keys}{readable}", Style.STRONG
+        )
         if not document["children"]:
             return
         self._add_children(page, document)
         page.gap()
         largest = document["largest_keys"]
-        sizes = [(format_size(key["bytes"]), Style.PLAIN) for key in largest]
+        sizes = [(format_short_size(key["bytes"]), Style.PLAIN) for key in largest]
         names = [(text_of(key, "key"), Style.PLAIN) for key in largest]
         first = page.table(
             [Column("SIZE", sizes, 1, min_width=8), Column("LARGEST KEYS", names, 2)]
@@ -130,7 +133,7 @@ class UsagePanel(Panel):
             [
                 Column(
                     "SIZE",
-                    [(format_size(row["bytes"]), Style.PLAIN) for row in rows],
+                    [(format_short_size(row["bytes"]), Style.PLAIN) for row in rows],
                     4,
                     min_width=8,
                 ),
@@ -146,7 +149,7 @@ class UsagePanel(Panel):
 
 def _describe_storage(page: Page, storage: Document) -> None:
     def size(name: str) -> str:
-        return format_size(storage[f"{name}_bytes"])
+        return format_short_size(storage[f"{name}_bytes"])
 
     page.text(
         f"{storage['node_id']} uses {size('disk')} of disk: state {size('state')}, log "

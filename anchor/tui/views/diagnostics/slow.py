@@ -5,12 +5,12 @@ from __future__ import annotations
 import datetime as dt
 from typing import TYPE_CHECKING
 
+from anchor.system.units import format_short_latency
 from anchor.tui.views.diagnostics.panel import Panel, client_of, note_missing, text_of
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.charts import bar
 from anchor.tui.widgets.cursor import Cursor
 from anchor.tui.widgets.table import Column
-from anchor.tui.widgets.text import format_latency
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -84,7 +84,9 @@ class SlowPanel(Panel):
                 "NODE", [(each["member"], Style.PLAIN) for each in requests], 1, align_right=False
             ),
             Column(
-                "TOTAL", [(format_latency(each["total_ms"]), Style.STRONG) for each in requests], 4
+                "TOTAL",
+                [(format_short_latency(each["total_ms"]), Style.STRONG) for each in requests],
+                4,
             ),
             Column("MOSTLY", [(stage, Style.PLAIN) for stage in stages], 2, align_right=False),
             Column("REQUEST", names, 5),
@@ -95,7 +97,9 @@ def _summary(document: Document) -> str:
     thresholds = {member["threshold_ms"] for member in document["members"]} - {0}
     if not thresholds:
         return "No member records slow requests; see --slow-threshold"
-    limit = format_latency(min(thresholds)) if len(thresholds) == 1 else "their node's threshold"
+    limit = (
+        format_short_latency(min(thresholds)) if len(thresholds) == 1 else "their node's threshold"
+    )
     return f"{'Recent' if document['requests'] else 'No recent'} requests slower than {limit}"
 
 
@@ -115,6 +119,6 @@ def _add_stages(page: Page, request: Document) -> None:
     for stage, ms in request["stages_ms"].items():
         row = page.add(1)
         row.put(0, 0, stage, Style.FAINT)
-        row.put_right(_BAR_COLUMN - 2, 0, format_latency(ms))
+        row.put_right(_BAR_COLUMN - 2, 0, format_short_latency(ms))
         cells = min(_MAX_BAR_CELLS, page.width - _BAR_COLUMN)
         row.put(_BAR_COLUMN, 0, bar(ms / (request["total_ms"] or 1), cells)[0], Style.ACCENT)

@@ -5,10 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.system.plurals import counted
+from anchor.system.units import format_short_latency, format_short_size
 from anchor.tui.views.diagnostics.panel import Panel, client_of, note_missing, text_of
 from anchor.tui.widgets.canvas import Style
 from anchor.tui.widgets.table import Column
-from anchor.tui.widgets.text import format_count, format_latency, format_size
+from anchor.tui.widgets.text import format_count
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -55,7 +56,10 @@ class TopPanel(Panel):
         seconds, total = document["seconds"], document["total"]
         summary = f"Last {seconds:.0f} s on {counted(len(document['members']), 'member')}"
         if total:
-            rate, size = _rate(total["requests"] / seconds), format_size(total["bytes"] / seconds)
+            rate, size = (
+                _rate(total["requests"] / seconds),
+                format_short_size(total["bytes"] / seconds),
+            )
             summary += f": {rate} requests/s, {size}/s"
         page.text(summary + ("" if document["exact"] else " (estimates)"), Style.STRONG)
         note_missing(page, document)
@@ -73,7 +77,7 @@ class TopPanel(Panel):
 
 def _figures(rows: list[Document], seconds: float) -> list[Column]:
     def column(heading: str, field: str, priority: int) -> Column:
-        show, width = (format_size, 9) if field.endswith("bytes") else (_rate, 7)
+        show, width = (format_short_size, 9) if field.endswith("bytes") else (_rate, 7)
         cells = [(show(row[field] / seconds), Style.PLAIN) for row in rows]
         return Column(heading, cells, priority, min_width=width)
 
@@ -89,7 +93,7 @@ def _add_watchers(page: Page, watchers: list[Document]) -> None:
     if not watchers:
         page.text("No watcher is behind", Style.FAINT)
         return
-    times = [(format_latency(1000 * each["behind_seconds"]), Style.WARN) for each in watchers]
+    times = [(format_short_latency(1000 * each["behind_seconds"]), Style.WARN) for each in watchers]
     revisions = [(format_count(each["behind_revisions"]), Style.PLAIN) for each in watchers]
     names = [
         (f"{_key(each)}  {_client(each)} on {each['member']}", Style.PLAIN) for each in watchers
