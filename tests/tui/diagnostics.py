@@ -75,7 +75,8 @@ DOCUMENTS = {
         "storage": {
             "node_id": "node2", "disk_bytes": 26_200_000, "state_bytes": 3_100_000,
             "log_bytes": 6_200_000, "snapshot_bytes": 100_000, "other_bytes": 16_800_000,
-            "history_bytes": 2_400_000,
+            "history_bytes": 2_400_000, "history_revisions": 900, "free_bytes": 80 << 30,
+            "quota_bytes": 0,
         },
     },
     "/top": {
@@ -97,7 +98,7 @@ DOCUMENTS = {
             slow_request(4, "Range", (20, 1, 0, 900, 450), prefix="/registry/", api="grpc"),
             slow_request(1, "POST /txn", (5000, 0, 0, 0, 0), status="503", failed=True),
         ],
-        "members": [{"id": "node2", "threshold_ms": 500}],
+        "members": [{"id": "node2", "threshold_ms": 500, "count": 7}],
         "missing": [],
     },
     "/bench": PLAN,

@@ -2,5 +2,5 @@
 
 The subcommand NAME is the function ``run(client, plan)`` of the module or package NAME. It returns
 the exit code, and leaves client errors to :mod:`anchor.cli.commands.dispatch`. ``routes.py`` calls
-a route and decodes the keys in its document.
+a route, and :mod:`anchor.reports` formats its document.
 """

@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from anchor.cli.config.value_types import printable
-from anchor.cli.diagnostics.routes import bytes_of, fetch, reading
+from anchor.cli.diagnostics.printing import write_lines
+from anchor.cli.diagnostics.routes import fetch, reading
 from anchor.cli.errors import print_note
-from anchor.cli.history.printer import Style, show_key, write_lines
 from anchor.cli.output import OK, write_json
-from anchor.system.plurals import counted
-from anchor.system.units import format_size
+from anchor.reports.du import is_flat, usage_lines
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from anchor.cli.history.printer import Line
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
 
@@ -32,65 +27,11 @@ def run(client: Client, plan: RunSubcommand) -> int:
         write_json(usage)
         return OK
     with reading(_ROUTE):
-        is_flat = all("key" in child for child in usage["children"])
-        lines = list(_children(usage))
-        if usage["children"] and (not is_flat or usage["largest_keys"] != _as_keys(usage)):
-            lines += [[], *_largest_keys(usage)]
-        if usage["storage"] is not None:
-            lines += [[], *_storage(usage["storage"])]
+        lines = usage_lines(usage, hint="; see --limit")
         notes = [_RESTRICTED_NOTE] if usage["restricted"] else []
-        if is_flat and usage["other"]["children"] == usage["other"]["keys"] > 0:
+        if is_flat(usage) and usage["other"]["children"] == usage["other"]["keys"] > 0:
             notes.append(_FLAT_NOTE)
     write_lines(lines)
     for note in notes:
         print_note(note)
     return OK
-
-
-def _as_keys(usage: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return the children in the format of the largest keys, which they may merely repeat."""
-    return [{name: each[name] for name in each if name != "keys"} for each in usage["children"]]
-
-
-def _children(usage: Mapping[str, Any]) -> Iterator[Line]:
-    width = max(len("KEYS"), len(f"{usage['keys']:,}"))
-
-    def figures(row: Mapping[str, Any]) -> tuple[str, Style]:
-        share = f"{row['bytes'] / usage['bytes']:.1%}" if usage["bytes"] else "-"
-        return (
-            f"{format_size(row['bytes']):>10}  {share:>6}  {row['keys']:>{width},}  ",
-            Style.PLAIN,
-        )
-
-    yield [(f"{'SIZE':>10}  {'SHARE':>6}  {'KEYS':>{width}}  PREFIX OR KEY", Style.HEADING)]
-    for child in usage["children"]:
-        name, style = ("prefix", Style.POSITION) if "prefix" in child else ("key", Style.PLAIN)
-        yield [figures(child), (show_key(bytes_of(child, name)), style)]
-    if more := usage["other"]["children"]:
-        yield [figures(usage["other"]), (f"({more:,} more; see --limit)", Style.FAINT)]
-    yield [figures(usage), ("(total)", Style.HEADING)]
-
-
-def _largest_keys(usage: Mapping[str, Any]) -> Iterator[Line]:
-    yield [(f"{'SIZE':>10}  LARGEST KEYS", Style.HEADING)]
-    for key in usage["largest_keys"]:
-        yield _sized(key["bytes"], show_key(bytes_of(key)))
-
-
-def _storage(storage: Mapping[str, Any]) -> Iterator[Line]:
-    yield [(f"{'SIZE':>10}  STORAGE OF {printable(storage['node_id'])}", Style.HEADING)]
-    yield _sized(storage["state_bytes"], "state: keys and history, compressed")
-    yield _sized(storage["log_bytes"], "Raft log, with the newest data, which the state gets later")
-    yield _sized(storage["snapshot_bytes"], "snapshots, beyond what they share with the state")
-    yield _sized(storage["other_bytes"], "other files, mostly the reserve for a full disk")
-    yield _sized(storage["disk_bytes"], f"(total; {format_size(storage['free_bytes'])} are free)")
-    revisions = counted(int(storage["history_revisions"]), "revision")
-    yield _sized(storage["history_bytes"], f"history of {revisions}, before compression")
-    if quota_bytes := storage["quota_bytes"]:
-        yield _sized(
-            storage["quota_used_bytes"], f"used of the quota of {format_size(quota_bytes)}"
-        )
-
-
-def _sized(size_bytes: int, text: str) -> Line:
-    return [(f"{format_size(size_bytes):>10}  {text}", Style.PLAIN)]

@@ -1,8 +1,7 @@
-"""Calls the routes of the diagnostics, and decodes the keys in their documents."""
+"""Calls the routes of the diagnostics."""
 
 from __future__ import annotations
 
-import base64
 import os
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
@@ -13,7 +12,7 @@ from anchor.client.connections import Request
 from anchor.client.core.responses import PARSE_ERRORS, json_object
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterator
 
     from anchor.client import Client
     from anchor.client.connections import Response
@@ -51,9 +50,3 @@ def reading(route: str) -> Iterator[None]:
     except (*PARSE_ERRORS, IndexError):
         detail = f"unexpected response from {route}; is this the HTTP port of an anchor node?"
         raise Refused("not_anchor", detail, 200) from None
-
-
-def bytes_of(fields: Mapping[str, Any], name: str = "key") -> bytes:
-    """Return a key or prefix, which is in base64 if the field ``NAME_encoding`` says so."""
-    text: str = fields[name]
-    return base64.b64decode(text) if fields.get(f"{name}_encoding") == "base64" else text.encode()

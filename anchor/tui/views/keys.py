@@ -148,8 +148,6 @@ class KeysView:
         def delete(client: Client) -> None:
             client.delete_if(entry.key, entry.mod_index)
 
-        size = format_short_size(len(entry.value))
-
         def on_done(error: Exception | None) -> None:
             if error:
                 self._context.notify(f"Not deleted: {error}", Style.BAD)
@@ -158,6 +156,7 @@ class KeysView:
             self._value_has_focus = False
             self.refresh()
 
+        size = format_short_size(len(entry.value))
         consequence = f"This deletes {size}, unless the key has changed meanwhile"
         dialog = ConfirmDialog(
             f"Delete {name}?", [(consequence, Style.WARN)], "yes",

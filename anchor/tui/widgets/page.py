@@ -1,63 +1,55 @@
-"""A page of text and tables that grows downwards, and of which a view shows a window."""
+"""Draws the lines of :mod:`anchor.reports`, wrapping those that are too long."""
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from anchor.reports.lines import Style as LineStyle
 from anchor.tui.widgets.canvas import Canvas, Style
-from anchor.tui.widgets.table import draw_table, fit_columns
 from anchor.tui.widgets.text import cells_of, escape, width_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator
 
+    from anchor.reports.lines import Line
     from anchor.tui.widgets.canvas import Cell
-    from anchor.tui.widgets.table import Column
 
-NAME_CELLS = 24
-"""Other columns are dropped to leave this much for the last column of a table."""
+_MIN_WRAP_CELLS = 20
+_INDENT = 2
+_STYLES = {
+    LineStyle.HEADING: Style.STRONG,
+    LineStyle.FAINT: Style.FAINT,
+    LineStyle.REMOVED: Style.BAD,
+    LineStyle.ADDED: Style.GOOD,
+    LineStyle.REVISION: Style.WARN,
+    LineStyle.POSITION: Style.ACCENT,
+}
 
 
-class Page:
-    """Rows of cells. ``links`` maps the rows that can be opened to what they stand for."""
+def rows_of(line: Line, width: int, *, is_marked: bool = False) -> list[list[Cell]]:
+    """Return the rows of a line.
 
-    def __init__(self, width: int) -> None:
-        self.width = width
-        self.rows: list[list[Cell]] = []
-        self.links: dict[int, bytes] = {}
-
-    def add(self, height: int) -> Canvas:
-        """Append blank rows, and return a canvas that draws on them."""
-        canvas = Canvas(self.width, height)
-        self.rows += canvas.rows
-        return canvas
-
-    def gap(self) -> None:
-        """Append a blank row, unless the page is empty."""
-        self.add(int(bool(self.rows)))
-
-    def mark(self, row: int) -> None:
-        """Highlight a row."""
-        self.rows[row] = [(character, style, True) for character, style, _ in self.rows[row]]
-
-    def text(self, text: str, style: Style = Style.PLAIN, indent: int = 0) -> Canvas:
-        """Append text that wraps at the page's width, and return the canvas of its rows."""
-        lines = list(_wrap(escape(text), max(2, self.width - indent)))
-        canvas = self.add(len(lines))
-        for y, line in enumerate(lines):
-            canvas.put(indent, y, line, style)
-        return canvas
-
-    def table(self, columns: Sequence[Column]) -> int:
-        """Append a table whose last column gets the remaining width; return its first data row."""
-        *others, last = columns
-        kept = fit_columns(others, self.width - min(NAME_CELLS, self.width // 2) - others[-1].gap)
-        remaining = self.width - sum(column.width + column.gap for column in kept)
-        first_row = len(self.rows) + 1
-        last = replace(last, align_right=False, max_width=max(1, remaining))
-        draw_table(self.add(1 + len(last.cells)), [*kept, last])
-        return first_row
+    A part that does not fit wraps below its own start, or moves to a new row if that is too narrow.
+    """
+    placed: list[tuple[int, int, str, Style]] = []
+    x = y = 0
+    for part, style in line:
+        text = escape(part)
+        pieces = [text]
+        if x + width_of(text) > width:
+            if x and width - x < _MIN_WRAP_CELLS:
+                x, y = _INDENT, y + 1
+            pieces = list(_wrap(text, max(2, width - x)))
+        for row, piece in enumerate(pieces, y):
+            placed.append((x, row, piece, _STYLES.get(style, Style.PLAIN)))
+        x, y = x + width_of(pieces[-1]), y + len(pieces) - 1
+    canvas = Canvas(width, y + 1)
+    for each in placed:
+        canvas.put(*each)
+    if is_marked:
+        for row in range(canvas.height):
+            canvas.mark(0, row, width)
+    return canvas.rows
 
 
 def _wrap(text: str, width: int) -> Iterator[str]:

@@ -72,7 +72,21 @@ def test_the_selected_slow_request_stays_selected_when_newer_ones_arrive():
     dashboard = showing("slow").type("j")
     slow = DOCUMENTS["/slow"]
     dashboard.store.routes["/slow"] = slow | {"requests": [slow["requests"][2], *slow["requests"]]}
-    assert "Range /registry/* (grpc): status 200" in later(dashboard)
+    later(dashboard)
+    assert any(row.endswith("grpc Range /registry/*") for row in dashboard.marked())
+
+
+def test_the_cursor_reaches_the_lines_below_the_last_key_and_a_second_click_opens_a_prefix():
+    dashboard = showing("du")
+    assert "before compression" not in dashboard.text(80, 14)
+    dashboard.press("G")
+    assert "before compression" in dashboard.text(80, 14)
+    dashboard.press("g")
+    y = next(y for y, row in enumerate(dashboard.text().splitlines()) if "/registry/pods/" in row)
+    for requests in 1, 2:
+        dashboard.click(5, y)
+        dashboard.text()
+        assert len(dashboard.store.requests) == requests
 
 
 @pytest.mark.system

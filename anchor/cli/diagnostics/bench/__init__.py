@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.bench.engine import Benchmark
 from anchor.bench.plan import PROGRESS_SECONDS, Plan, unused_prefix
-from anchor.bench.wording import describe_throughput
-from anchor.cli.diagnostics.bench.report import plan_lines, result_lines
 from anchor.cli.diagnostics.bench.target import NetworkTarget
-from anchor.cli.diagnostics.routes import bytes_of, reading
+from anchor.cli.diagnostics.printing import write_lines
+from anchor.cli.diagnostics.routes import reading
 from anchor.cli.errors import fail
-from anchor.cli.history.printer import write_lines
 from anchor.cli.output import ERROR, OK, write_json
 from anchor.cli.progress import StatusLine, progress_bar
 from anchor.client import Refused
 from anchor.client.core.responses import UPGRADING
+from anchor.reports.bench import describe_throughput, plan_lines, result_lines
+from anchor.reports.lines import bytes_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -55,7 +55,8 @@ def run(client: Client, command: RunSubcommand) -> int:
     if command.as_json:
         write_json(document)
     else:
-        write_lines(result_lines(document, sys.stdout.isatty() and sys.stdout.encoding == "utf-8"))
+        has_blocks = sys.stdout.isatty() and sys.stdout.encoding == "utf-8"
+        write_lines(result_lines(document, "█" if has_blocks else "#"))
     if signals:
         return fail("bench", "interrupted; the figures are incomplete", 128 + signals[0])
     return _report_errors(document)

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import shutil
+import sys
 from typing import TYPE_CHECKING
 
 from anchor.cli.diagnostics.doctor.consultation import consult
-from anchor.cli.diagnostics.doctor.view import lines_of
+from anchor.cli.diagnostics.printing import write_lines
 from anchor.cli.diagnostics.routes import reading
 from anchor.cli.errors import fail, print_note
-from anchor.cli.history.printer import write_lines
 from anchor.cli.output import ERROR, OK, write_json
 from anchor.cli.streams import is_standard_output
+from anchor.reports.doctor import finding_lines, summary_line
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
@@ -20,10 +22,12 @@ if TYPE_CHECKING:
 def run(client: Client, plan: RunSubcommand) -> int:
     """Run the checks. The exit code is 1 if one fails, or if the bundle cannot be written."""
     target = plan.options.get("bundle")
+    columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else sys.maxsize
     with reading("/doctor"):
         document = consult(client, plan.endpoints, with_reports=target is not None)
         reports = document.pop("reports", {})
-        lines, has_failed = list(lines_of(document)), document["result"] == "fail"
+        lines = [*finding_lines(document["findings"], columns), [], summary_line(document)]
+        has_failed = document["result"] == "fail"
     is_piped = target is not None and is_standard_output(str(target))
     if is_piped:
         print_note("\n".join("".join(text for text, _ in line) for line in lines))

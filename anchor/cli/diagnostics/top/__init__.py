@@ -1,4 +1,4 @@
-"""The ``top`` subcommand: ``tables.py`` formats the load, and ``screen.py`` shows it live."""
+"""The ``top`` subcommand: prints the load once, or shows it live with ``screen.py``."""
 
 from __future__ import annotations
 
@@ -8,20 +8,21 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.config.value_types import printable
+from anchor.cli.diagnostics.printing import write_lines
 from anchor.cli.diagnostics.routes import fetch, reading
 from anchor.cli.diagnostics.top.screen import Screen
-from anchor.cli.diagnostics.top.tables import format_load
-from anchor.cli.history.printer import Style, write_lines
 from anchor.cli.output import OK, describe_error, write_json
 from anchor.client import ClientError
+from anchor.reports.lines import Style
+from anchor.reports.top import format_load
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.cli.history.printer import Line
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
+    from anchor.reports.lines import Line
 
 _ROUTE = "/top"
 _LIVE_SECONDS, _LIVE_LIMIT = 10, 50

@@ -15,13 +15,13 @@ import tty
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Self
 
-from anchor.cli.history.printer import Style
 from anchor.cli.stdout import write_unescaped
+from anchor.reports.lines import Style
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.cli.history.printer import Line
+    from anchor.reports.lines import Line
 
 _HOME, _ERASE_LINE, _ERASE_BELOW = "\x1b[H", "\x1b[2K", "\x1b[J"  # ECMA-48
 _NO_WRAP, _WRAP = "\x1b[?7l", "\x1b[?7h"

@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
-import base64
 import math
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.client import Refused
 from anchor.client.core.responses import PARSE_ERRORS, UPGRADING
-from anchor.tui.widgets.canvas import Style
-from anchor.tui.widgets.cursor import SCROLL_STEPS
-from anchor.tui.widgets.page import Page
+from anchor.reports.lines import ItemLine, Style
+from anchor.tui.widgets.cursor import SCROLL_STEPS, Cursor
+from anchor.tui.widgets.page import rows_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable, Mapping
 
+    from anchor.reports.lines import Line
     from anchor.tui.model.client import DashboardClient
     from anchor.tui.views.context import Hint, ViewContext
-    from anchor.tui.widgets.canvas import Canvas
+    from anchor.tui.widgets.canvas import Canvas, Cell
 
 Document: TypeAlias = dict[str, Any]
+
+WARNING = Style.REVISION
+"""The style that the dashboard draws as a warning."""
 
 
 class Panel:
@@ -42,8 +45,8 @@ class Panel:
         """Return the job that fetches the document in a background thread."""
         raise NotImplementedError
 
-    def render(self, page: Page, document: Document) -> None:
-        """Fill the page. A document of an unexpected shape may raise one of ``PARSE_ERRORS``."""
+    def render(self, document: Document, canvas: Canvas) -> Iterable[Line]:
+        """Yield the lines. A document of an unexpected shape may raise one of ``PARSE_ERRORS``."""
         raise NotImplementedError
 
     def refresh(self) -> None:
@@ -72,33 +75,28 @@ class Panel:
         return []
 
     def draw(self, canvas: Canvas) -> None:
-        """Draw the visible part of the page."""
-        page = self._page(canvas.width)
-        self.place_cursor(page, canvas.height)
-        self.top = max(0, min(self.top, len(page.rows) - canvas.height))
-        self.has_more_below = self.top + canvas.height < len(page.rows)
-        canvas.paste(page.rows[self.top :])
-
-    def place_cursor(self, page: Page, height: int) -> None:
-        """Highlight the selected row and scroll to it, if the panel has a cursor."""
-
-    def _page(self, width: int) -> Page:
-        is_paused = self.context.model.is_paused
-        if not is_paused:
+        """Draw the visible rows."""
+        if not self.context.model.is_paused:
             self._load()
-        page = Page(width)
+        rows = self._lay_out(self._lines(canvas), canvas)
+        self.top = max(0, min(self.top, len(rows) - canvas.height))
+        self.has_more_below = self.top + canvas.height < len(rows)
+        canvas.paste(rows[self.top :])
+
+    def _lay_out(self, lines: list[Line], canvas: Canvas) -> list[list[Cell]]:
+        return [row for line in lines for row in rows_of(line, canvas.width)]
+
+    def _lines(self, canvas: Canvas) -> list[Line]:
         if self._error is not None:
-            page.text(describe_error(self.name, self._error), Style.WARN)
-            page.text("r tries again", Style.FAINT)
-        elif self.document is None:
-            page.text("Paused; p resumes" if is_paused else "reading…", Style.FAINT)
-        else:
-            try:
-                self.render(page, self.document)
-            except (*PARSE_ERRORS, IndexError):
-                page = Page(width)
-                page.text(f"The node's response to /{self.name} has an unknown format", Style.WARN)
-        return page
+            error = describe_error(self.name, self._error)
+            return [[(error, WARNING)], [("r tries again", Style.FAINT)]]
+        if self.document is None:
+            is_paused = self.context.model.is_paused
+            return [[("Paused; p resumes" if is_paused else "reading…", Style.FAINT)]]
+        try:
+            return list(self.render(self.document, canvas))
+        except (*PARSE_ERRORS, IndexError):
+            return [[(f"The node's response to /{self.name} has an unknown format", WARNING)]]
 
     def _load(self) -> None:
         if self._is_loading or self.context.model.now < self._load_at:
@@ -118,6 +116,80 @@ class Panel:
         self.context.tasks.run(self.name, self.request(), on_done)
 
 
+class ListPanel(Panel):
+    """A panel with a cursor, which can reach every line that is not blank.
+
+    When the lines change, the cursor stays on the first item, or follows any other selected item.
+    """
+
+    def __init__(self, context: ViewContext) -> None:
+        super().__init__(context)
+        self.selected: Mapping[str, Any] | None = None  # the item at the cursor
+        self._cursor = Cursor()
+        self._has_moved = False
+        self._items: list[Mapping[str, Any] | None] = []  # for each position of the cursor
+        self._positions: dict[int, int] = {}  # for each row
+
+    def select(self, item: Mapping[str, Any] | None) -> None:
+        """Put the cursor on an item of the next document, or on its first item."""
+        self.selected, self._has_moved = item, item is not None
+        self._items, self._positions = [], {}
+
+    def open_selected(self) -> None:
+        """Handle Enter, or a click on the selected line."""
+
+    def press(self, key: str) -> bool:
+        if not self._items:
+            return super().press(key)
+        if not self._cursor.press(key, len(self._items)):
+            return False
+        self._move_to(self._cursor.row)
+        return True
+
+    def click(self, y: int) -> None:
+        """Move the cursor to the clicked line, or open it if the cursor is already there."""
+        position = self._positions.get(self.top + y)
+        if position == self._cursor.row:
+            self.open_selected()
+        elif position is not None:
+            self._move_to(position)
+
+    def _move_to(self, position: int) -> None:
+        self._cursor.row, self.selected = position, self._items[position]
+        self._has_moved = position != self._first_item()
+
+    def _lay_out(self, lines: list[Line], canvas: Canvas) -> list[list[Cell]]:
+        self._items = [line.item if isinstance(line, ItemLine) else None for line in lines if line]
+        self._positions = {}
+        if not any(self._items):
+            self._items = []
+            return super()._lay_out(lines, canvas)
+        self._place_cursor()
+        rows: list[list[Cell]] = []
+        position = 0
+        for line in lines:
+            is_selected = bool(line) and position == self._cursor.row
+            first = len(rows)
+            rows += rows_of(line, canvas.width, is_marked=is_selected)
+            if is_selected:
+                self.top = min(first, max(self.top, len(rows) - canvas.height))
+            if line:
+                self._positions |= dict.fromkeys(range(first, len(rows)), position)
+                position += 1
+        return rows
+
+    def _first_item(self) -> int:
+        return next(position for position, item in enumerate(self._items) if item)
+
+    def _place_cursor(self) -> None:
+        row = min(self._cursor.row, len(self._items) - 1)
+        if not self._has_moved:
+            row = self._first_item()
+        elif self.selected and self._items[row] != self.selected and self.selected in self._items:
+            row = self._items.index(self.selected)
+        self._cursor.row, self.selected = row, self._items[row]
+
+
 def describe_error(name: str, error: Exception) -> str:
     """Return why a diagnostic is unavailable, and what to do about it."""
     if isinstance(error, Refused) and (error.code == UPGRADING or error.status == 404):
@@ -125,25 +197,3 @@ def describe_error(name: str, error: Exception) -> str:
     if isinstance(error, Refused) and error.status in {401, 403}:
         return f"Access denied: {error.detail}. Ask for the permission, or use another --token-file"
     return f"{name} failed: {error}"
-
-
-def bytes_of(fields: Document, name: str) -> bytes:
-    """Return a key or prefix, which is in base64 if the field ``NAME_encoding`` says so."""
-    text: str = fields[name]
-    return base64.b64decode(text) if fields.get(f"{name}_encoding") == "base64" else text.encode()
-
-
-def text_of(fields: Document, name: str) -> str:
-    """Return a key or prefix as text."""
-    return bytes_of(fields, name).decode(errors="backslashreplace")
-
-
-def client_of(row: Document) -> str:
-    """Return the user and the address of a client, as far as the caller may see them."""
-    return " at ".join(filter(None, (row.get("user"), row.get("client"))))
-
-
-def note_missing(page: Page, document: Document) -> None:
-    """Name the members whose figures are missing."""
-    for member in document["missing"]:
-        page.text(f"Without {member['id']}: {member.get('detail') or member['error']}", Style.WARN)

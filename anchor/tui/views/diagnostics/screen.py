@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.views.diagnostics.bench import BenchPanel
-from anchor.tui.views.diagnostics.doctor import DoctorPanel
-from anchor.tui.views.diagnostics.du import UsagePanel
-from anchor.tui.views.diagnostics.slow import SlowPanel
-from anchor.tui.views.diagnostics.top import TopPanel
+from anchor.tui.views.diagnostics.panels import (
+    BenchPanel,
+    DoctorPanel,
+    SlowPanel,
+    TopPanel,
+    UsagePanel,
+)
 from anchor.tui.widgets.canvas import Style
 
 if TYPE_CHECKING:

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from anchor.cli.config.value_types import printable
-from anchor.cli.diagnostics.routes import bytes_of
-from anchor.cli.history.printer import Style, show_key
+from anchor.reports.lines import Style, bytes_of, show_key
+from anchor.system.escaping import printable
 from anchor.system.plurals import counted
 from anchor.system.units import format_size
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
-    from anchor.cli.history.printer import Line
+    from anchor.reports.lines import Line
 
     _Row = Mapping[str, Any]
 
@@ -56,7 +55,7 @@ def format_load(load: _Row, order: str, max_lines: int | None = None) -> list[Li
     lines = summary
     for table, columns in sections:
         lines += [[], [(_aligned(table.headings, columns), Style.HEADING)]]
-        lines += [[(_aligned(row, columns), Style.PLAIN)] for row in table.rows]
+        lines += [_row_line(row, columns) for row in table.rows]
     if not sections:
         lines += [[], [("Nothing to list in this period.", Style.FAINT)]]
     return lines
@@ -119,6 +118,10 @@ def _widths(tables: Sequence[_Table]) -> list[int]:
 
 def _aligned(row: Sequence[str], widths: Sequence[int]) -> str:
     return "  ".join([*map(str.rjust, row[:-1], widths), row[-1]])
+
+
+def _row_line(row: Sequence[str], widths: Sequence[int]) -> Line:
+    return [(_aligned([*row[:-1], ""], widths), Style.PLAIN), (row[-1], Style.PLAIN)]
 
 
 def _fit(tables: list[list[Sequence[str]]], max_rows: int) -> None:

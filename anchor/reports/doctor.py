@@ -2,31 +2,30 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
 import textwrap
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.config.value_types import printable
-from anchor.cli.history.printer import Style
+from anchor.reports.lines import Style
+from anchor.system.escaping import printable
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterator, Mapping, Sequence
 
-    from anchor.cli.history.printer import Line
+    from anchor.reports.lines import Line
 
 _STYLES = {"pass": Style.ADDED, "warn": Style.REVISION, "fail": Style.REMOVED}
 _MIN_TEXT_COLUMNS = 30
 
 
-def lines_of(document: Mapping[str, Any]) -> Iterator[Line]:
-    """Yield the lines. Text is wrapped on a terminal; a command never is, so it can be copied."""
-    findings = document["findings"]
+def finding_lines(
+    findings: Sequence[Mapping[str, Any]], columns: int = sys.maxsize
+) -> Iterator[Line]:
+    """Yield the lines. Text is wrapped at ``columns``; a command never is, so it can be copied."""
     name_width = max(len(printable(finding["check"])) for finding in findings) + 2
     indent = " " * (len("PASS  ") + name_width)
-    columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else sys.maxsize
     wrapper = textwrap.TextWrapper(
         max(_MIN_TEXT_COLUMNS, columns - len(indent)),
         break_long_words=False,
@@ -37,17 +36,21 @@ def lines_of(document: Mapping[str, Any]) -> Iterator[Line]:
         first, *rest = wrapper.wrap(printable(finding["message"]))
         yield [
             (result.upper(), _STYLES.get(result, Style.PLAIN)),
-            (f"  {printable(finding['check']):<{name_width}}{first}", Style.PLAIN),
+            (f"  {printable(finding['check']):<{name_width}}", Style.PLAIN),
+            (first, Style.PLAIN),
         ]
         if finding["command"]:
             rest += wrapper.wrap(f"{printable(finding['advice'])}:")
-        yield from ([(indent + text, Style.PLAIN)] for text in rest)
+        yield from ([(indent, Style.PLAIN), (text, Style.PLAIN)] for text in rest)
         if finding["command"]:
             yield [(f"{indent}  ", Style.PLAIN), (printable(finding["command"]), Style.POSITION)]
-    counts = Counter(finding["result"] for finding in findings)
+
+
+def summary_line(document: Mapping[str, Any]) -> Line:
+    """Return the number of findings with each result, and the members that were not checked."""
+    counts = Counter(finding["result"] for finding in document["findings"])
     summary = f"{counted(counts['fail'], 'failure')}, {counted(counts['warn'], 'warning')}"
     summary += f", {counts['pass']} passed"
     if missing := [printable(member["id"]) for member in document["missing"]]:
         summary += f"; not checked: {', '.join(missing)}"
-    yield []
-    yield [(summary, Style.HEADING)]
+    return [(summary, Style.HEADING)]
