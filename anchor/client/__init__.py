@@ -80,10 +80,9 @@ from anchor.client.errors import (
     Refused,
     Unreachable,
 )
-from anchor.client.history.blocking import History
 from anchor.client.history.changes import Difference, HistoryChange
-from anchor.client.items.blocking import Items
 from anchor.client.lock import Election, Lock
+from anchor.client.paging import History, Items
 from anchor.client.ticks.blocking import Ticks
 from anchor.client.ticks.protocol import Tick
 from anchor.client.transactions import Key, Outcome, Result

@@ -6,38 +6,43 @@ import functools
 import math
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar
 
 from anchor.client.config.blocking import Config
 from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
-from anchor.client.core.lock_protocol import TTL_SECONDS as LOCK_TTL_SECONDS
-from anchor.client.core.operations import TIMEOUT_SECONDS, Operations
+from anchor.client.core.operations import TIMEOUT_SECONDS
+from anchor.client.core.operations.factories import Factories
 from anchor.client.endpoints import parse_endpoints
-from anchor.client.history.blocking import History
-from anchor.client.history.queries import diff_reader, log_reader, selection
-from anchor.client.items.blocking import Items
+from anchor.client.history.changes import Difference, HistoryChange
 from anchor.client.lock import Election, Lock
+from anchor.client.paging import History, Items
 from anchor.client.sync_io import as_async_sleep, connect, connect_async, run_sync
 from anchor.client.ticks.blocking import Ticks
-from anchor.client.ticks.protocol import GRACE_SECONDS, TickProtocol
-from anchor.client.ticks.schedule import make_schedule
 from anchor.client.watch import Watch
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable
-    from datetime import timedelta, tzinfo
 
     from anchor.client.config.snapshot import ConfigUpdate, K
     from anchor.client.core.credentials import StrPath
     from anchor.client.errors import ClientError
-    from anchor.client.history.changes import Difference, HistoryChange
-    from anchor.client.history.points import PointLike
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_Operations: TypeAlias = Operations[Watch]
+
+class _Operations(
+    Factories[Watch, Items, History[HistoryChange], History[Difference], Lock, Election, Ticks]
+):
+    """The calls of the blocking client, before ``Client`` makes its coroutines block."""
+
+    _make_items = Items
+    _make_log = History
+    _make_diff = History
+    _make_lock = Lock
+    _make_election = Election
+    _make_ticks = Ticks
 
 
 def _sleep(seconds: float) -> None:
@@ -99,7 +104,7 @@ class Client:
         resolved, credentials = find_credentials(parse_endpoints(endpoints), options)
         self._credentials = credentials
         self.connect = partial(connect, credentials=credentials)
-        self._operations = Operations(
+        self._operations = _Operations(
             resolved,
             timeout=timeout,
             patience=patience,
@@ -139,104 +144,6 @@ class Client:
     def patience(self, seconds: float) -> None:
         self._operations.patience = seconds
 
-    def items(
-        self,
-        prefix: str | bytes = b"",
-        *,
-        consistency: str | None = None,
-        revision: int | None = None,
-        at: PointLike | None = None,
-        timeout: float | None = None,
-    ) -> Items:
-        """Return an iterator over the entries below a prefix, in key order and at one revision.
-
-        That is the current one, ``revision`` or that of the point ``at``; see ``Items.revision``.
-        Entries are read in pages, the first one by this call; ``timeout`` applies to each page.
-        """
-        return Items(self._operations.item_reader(prefix, revision, consistency, timeout, at))
-
-    def log(  # noqa: PLR0913 - the query's options
-        self,
-        prefix: str | bytes = b"",
-        *,
-        key: str | bytes | None = None,
-        since: PointLike | None = None,
-        until: PointLike | None = None,
-        limit: int | None = None,
-        values: bool = False,
-        readable: bool = False,
-        consistency: str | None = None,
-        timeout: float | None = None,
-    ) -> History[HistoryChange]:
-        """Return an iterator over the changes to a prefix, or to one ``key``, oldest first.
-
-        It yields the retained changes after the point ``since``, up to and including ``until``, or
-        the newest ``limit`` of those. ``values`` adds each key's new and previous entry.
-        ``readable`` omits the keys that the user may not read, instead of raising Refused. Changes
-        are read in pages, the first one by this call; ``timeout`` applies to each page.
-        """
-        call, keys = (
-            self._operations.page_reads(consistency, timeout),
-            selection(prefix, key, readable=readable),
-        )
-        return History(log_reader(call, keys, since, until, limit, values=values))
-
-    def diff(  # noqa: PLR0913 - the query's options
-        self,
-        prefix: str | bytes = b"",
-        *,
-        key: str | bytes | None = None,
-        from_: PointLike,
-        to: PointLike | None = None,
-        readable: bool = False,
-        consistency: str | None = None,
-        timeout: float | None = None,
-    ) -> History[Difference]:
-        """Return an iterator over the keys that differ between two points, in key order.
-
-        ``to`` is the present by default. The other arguments are those of ``log``.
-        """
-        call, keys = (
-            self._operations.page_reads(consistency, timeout),
-            selection(prefix, key, readable=readable),
-        )
-        return History(diff_reader(call, keys, from_, to))
-
-    def lock(
-        self,
-        name: str | bytes,
-        *,
-        wait: float | None = None,
-        ttl: float = LOCK_TTL_SECONDS,
-        value: str | bytes | None = None,
-        on_lost: Callable[[], None] | None = None,
-    ) -> Lock:
-        """Return a lock, to be acquired with ``with`` or ``acquire``.
-
-        Acquiring raises Locked after ``wait`` seconds; by default it waits indefinitely. If the
-        holder dies, the lock is released after ``ttl`` seconds. ``value`` identifies the holder to
-        other clients. ``on_lost`` is called from a background thread if the lock is lost.
-        """
-        return Lock(self._operations.holding(name, value, ttl), wait, on_lost)
-
-    def semaphore(  # noqa: PLR0913 - the lock's options
-        self,
-        name: str | bytes,
-        limit: int,
-        *,
-        wait: float | None = None,
-        ttl: float = LOCK_TTL_SECONDS,
-        value: str | bytes | None = None,
-        on_lost: Callable[[], None] | None = None,
-    ) -> Lock:
-        """Return a lock that up to ``limit`` clients can hold at once, granted in arrival order.
-
-        The result stands for one holder, so each thread needs its own. If the contenders for a name
-        give different limits, no holder's limit is exceeded; ``lock`` has a limit of 1. The other
-        arguments are those of ``lock``.
-        """
-        return Lock(self._operations.holding(name, value, ttl, limit), wait, on_lost)
-
     def config(
         self,
         prefix: K,
@@ -252,29 +159,6 @@ class Client:
         """
         return Config(self._operations, self._credentials, prefix, on_change, on_error)
 
-    def election(self, name: str | bytes, *, ttl: float = LOCK_TTL_SECONDS) -> Election:
-        """Return an election. The winner leads until it resigns or is dead for ``ttl`` seconds."""
-        return Election(self._operations, name, ttl)
-
-    def ticks(
-        self,
-        name: str | bytes,
-        every: float | timedelta | None = None,
-        *,
-        cron: str | None = None,
-        timezone: str | tzinfo | None = None,
-        grace: float | timedelta = GRACE_SECONDS,
-    ) -> Ticks:
-        """Return an iterator over scheduled times. Each goes to at most one user of ``name``.
-
-        The times are the multiples of ``every`` (seconds) since the Unix epoch, or those of the
-        ``cron`` expression in ``timezone`` (by default UTC). Of the times that no process was
-        waiting for, only the latest is delivered, and at most ``grace`` seconds late. The iterator
-        waits out outages, logs to ``anchor.client.ticks``, and raises only permanent errors.
-        """
-        schedule = make_schedule(every, cron, timezone)
-        return Ticks(TickProtocol(self._operations, name, schedule, grace))
-
     close = _blocking(_Operations.close)
 
     get = _blocking(_Operations.get)
@@ -288,8 +172,16 @@ class Client:
     delete_prefix = _blocking(_Operations.delete_prefix)
     txn = _blocking(_Operations.txn)
     txn_json = _blocking(_Operations.txn_json)
-    watch = _delegated(_Operations.watch)
     load = _blocking(_Operations.load)
+
+    watch = _delegated(_Operations.watch)
+    items = _delegated(_Operations.items)
+    log = _delegated(_Operations.log)
+    diff = _delegated(_Operations.diff)
+    lock = _delegated(_Operations.lock)
+    semaphore = _delegated(_Operations.semaphore)
+    election = _delegated(_Operations.election)
+    ticks = _delegated(_Operations.ticks)
 
     status = _blocking(_Operations.status)
     see_that_it_works = _blocking(_Operations.see_that_it_works)

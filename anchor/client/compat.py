@@ -15,19 +15,26 @@ _PREFIX = "anchor.client."
 
 MOVED_MODULES = {
     "addresses": "core.resolver",
+    "aio.history": "aio.paging",
+    "aio.items": "aio.paging",
     "answers": "core.responses",
     "asking": "core.operations",
     "blocking": "sync_io",
     "credentials": "core.credentials",
     "elections": "core.elections",
     "forking": "core.fork_safety",
+    "history.blocking": "paging",
     "holding": "core.lock_protocol",
+    "items.blocking": "paging",
     "members": "core.members",
     "retrying": "core.retry",
     "watching": "core.watch_resume",
     "writes": "core.idempotent_writes",
 }
-"""The current path for each old path, both relative to ``anchor.client``."""
+"""The current path for each old path, both relative to ``anchor.client``.
+
+A package must be listed before its modules.
+"""
 
 RENAMED = {
     "ASK_AGAIN_IN_NEED_SECONDS": "REDISCOVERY_SECONDS",
@@ -96,8 +103,10 @@ def install() -> None:
     """Add the aliases. Both clients' packages call this after they have imported their modules."""
     modules = {name: each for name, each in sys.modules.copy().items() if name.startswith(_PREFIX)}
     for old_path, path in MOVED_MODULES.items():
-        sys.modules[_PREFIX + old_path] = modules[_PREFIX + path]
-        setattr(sys.modules["anchor.client"], old_path, modules[_PREFIX + path])
+        if module := modules.get(_PREFIX + path):  # the asyncio client may not be imported yet
+            parent, _, name = (_PREFIX + old_path).rpartition(".")
+            sys.modules[_PREFIX + old_path] = module
+            setattr(sys.modules[parent], name, module)
     for names in map(vars, modules.values()):
         names.update({old: names[new] for old, new in RENAMED.items() if new in names})
     vars(connections)["connect"] = sync_io.connect

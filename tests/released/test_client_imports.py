@@ -1,4 +1,4 @@
-"""Every module path and public module-level name of a released ``anchor.client`` still imports."""
+"""The module paths and names of a released ``anchor.client`` can still be imported."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ import json
 import subprocess
 import sys
 
-from tests.released.versions import ROOT
+import pytest
+
+from tests.released.versions import PROTOCOL_5, ROOT
 
 # Runs in a new process, so that the module is imported first, as in a user's program.
 FIND_MISSING = """
@@ -39,17 +41,37 @@ def missing_names(module, names):
     return json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)
 
 
-def test_released_module_paths_and_names_can_be_imported(sources):
-    names_by_module = {
-        ".".join(path.relative_to(sources).with_suffix("").parts).removesuffix(".__init__"): (
-            public_names(path.read_text())
-        )
+def client_modules(sources):
+    """Return the file of each module of the client."""
+    return {
+        ".".join(path.relative_to(sources).with_suffix("").parts).removesuffix(".__init__"): path
         for path in (sources / "anchor" / "client").rglob("*.py")
     }
-    assert "Refused" in names_by_module["anchor.client.errors"]
-    missing = [
+
+
+def all_missing(names_by_module):
+    return [
         f"{module}.{name}"
         for module, names in names_by_module.items()
         for name in missing_names(module, names)
     ]
-    assert missing == []
+
+
+def test_released_module_paths_and_names_can_be_imported(sources):
+    names_by_module = {
+        module: public_names(path.read_text()) for module, path in client_modules(sources).items()
+    }
+    assert "Refused" in names_by_module["anchor.client.errors"]
+    assert all_missing(names_by_module) == []
+
+
+@pytest.mark.parametrize("released", [PROTOCOL_5], ids=str)
+def test_module_paths_and_exported_names_can_be_imported(sources):
+    """The manual of this release guarantees only these, not the names in other modules."""
+    names_by_module = {module: [] for module in client_modules(sources)}
+    for package in "anchor.client", "anchor.client.aio", "anchor.testing":
+        path = sources.joinpath(*package.split("."), "__init__.py")
+        names_by_module[package] = public_names(path.read_text())
+    assert "Items" in names_by_module["anchor.client.aio"]
+    assert "Node" in names_by_module["anchor.testing"]
+    assert all_missing(names_by_module) == []

@@ -1,1 +1,1 @@
-"""``Client.items``: the logic and the blocking iterator. ``aio.items`` has the asyncio one."""
+"""The logic of ``Client.items``. The iterators are in ``paging`` and ``aio.paging``."""

@@ -1,7 +1,8 @@
 """Every API call as a coroutine. Both clients are built from these.
 
 The coroutines wait only through the ``connections`` and ``sleep`` that the client supplies.
-This module has watches and locks; ``keys.py`` and ``cluster.py`` have the other calls.
+This module has watches and locks; ``keys.py`` and ``cluster.py`` have the other requests, and
+``factories.py`` the calls that wrap these in the blocking or asyncio client's own classes.
 """
 
 from __future__ import annotations
