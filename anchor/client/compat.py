@@ -15,6 +15,7 @@ _PREFIX = "anchor.client."
 
 MOVED_MODULES = {
     "addresses": "core.resolver",
+    "aio.awaitable": "core.awaitable",
     "aio.history": "aio.paging",
     "aio.items": "aio.paging",
     "answers": "core.responses",
@@ -103,10 +104,10 @@ def install() -> None:
     """Add the aliases. Both clients' packages call this after they have imported their modules."""
     modules = {name: each for name, each in sys.modules.copy().items() if name.startswith(_PREFIX)}
     for old_path, path in MOVED_MODULES.items():
-        if module := modules.get(_PREFIX + path):  # the asyncio client may not be imported yet
-            parent, _, name = (_PREFIX + old_path).rpartition(".")
-            sys.modules[_PREFIX + old_path] = module
-            setattr(sys.modules[parent], name, module)
+        parent, _, name = (_PREFIX + old_path).rpartition(".")
+        if parent in sys.modules:  # the asyncio client may not be imported yet
+            sys.modules[_PREFIX + old_path] = modules[_PREFIX + path]
+            setattr(sys.modules[parent], name, modules[_PREFIX + path])
     for names in map(vars, modules.values()):
         names.update({old: names[new] for old, new in RENAMED.items() if new in names})
     vars(connections)["connect"] = sync_io.connect

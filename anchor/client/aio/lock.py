@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Self
 
-from anchor.client.aio.awaitable import ContextCoroutine
 from anchor.client.aio.watch import Leaders
 from anchor.client.core.arguments import to_bytes
+from anchor.client.core.awaitable import ContextCoroutine
 from anchor.client.core.elections import leader_of
 from anchor.client.core.lock_protocol import Held
 

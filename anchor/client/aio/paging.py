@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
-from anchor.client.aio.awaitable import AwaitsToSelf
+from anchor.client.core.awaitable import AwaitsToSelf
 from anchor.client.entries import Entry
 from anchor.client.paging import BaseHistory
 

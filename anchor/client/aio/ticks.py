@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Self
 
-from anchor.client.aio.awaitable import AwaitsToSelf
+from anchor.client.core.awaitable import AwaitsToSelf
 
 if TYPE_CHECKING:
     from datetime import datetime
