@@ -20,17 +20,12 @@ from anchor.cli.stdout import OutputError, guarded_stdout
 OK, ERROR, USAGE, INTERRUPTED = 0, 1, 2, 130
 
 
-# The module in anchor.cli whose ``run`` function executes each kind of plan.
+# The module in anchor.cli whose ``run`` function executes each kind of plan, except a LocalPlan.
 _MODULES = {
     actions.RunNode: "run_node",
     actions.RunCluster: "local_cluster",
     actions.RunSubcommand: "commands.dispatch",
     actions.RunDashboard: "commands.dashboard",
-    actions.RunRecover: "commands.recover.subcommand",
-    actions.RunSecure: "commands.secure",
-    actions.RunSnapshot: "commands.snapshot.subcommand",
-    actions.RunInstall: "systemd.install",
-    actions.RunUninstall: "systemd.uninstall",
 }
 
 
@@ -83,10 +78,10 @@ def _execute(plan: actions.Plan) -> int:
         if plan.hint:
             print_note(plan.hint)
         return USAGE
-    client_plan = plan.source if isinstance(plan, actions.RunSnapshot) else plan
-    if isinstance(client_plan, actions.RunSubcommand | actions.RunDashboard):
-        os.environ.update(client_plan.variables)
-    module = importlib.import_module(f"anchor.cli.{_MODULES[type(plan)]}")
+    if isinstance(plan, actions.LocalPlan):
+        module = sys.modules[type(plan).__module__]
+    else:
+        module = importlib.import_module(f"anchor.cli.{_MODULES[type(plan)]}")
     exit_code: int = module.run(plan)
     return exit_code
 

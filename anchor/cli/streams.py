@@ -89,3 +89,9 @@ def file_size(file: BinaryIO) -> int | None:
         file.seek(position)
         return size or None
     return None
+
+
+def looks_like_prefix(name: str) -> bool:
+    """Return whether an output file's name ends like a prefix, a pattern or a directory."""
+    last = name.rpartition("/")[2]
+    return last in {"", ".", ".."} or last.endswith(("*", ":"))

@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from anchor.cli import syntax
+from anchor.cli.commands.completion import all_commands
 from anchor.cli.parse import parse_command_line
 from tests.debian import require_packages
 
@@ -40,16 +40,16 @@ def plan(*arguments):
     return parse_command_line(arguments, {}, "anchor")
 
 
-@pytest.mark.parametrize("name", syntax.commands())
+@pytest.mark.parametrize("name", all_commands())
 def test_the_offered_flags_are_accepted_and_include_those_in_the_help(name):
-    flags = syntax.commands()[name].flags
+    flags = all_commands()[name].flags
     for flag in flags:
-        words = (*name.split(), "x", flag.name, *["1"] * flag.takes_value)
+        words = (*name.split(), "x", flag.flag, *["1"] * (not flag.is_switch))
         errors = getattr(plan(*words), "lines", ())
         assert not re.search("unknown flag|not apply|: applies (only )?to|remove this", str(errors))
     if name not in {"", "help"} and not name.startswith(("snapshot", "secure")):
         listed = re.findall(r"^  (--[a-z-]+)", plan(*name.split(), "--help").text, re.MULTILINE)
-        assert set(listed) <= {flag.name for flag in flags}
+        assert set(listed) <= {flag.flag for flag in flags}
 
 
 @pytest.mark.parametrize("words", [(), ("tcsh",), ("bash", "zsh")])

@@ -45,13 +45,28 @@ def loaded_by(*arguments: str, **environ: str) -> set[str]:
 
 @pytest.mark.parametrize(
     "arguments",
-    [("--version",), ("--help",), ("--port", "x"), ("get", "k", "--timeout=10ms"), ("status",)],
+    [
+        ("--version",),
+        ("--help",),
+        ("--port", "x"),
+        ("get", "k", "--timeout=10ms"),
+        ("status",),
+        ("completion", "bash"),  # imports the module of every subcommand
+    ],
 )
 def test_only_a_node_imports_the_heavy_libraries(arguments: tuple[str, ...]) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         endpoint = f"127.0.0.1:{closed.getsockname()[1]}"
         assert not loaded_by(*arguments, ANCHOR_ENDPOINTS=endpoint) & HEAVY
+
+
+@pytest.mark.parametrize(
+    "line", ["get k", "--timeout 1 get --at 5 k --prefix", "kv get -recurse k --rev 5"]
+)
+def test_get_imports_no_other_subcommand(line: str) -> None:
+    loaded = loaded_by(*line.split(), "--help")
+    assert {name for name in loaded if ".commands." in name} == {"anchor.cli.commands.keys"}
 
 
 def test_version_imports_no_networking_modules() -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from anchor.cli import manual
 from anchor.cli.config.options import NODE_OPTIONS, SUBCOMMAND_OPTIONS
-from anchor.cli.config.subcommands import OFFLINE_SUBCOMMANDS, SUBCOMMANDS
+from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS
 from tests.docs.pages import PAGES, README, ROOT
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ def test_the_manual_lists_every_flag_and_no_other() -> None:
 
 def test_the_manual_lists_every_subcommand() -> None:
     rows = re.findall(r"^\| (`.*) \|.*\|$", FLAGS_PAGE, re.MULTILINE)
-    for subcommand in (*SUBCOMMANDS, "dashboard", *OFFLINE_SUBCOMMANDS):
+    for subcommand in ALL_SUBCOMMANDS:
         assert any(f"`{subcommand}" in row for row in rows), subcommand
 
 

@@ -106,11 +106,23 @@ def describe_class(value: type) -> dict[str, object]:
 HUMAN_READABLE_FIELDS = {"text", "lines", "hint", "warnings"}
 
 
+def released_fields(plan: Any) -> dict[str, object]:
+    """Return a subcommand's own flags as the fields that the releases have for them."""
+    users = importlib.import_module("anchor.cli.commands.users")
+    return {
+        **{name: plan.options.get(name) for name in ("revision", "since", "value")},
+        **{f"{name}_ms": plan.options.get(name) for name in ("wait", "ttl")},
+        **{f"as_{name}": f"--{name}" in plan.switches for name in ("json", "learner", "prefix")},
+        "grants": users.requested_grants(plan) or None,
+    }
+
+
 def to_json(value: object) -> object:
     """Convert a plan, or a value inside one, to a JSON type."""
     if is_dataclass(value):
         names = (each.name for each in fields(value) if each.name not in HUMAN_READABLE_FIELDS)
-        return {RELEASED_NAMES.get(name, name): getattr(value, name) for name in names}
+        described = {RELEASED_NAMES.get(name, name): getattr(value, name) for name in names}
+        return described | (released_fields(value) if "switches" in described else {})
     return dict(value) if isinstance(value, Mapping) else str(value)
 
 

@@ -5,9 +5,11 @@ from pathlib import Path
 
 import pytest
 
+from anchor.cli.commands import install
 from anchor.cli.local_cluster import not_ready_reason
-from anchor.cli.parse import parse_command_line, service
+from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
+from anchor.cli.parse.parser import read_local
 from tests.api.auth.secured_app import SecuredApp
 
 
@@ -32,7 +34,7 @@ def test_location_comes_from_a_flag_a_variable_or_the_file(location, tmp_path):
 
 def test_relative_directory_is_installed_as_an_absolute_one(tmp_path):
     words = ["install", "--id=a", "--witness=nas/../w"]
-    plan = service.parse("install", words, {}, "anchor", tmp_path / "none")
+    plan = install.parse(read_local("install", words, {}, "anchor"), tmp_path / "none")
     assert plan.changes["witness"] == plan.settings.witness == str(Path.cwd() / "w")
 
 
@@ -49,7 +51,7 @@ def test_invalid_location_is_a_usage_error_without_secrets(command, text):
 def test_subcommands_need_an_absolute_path_and_wait_for_the_change():
     assert "absolute" in parse("witness", "set", "nas/w").lines[0]
     plan = parse("witness", "set", "/nas/w", "--force")
-    assert (plan.operands, plan.is_forced, plan.timeout_ms) == (("/nas/w",), True, 35_000)
+    assert (plan.operands, plan.switches, plan.timeout_ms) == (("/nas/w",), {"--force"}, 35_000)
     assert parse("witness").subcommand == "witness status"
     assert "witness set" in parse("witness", "add", "/nas/w").lines[0]
 

@@ -1,7 +1,7 @@
-"""The commands that read an archive, through :mod:`anchor.storage.replay`.
+"""Saves, describes and restores backups, and reads archives through :mod:`anchor.storage.replay`.
 
 ``snapshot.py`` has ``snapshot info`` and ``snapshot restore`` for a location, and ``source.py``
-serves ``--archive``. ``single_backup.py`` opens one backup, which ``unpacking.py`` may have to
-unpack.
+serves ``--archive``. ``backup_file.py`` has the ``snapshot`` subcommands for one backup, which
+``single_backup.py`` opens and ``unpacking.py`` may have to unpack.
 Import them only when they are needed, because they load RocksDB.
 """

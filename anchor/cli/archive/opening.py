@@ -17,7 +17,7 @@ from anchor.storage.replay.choice import AmbiguousError
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.cli.parse.actions import ArchiveOptions
+    from anchor.cli.history.options import ArchiveOptions
     from anchor.client.history.points import Point
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING
 
+from anchor.cli.history.options import archive_in
 from anchor.cli.history.source import ClusterSource
 
 if TYPE_CHECKING:
@@ -15,8 +16,8 @@ if TYPE_CHECKING:
 
 def open_source(client: Client, plan: RunSubcommand) -> AbstractContextManager[Source]:
     """Open the source that the command line names."""
-    if plan.archive is None:
+    if (archive := archive_in(plan.options)) is None:
         return nullcontext(ClusterSource(client, plan.consistency))
     from anchor.cli.archive.source import open_archive_source  # noqa: PLC0415 - loads RocksDB
 
-    return open_archive_source(plan.archive, plan.subcommand)
+    return open_archive_source(archive, plan.subcommand)

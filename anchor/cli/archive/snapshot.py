@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.archive.opening import open_archive, target_of
 from anchor.cli.config.value_types import printable
-from anchor.cli.errors import fail, print_note
+from anchor.cli.errors import fail
 from anchor.cli.output import ERROR, OK, table, write_json
 from anchor.cli.progress import Progress
 from anchor.storage.archive.timelines import timeline_id
@@ -19,7 +19,7 @@ from anchor.storage.replay.verify import verify
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
-    from anchor.cli.parse.actions import ArchiveOptions, RunSnapshot
+    from anchor.cli.history.options import ArchiveOptions
     from anchor.client.history.points import Point
     from anchor.settings import Settings
     from anchor.storage.replay.catalog import Period
@@ -28,17 +28,8 @@ if TYPE_CHECKING:
 MAX_SHOWN_PROBLEMS = 10  # for each cluster; --json has all
 
 
-def run(plan: RunSnapshot, options: ArchiveOptions) -> int:
-    """Run the subcommand and return the exit code. Raises StorageError."""
-    for note in plan.notes:
-        print_note(note)
-    if plan.settings is None:
-        return _describe(options, as_json=plan.as_json)
-    _restore(options, plan.point, plan.settings)
-    return OK
-
-
-def _restore(options: ArchiveOptions, point: Point | None, settings: Settings) -> None:
+def restore(options: ArchiveOptions, point: Point | None, settings: Settings) -> None:
+    """Create a data directory from a point in the archive. Raises StorageError."""
     member = InitialMember(
         settings.node_id, settings.address, settings.http_address, uuid.uuid4().hex
     )
@@ -59,7 +50,8 @@ def _restore(options: ArchiveOptions, point: Point | None, settings: Settings) -
         )
 
 
-def _describe(options: ArchiveOptions, *, as_json: bool) -> int:
+def describe(options: ArchiveOptions, *, as_json: bool) -> int:
+    """Verify and describe the archive, and return the exit code. Raises StorageError."""
     progress = Progress("checking")
     with open_archive(options, progress.add) as archive, progress:
         reports = [verify(archive, each) for each in archive.catalogs]

@@ -26,8 +26,8 @@ from anchor.storage.replay.history import read_log
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
+    from anchor.cli.history.options import ArchiveOptions
     from anchor.cli.history.source import LogQuery
-    from anchor.cli.parse.actions import ArchiveOptions
     from anchor.client import HistoryChange
     from anchor.client.history.points import Point
     from anchor.storage.replay import Archive

@@ -8,6 +8,7 @@ from anchor.cli.config.value_types import printable
 from anchor.cli.diagnostics.routes import reading
 from anchor.cli.errors import fail
 from anchor.cli.output import ERROR, OK
+from anchor.cli.parse.subcommands import Subcommand
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
@@ -22,3 +23,12 @@ def confirm(client: Client, _plan: RunSubcommand) -> int:
         missing = [f"{each['id']}: {each['detail']}" for each in document["missing"]]
     print(f"confirmed on {names}" if names else "no member has found its location changed")
     return fail("backup confirm", "; ".join(missing), ERROR) if missing else OK
+
+
+SUBCOMMANDS = {
+    "backup confirm": Subcommand(
+        confirm, (0, 0),
+        "A node warns when its --backup-to location no longer has the earlier backups, and pauses "
+        "its backups if that looks like a missing mount. This ends both, on all running members.",
+    ),
+}  # fmt: skip

@@ -18,10 +18,13 @@ import sys
 from typing import TYPE_CHECKING
 
 from anchor.cli import journal
-from anchor.cli.config.options import TICK_PREVIOUS, TICK_TIME
+from anchor.cli.commands.lock import check_name
+from anchor.cli.config import value_types
+from anchor.cli.config.options import OWN, TICK_PREVIOUS, TICK_TIME, Option
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
 from anchor.cli.output import ERROR, USAGE
+from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.process.children import describe_exit, signal_group
 from anchor.cli.process.event_queue import EventQueue
 from anchor.cli.process.reaper import Reaper
@@ -31,6 +34,14 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client, Tick, Ticks
 
+CRON_OPTIONS: tuple[Option, ...] = (
+    Option("timezone", "ZONE", str, OWN,
+           "time zone of the schedule, such as Europe/Berlin or +05:30 (default UTC, whatever "
+           "the host's zone is)"),
+    Option("grace", "TIME", value_types.milliseconds(1000, 31_622_400_000, default_unit_ms=1000),
+           OWN, "how late a run may still start, such as 12h (default 5m)"),
+)  # fmt: skip
+
 
 class _Stopped(BaseException):
     """A termination signal arrived while no command was running."""
@@ -39,11 +50,9 @@ class _Stopped(BaseException):
 def run(client: Client, plan: RunSubcommand) -> int:
     """Run the command on its schedule until a signal arrives. Raises permanent client errors."""
     name, expression = plan.operands
-    grace = GRACE_SECONDS if plan.grace_ms is None else plan.grace_ms / 1000
+    timezone, grace = plan.options.get("timezone"), plan.seconds("grace") or GRACE_SECONDS
     try:
-        ticks = client.ticks(
-            os.fsencode(name), cron=expression, timezone=plan.timezone, grace=grace
-        )
+        ticks = client.ticks(os.fsencode(name), cron=expression, timezone=timezone, grace=grace)
     except ValueError as error:
         return fail(f"cron {name}", str(error), USAGE)
     if shutil.which(plan.command[0]) is None:  # fail now rather than at the first run
@@ -135,3 +144,19 @@ def _log(level: int, message: str) -> None:
         line = journal.with_priority(line, journal.INFO)
     with contextlib.suppress(OSError, ValueError):
         print(line, file=sys.stderr, flush=True)
+
+
+SUBCOMMANDS = {
+    "cron": Subcommand(
+        run, (2, 2),
+        "Start it on several hosts: each scheduled time goes to at most one of the processes that "
+        "use NAME. SCHEDULE is a cron expression in quotes, for example '*/5 * * * *', "
+        "@daily, or an interval such as '@every 90s'. ANCHOR_TICK_TIME gives the command its "
+        "scheduled time. A failed run is reported and not repeated. Of the times that were "
+        "missed, only the latest runs, within --grace. cron waits out outages and runs until it "
+        "is stopped (see 'help scheduling').",
+        options=CRON_OPTIONS, check=check_name, uses_sessions=True,
+        extra_operands_hint="Quote the schedule, as in '*/5 * * * *', so that the shell leaves it "
+        "alone.",
+    ),
+}  # fmt: skip

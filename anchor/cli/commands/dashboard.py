@@ -10,26 +10,36 @@ import contextlib
 import os
 import re
 import subprocess
+import textwrap
 import threading
 import time
+from dataclasses import replace
 from typing import TYPE_CHECKING, Self
 
+from anchor.cli.config.loader import unknown_variables
+from anchor.cli.config.options import CLIENT_OPTIONS, DASHBOARD_OPTIONS, NODE_CONFIG_OPTION
 from anchor.cli.config.value_types import printable
+from anchor.cli.help import WIDTH, format_options
 from anchor.cli.local_cluster import self_command
 from anchor.cli.output import OK
-from anchor.cli.parse.actions import RunCluster, RunNode
+from anchor.cli.parse.actions import DEFAULT_ENDPOINTS, Plan, RunCluster, RunDashboard, RunNode
+from anchor.cli.parse.client_commands import node_flag_errors
+from anchor.cli.parse.dashboard import dashboard_plan
+from anchor.cli.parse.sources import client_sources, credential_variables
+from anchor.cli.parse.subcommands import LOCAL_SUBCOMMANDS, CommandLine, LocalSubcommand, Syntax
 from anchor.cli.preflight import StartError
 from anchor.cli.process.children import Child, describe_exit
 from anchor.client import Client, ClientError
-from anchor.tui import app
-from anchor.tui.live import LiveDashboard
-from anchor.tui.terminal import Terminal, unsupported_reason
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from anchor.cli.parse.actions import RunDashboard
-
+_OPTIONS = (*CLIENT_OPTIONS, *DASHBOARD_OPTIONS)
+_DETAILS = (
+    "Discovers the other members through the first endpoint that responds. F5 lists the keyboard "
+    "shortcuts and q quits. To start nodes together with the dashboard, add --tui to a node's "
+    "options or to --cluster N."
+)
 
 START_SECONDS = 15.0
 """How long to wait for the node's first response before showing the dashboard anyway."""
@@ -45,26 +55,27 @@ POLL_SECONDS = 0.1
 
 def run(plan: RunDashboard) -> int:
     """Run the dashboard until the user quits, and return the exit code."""
+    from anchor.tui import app  # noqa: PLC0415 - loads asciimatics
+    from anchor.tui.live import LiveDashboard  # noqa: PLC0415 - the same
+    from anchor.tui.terminal import Terminal, unsupported_reason  # noqa: PLC0415 - the same
+
+    os.environ.update(plan.variables)
     if reason := unsupported_reason(os.environ):
         raise StartError(f"dashboard: {reason}. Use the status and members subcommands instead.")
     live = LiveDashboard(plan.endpoints, save_backup, is_read_only=plan.is_read_only)
+    theme = plan.theme or ("mono" if os.environ.get("NO_COLOR") else "dark")
+    ascii_only = plan.ascii_only or not supports_unicode(os.environ)
     if plan.background is None:
-        _show(plan, live)
+        app.run(live, Terminal(theme, ascii_only=ascii_only))
         return OK
     with BackgroundProcess(plan.background, plan.arguments) as background:
         background.wait_until_responding(plan.endpoints)
         background.on_exit(live.stop)
         if isinstance(plan.background, RunNode):
             live.dashboard.hosted_node_id = plan.background.settings.node_id
-        _show(plan, live)
+        app.run(live, Terminal(theme, ascii_only=ascii_only))
         background.check_running()
     return OK
-
-
-def _show(plan: RunDashboard, live: LiveDashboard) -> None:
-    theme = plan.theme or ("mono" if os.environ.get("NO_COLOR") else "dark")
-    ascii_only = plan.ascii_only or not supports_unicode(os.environ)
-    app.run(live, Terminal(theme, ascii_only=ascii_only))
 
 
 def supports_unicode(environ: Mapping[str, str]) -> bool:
@@ -173,3 +184,33 @@ class BackgroundProcess:
 def _print(line: str) -> None:
     with contextlib.suppress(OSError):  # keep going if the terminal is gone
         print(f"anchor: {line}", flush=True)
+
+
+def _parse(line: CommandLine) -> Plan:
+    line.problems.extend(
+        f"{printable(argument, 60)}: unexpected argument; use --endpoints HOST:PORT"
+        for argument in line.operands
+    )
+    sources = client_sources(line.flags, line.environ, _OPTIONS, line.problems)
+    if line.problems:
+        return line.usage_errors()
+    return replace(
+        dashboard_plan(sources.get("endpoints", DEFAULT_ENDPOINTS), sources),
+        variables=credential_variables(sources, line.flags),
+        warnings=tuple(unknown_variables(line.environ)),
+    )
+
+
+def _help(program: str) -> str:
+    heading = f"{program} dashboard [options]: {LOCAL_SUBCOMMANDS['dashboard'].summary}"
+    return f"{heading}\n\n{textwrap.fill(_DETAILS, WIDTH)}\n\nOptions\n{format_options(_OPTIONS)}"
+
+
+SUBCOMMANDS = {
+    "dashboard": LocalSubcommand(
+        _parse,
+        _help,
+        Syntax((*CLIENT_OPTIONS, NODE_CONFIG_OPTION, *DASHBOARD_OPTIONS)),
+        node_flag_errors("dashboard"),
+    )
+}

@@ -18,9 +18,12 @@ from base64 import b64encode
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from anchor.cli.commands.keys import check_key
+from anchor.cli.config.options import MESSAGE_OPTION
 from anchor.cli.errors import fail, print_error
 from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE, print_ok, write
-from anchor.client import PreconditionFailed, Refused
+from anchor.cli.parse.subcommands import Subcommand
+from anchor.client import Client, PreconditionFailed, Refused
 from anchor.client.connections import Request
 from anchor.client.core.arguments import message_headers
 from anchor.client.core.responses import json_object
@@ -29,7 +32,6 @@ from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.client import Client
 
 _MAX_ATTEMPTS = 5
 
@@ -71,7 +73,7 @@ def edit(client: Client, plan: RunSubcommand) -> int:
             return OK
         if not edited:
             raise _NotSavedError("the file is empty (to store an empty value, use put KEY '')")  # noqa: TRY301 - reported like the others
-        _save(client, key, original, edited, plan.message)
+        _save(client, key, original, edited, plan.options.get("message"))
         is_saved = True
     except _NotSavedError as error:
         return fail(subject, str(error), error.code)
@@ -197,3 +199,15 @@ def _swap(client: Client, key: bytes, current: _Stored, value: bytes, message: s
         reason = "the key belongs to a session, and the node is too old to keep it there"
         raise _NotSavedError(reason) from None
     return json_object(response).get("succeeded") is True
+
+
+SUBCOMMANDS = {
+    "edit": Subcommand(
+        edit, (1, 1),
+        "Creates the key if it does not exist, and keeps its TTL or lease. If another client "
+        "changes the value meanwhile, nothing is saved and the exit code is 4. Text that cannot be "
+        "saved is kept in a file, which the error names. Unless the value ended with a newline, "
+        "one final newline is removed, because most editors add it.",
+        options=(MESSAGE_OPTION,), check=check_key, what_to_check="the key",
+    ),
+}  # fmt: skip

@@ -19,25 +19,39 @@ import sys
 import time
 from typing import TYPE_CHECKING
 
-from anchor.cli.config.options import LOCK_TOKEN_VARIABLE
+from anchor.cli.config import value_types
+from anchor.cli.config.options import LOCK_TOKEN_VARIABLE, OWN, Option
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
 from anchor.cli.output import ERROR, LOCKED
+from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.process.children import signal_group
 from anchor.cli.process.event_queue import EventQueue
 from anchor.cli.process.reaper import EXITED, Reaper
-from anchor.client import ClientError, Locked
+from anchor.client import Client, ClientError, Lock, Locked
 from anchor.client.core.lock_protocol import TTL_SECONDS
 from anchor.client.core.responses import is_transient
 
 if TYPE_CHECKING:
     import subprocess
+    from collections.abc import Iterator
 
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.client import Client, Lock
+
+LIMIT_OPTION = Option(
+    "limit", "N", value_types.integer(1, 100_000), OWN,
+    "how many clients may hold the lock at once (default 1)",
+)  # fmt: skip
+HOLDER_OPTIONS = (
+    Option("wait", "TIME", value_types.milliseconds(0, 86_400_000, default_unit_ms=1000), OWN,
+           "how long to wait for other holders, such as 1m (default: no limit)"),
+    Option("ttl", "TIME", value_types.milliseconds(1000, 86_400_000, default_unit_ms=1000), OWN,
+           "session TTL: how long others wait after the holder dies (default 15s)"),
+    Option("value", "TEXT", str, OWN,
+           "identifies the holder to other clients (default: process ID and host name)"),
+)  # fmt: skip
 
 LOST = "lost"
-
 
 _RETRY_SECONDS = 1.0  # between campaigns while the cluster is unavailable
 _LEFTOVER_GRACE_SECONDS = 5.0  # grace period for processes that the command left behind
@@ -129,7 +143,7 @@ class _LockRunner:
 
     def _acquire(self, releases: contextlib.ExitStack) -> Lock:
         """Acquire the lock. On a terminal, first report who holds it."""
-        wait = None if self._plan.wait_ms is None else self._plan.wait_ms / 1000
+        wait = self._plan.seconds("wait")
         if sys.stderr.isatty() and wait != 0:
             try:
                 return self._try_acquire(0.0, releases)
@@ -139,12 +153,13 @@ class _LockRunner:
 
     def _try_acquire(self, wait: float | None, releases: contextlib.ExitStack) -> Lock:
         lost = LOST, self._run_count
+        value = self._plan.options.get("value")
         lock_handle = self._client.semaphore(
             os.fsencode(self._plan.operands[0]),
-            self._plan.limit or 1,
+            self._plan.options.get("limit", 1),
             wait=wait,
-            ttl=TTL_SECONDS if self._plan.ttl_ms is None else self._plan.ttl_ms / 1000,
-            value=None if self._plan.value is None else os.fsencode(self._plan.value),
+            ttl=self._plan.seconds("ttl") or TTL_SECONDS,
+            value=None if value is None else os.fsencode(value),
             on_lost=lambda: self._events.put(lost),
         )
         releases.callback(lock_handle.release)  # before acquiring, in case a signal follows at once
@@ -203,3 +218,30 @@ def _terminate_leftovers(process: subprocess.Popen[bytes], seconds: float) -> No
         time.sleep(_POLL_SECONDS)
         with contextlib.suppress(ChildProcessError):  # as PID 1, we must reap them
             os.waitpid(-process.pid, os.WNOHANG)
+
+
+def check_name(line: CommandLine) -> Iterator[str]:
+    """Reject an empty name, as every node would."""
+    if line.operands[:1] == ("",):
+        yield f"{line.subcommand}: the name is empty"
+
+
+SUBCOMMANDS = {
+    "lock": Subcommand(
+        run, (1, 1),
+        "Waiters acquire the lock in arrival order. ANCHOR_LOCK_TOKEN gives the command a fencing "
+        "token, which increases with each new holder; systems that the command writes to should "
+        "reject lower tokens (see 'help locks'). If the lock is lost, the command is terminated "
+        "before another client can acquire it. Exits with the command's exit code, or with 6 if "
+        "--wait expires. With --limit N, the lock is a semaphore: up to N commands run at once, "
+        "and their tokens only give their order of arrival.",
+        options=(LIMIT_OPTION, *HOLDER_OPTIONS), check=check_name, uses_sessions=True,
+    ),
+    "elect": Subcommand(
+        run, (1, 1),
+        "One of the candidates that campaign for NAME is elected and runs its command. If it loses "
+        "leadership, the command is terminated as with lock, and restarted when it is elected "
+        "again. Exits when the command exits on its own.",
+        options=HOLDER_OPTIONS, check=check_name, uses_sessions=True,
+    ),
+}  # fmt: skip

@@ -1,18 +1,25 @@
-"""The ``members`` subcommand, and ``member add``, ``remove`` and ``promote``."""
+"""The ``members``, ``member …``, ``leader`` and ``leader transfer`` subcommands."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli.commands.status import PROBE_TIMEOUT_SECONDS, fetch_statuses, warn_about_witness
+from anchor.cli.config import value_types
+from anchor.cli.config.options import switch
+from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail
 from anchor.cli.output import NO_LEADER, OK, print_ok, table, write, write_json
+from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.client import Client, ClientError
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from anchor.cli.parse.actions import RunSubcommand
+
+MEMBERSHIP_TIMEOUT_MS = 35_000
+"""Exceeds the node's 30 s timeout for a membership change, so that its response arrives."""
 
 
 def members(client: Client, plan: RunSubcommand) -> int:
@@ -65,7 +72,7 @@ def _exit_code(members: Sequence[Mapping[str, Any]]) -> int:
 
 def add(client: Client, plan: RunSubcommand) -> int:
     """Add a node to the cluster."""
-    client.join(plan.operands[0], plan.operands[1], voter=not plan.as_learner)
+    client.join(plan.operands[0], plan.operands[1], voter="--learner" not in plan.switches)
     return print_ok()
 
 
@@ -92,3 +99,69 @@ def promote(client: Client, plan: RunSubcommand) -> int:
     """Promote a learner to voter."""
     client.promote(plan.operands[0])
     return print_ok()
+
+
+def leader(client: Client, plan: RunSubcommand) -> int:
+    """Print the current leader."""
+    return _show_leader(client.leader(), plan)
+
+
+def transfer(client: Client, plan: RunSubcommand) -> int:
+    """Transfer leadership and print the new leader."""
+    return _show_leader(client.transfer_leadership(*plan.operands), plan)
+
+
+def _show_leader(leader: Mapping[str, Any], plan: RunSubcommand) -> int:
+    if plan.as_json:
+        write_json(leader)
+    else:
+        row = (leader.get("leader_id"), leader.get("http_address"), leader.get("term"))
+        write(table(("LEADER", "HTTP", "TERM"), [row]).encode())
+    return OK
+
+
+def _check_member(line: CommandLine) -> Iterator[str]:
+    """Check a node's ID, and for ``member add`` its address."""
+    checks = [value_types.node_id]
+    if line.subcommand == "member add":
+        checks.append(value_types.address)
+    for text, check in zip(line.operands, checks, strict=False):
+        try:
+            check(text)
+        except ValueError as error:
+            yield f"{line.subcommand}: {printable(text, 80)}: {error}"
+
+
+SUBCOMMANDS = {
+    "members": Subcommand(
+        members, (0, 0),
+        "If there is no leader, prints one node's last known list and exits with 5.",
+    ),
+    "member add": Subcommand(
+        add, (2, 2),
+        "The node must already run with --id ID at the peer address ADDR (HOST:PORT). Returns once "
+        "it has caught up and is a voter. With --learner it replicates all data but does not vote. "
+        "Safe to retry.",
+        switches=(switch("learner", "add it as a non-voting member"),),
+        check=_check_member, timeout_ms=MEMBERSHIP_TIMEOUT_MS,
+    ),
+    "member remove": Subcommand(
+        remove, (1, 1),
+        "Fails if too few of the remaining voters are reachable. Removing a node that is no "
+        "longer a member is not an error.",
+        check=_check_member, timeout_ms=MEMBERSHIP_TIMEOUT_MS,
+    ),
+    "member promote": Subcommand(
+        promote, (1, 1),
+        "Returns once the learner has caught up and is a voter. Exits with 3 if there is no such "
+        "member.",
+        check=_check_member, timeout_ms=MEMBERSHIP_TIMEOUT_MS,
+    ),
+    "leader": Subcommand(leader, (0, 0)),
+    "leader transfer": Subcommand(
+        transfer, (0, 1),
+        "Without ID, picks the voter with the most up-to-date log. Returns once that node is the "
+        "leader.",
+        check=_check_member,
+    ),
+}  # fmt: skip

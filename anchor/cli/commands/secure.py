@@ -4,22 +4,62 @@ from __future__ import annotations
 
 import contextlib
 import os
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from anchor.cli.config import value_types
+from anchor.cli.config.loader import unknown_variables
+from anchor.cli.config.options import OWN, Option
+from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_note
+from anchor.cli.help import format_options
 from anchor.cli.output import ERROR, OK
-from anchor.security import pki_directory
+from anchor.cli.parse.actions import LocalPlan, Plan
+from anchor.cli.parse.sources import Sources
+from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax
 from anchor.security.default_directory import linked_directory, set_default_directory
-from anchor.security.names import ADMIN_HASH_FILE, ADMIN_TOKEN_FILE, CA_FILE, CA_KEY_FILE
-from anchor.security.users import hash_token, token_id
+from anchor.security.names import ADMIN_HASH_FILE, ADMIN_TOKEN_FILE, ANY_NODE, CA_FILE, CA_KEY_FILE
 
 if TYPE_CHECKING:
-    from anchor.cli.parse.actions import RunSecure
+    from collections.abc import Mapping, Sequence
+
+HOST_OPTIONS = (
+    Option("node", "ID=HOST,...", value_types.nodes_and_hosts, OWN,
+           "a node's ID, and the IP addresses and host names that clients use for it", "list"),
+    Option("any-node", "HOST,...", value_types.certificate_hosts, OWN,
+           "one certificate shared by all nodes, such as the pods of a StatefulSet; *.NAME is a "
+           "wildcard", "list"),
+)  # fmt: skip
+SECURE_OPTIONS = (
+    *HOST_OPTIONS,
+    Option("user", "NAME,...", value_types.user_names, OWN,
+           "with add: issue a client certificate for this user", "list"),
+)  # fmt: skip
+
+_ACTIONS = {
+    "new": Syntax(HOST_OPTIONS, summary="create a CA", takes_path=True),
+    "add": Syntax(SECURE_OPTIONS, summary="issue more certificates", takes_path=True),
+    "renew": Syntax(summary="reissue all certificates", takes_path=True),
+    "admin": Syntax(summary="replace the administrator token", takes_path=True),
+}
+_ACTIONS_WITHOUT_FLAGS = ("renew", "admin")
+
+
+@dataclass(frozen=True, slots=True)
+class RunSecure(LocalPlan):
+    """Run ``secure ACTION`` on ``directory``. ``nodes`` maps node IDs to host names."""
+
+    action: str
+    directory: Path
+    nodes: Mapping[str, tuple[str, ...]]
+    users: tuple[str, ...] = ()
 
 
 def run(plan: RunSecure) -> int:
     """Run the subcommand and return the exit code."""
+    from anchor.security import pki_directory  # noqa: PLC0415 - loads cryptography
+
     directory = plan.directory
     try:
         if plan.action == "new":
@@ -49,6 +89,8 @@ def run(plan: RunSecure) -> int:
 
 
 def _admin_token_message(directory: Path) -> str:
+    from anchor.security.users import hash_token, token_id  # noqa: PLC0415 - loads protobuf
+
     token = directory / ADMIN_TOKEN_FILE
     shown_id = token_id(hash_token(token.read_bytes().strip()))
     lines = [f"New administrator token: {_display_path(token)} (ID {shown_id} in 'token list')."]
@@ -114,3 +156,63 @@ def _display_path(path: Path) -> str:
     with contextlib.suppress(OSError, ValueError):
         return f"./{path.absolute().relative_to(Path.cwd())}"
     return str(path)
+
+
+def _parse(line: CommandLine) -> Plan:
+    flags, problems = line.flags, line.problems
+    sources = Sources(flags.options)
+    nodes = dict(sources.get("node", {}))
+    if "any-node" in sources.given:
+        nodes[ANY_NODE] = sources.get("any-node", ())
+    users = sources.get("user", ())
+    action, *operands = line.operands or ("",)
+    directory = _directory_operand(operands, action, problems)
+    if action not in _ACTIONS:
+        problem = f"unknown action {printable(action, 60)}" if action else "missing action"
+        problems[:] = [f"secure: {problem}; use new, add, renew or admin"]
+    elif action in _ACTIONS_WITHOUT_FLAGS and flags.options:
+        problems.append(f"secure {action}: applies to the whole directory; remove the flags")
+    elif action == "new" and users:
+        problems.append("--user: applies only to secure add")
+    elif action not in _ACTIONS_WITHOUT_FLAGS and not (flags.options or flags.unknown):
+        problems.append(f"secure {action}: specify a node, such as --node node1=10.0.0.1")
+    if problems:
+        return line.usage_errors()
+    return RunSecure(
+        action, directory, nodes, users, warnings=tuple(unknown_variables(line.environ))
+    )
+
+
+def _directory_operand(operands: Sequence[str], action: str, problems: list[str]) -> Path:
+    if len(operands) != 1:
+        problems.append(f"secure {action}: usage: secure {action} DIR")
+        return Path()
+    try:
+        return value_types.directory(operands[0])
+    except ValueError as error:
+        problems.append(f"secure {action}: {error}")
+        return Path()
+
+
+def _help(program: str) -> str:
+    return f"""\
+{program} secure new DIR --node ID=HOST,... --node ...
+  create a CA and certificates, for a new cluster or to enable TLS on one
+{program} secure add DIR [--node ID=HOST,...] [--user NAME]
+  issue certificates for more nodes or users
+{program} secure renew DIR
+  reissue all certificates for another 825 days
+{program} secure admin DIR
+  replace a lost administrator token; DIR may also be a node's subdirectory
+
+DIR gets one subdirectory per node. Copy it to the node's machine and start the
+node with --secure SUBDIRECTORY. Certificates are also valid for localhost. Only
+renew overwrites existing certificates; running nodes reload them automatically.
+Clients need ca.crt. admin.token is the administrator's token. ca.key signs new
+certificates: do not store it on any node.
+
+Options
+{format_options(SECURE_OPTIONS)}"""
+
+
+SUBCOMMANDS = {"secure": LocalSubcommand(_parse, _help, Syntax(SECURE_OPTIONS), actions=_ACTIONS)}

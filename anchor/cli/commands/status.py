@@ -6,17 +6,33 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any
 
+from anchor.cli.config import value_types
+from anchor.cli.config.options import OWN, Option
 from anchor.cli.errors import endpoints_hint, fail
-from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, print_ok, table, write, write_json
+from anchor.cli.output import (
+    ERROR,
+    NO_LEADER,
+    OK,
+    UNREACHABLE,
+    Row,
+    print_ok,
+    table,
+    write,
+    write_json,
+)
+from anchor.cli.parse.subcommands import Subcommand
 from anchor.client import Client, ClientError, Unreachable
-from anchor.system.quorum import combine_witness, parse_witness
+from anchor.system.quorum import WitnessStatus, combine_witness, parse_witness
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from anchor.cli.output import Row
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.system.quorum import WitnessStatus
+
+WAIT_OPTION = Option(
+    "wait", "TIME", value_types.milliseconds(0, 86_400_000, default_unit_ms=1000), OWN,
+    "how long to wait for readiness, such as 30s (default: do not wait)",
+)  # fmt: skip
 
 PROBE_TIMEOUT_SECONDS = 1.0
 """The timeout for auxiliary requests, such as checking for a leader after a request timed out."""
@@ -147,7 +163,7 @@ def _status_row(endpoint: str, result: dict[str, Any] | ClientError) -> Row:
 
 def ready(client: Client, plan: RunSubcommand) -> int:
     """Poll each endpoint until it is ready or ``--wait`` expires."""
-    deadline = time.monotonic() + (plan.wait_ms or 0) / 1000
+    deadline = time.monotonic() + (plan.seconds("wait") or 0)
     for endpoint in client.endpoints:
         while failure := _readiness_failure(client, endpoint):
             if time.monotonic() >= deadline:
@@ -196,3 +212,18 @@ def fetch_statuses(
 def knows_leader(status: dict[str, Any]) -> bool:
     """Return whether the node knows a leader and belongs to the right cluster."""
     return bool(status.get("leader_id")) and not status.get("wrong_cluster")
+
+
+SUBCOMMANDS = {
+    "status": Subcommand(
+        status, (0, 0),
+        "Prints one row per endpoint. Exits with 7 if an endpoint is unreachable, or with 5 if no "
+        "endpoint knows a leader.",
+    ),
+    "ready": Subcommand(
+        ready, (0, 0),
+        "Succeeds only if all endpoints are ready. With --wait, retries for up to TIME, which "
+        "suits scripts that start nodes.",
+        options=(WAIT_OPTION,),
+    ),
+}  # fmt: skip

@@ -5,8 +5,10 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
+from anchor.cli.config.options import MESSAGE_OPTION
 from anchor.cli.errors import fail
 from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE, write_json
+from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.streams import STDIO, open_input
 
 if TYPE_CHECKING:
@@ -29,6 +31,17 @@ def transact(client: Client, plan: RunSubcommand) -> int:
         return fail("txn", f"{name}: {error.strerror or error}", ERROR)
     if len(body) > MAX_TRANSACTION_BYTES:
         return fail("txn", "the transaction exceeds the maximum size of 8 MiB", ERROR)
-    outcome = client.txn_json(body, message=plan.message)
+    outcome = client.txn_json(body, message=plan.options.get("message"))
     write_json(outcome)
     return OK if outcome.get("succeeded") else PRECONDITION_FAILED
+
+
+SUBCOMMANDS = {
+    "txn": Subcommand(
+        transact, (0, 1),
+        'Reads {"if": [...], "then": [...], "else": [...]} from FILE or standard input, for '
+        'example {"if": [{"key": "a", "version": 0}], "then": [{"put": "a", "value": "1"}]}. '
+        "Prints the result as JSON. Exits with 4 if the conditions were not met.",
+        options=(MESSAGE_OPTION,), what_to_check="the keys",
+    ),
+}  # fmt: skip

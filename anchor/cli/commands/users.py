@@ -4,20 +4,38 @@ from __future__ import annotations
 
 import shlex
 from datetime import UTC, datetime
+from functools import partial
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
+from anchor.cli.config import value_types
+from anchor.cli.config.options import OWN, Option, switch
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
 from anchor.cli.output import ERROR, OK, USAGE, print_ok, table, write
+from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.stdout import OutputError
-from anchor.client import Refused
+from anchor.client import Client, Refused
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.client import Client
+
+GRANT_OPTIONS: tuple[Option, ...] = (
+    Option("read", "PREFIX,...", value_types.keys, OWN,
+           "permission to read keys with this prefix; '' means all keys", "list"),
+    Option("write", "PREFIX,...", value_types.keys, OWN,
+           "permission to write and delete keys with this prefix", "list"),
+    Option("read-key", "KEY,...", value_types.keys, OWN, "permission to read this key", "list"),
+    Option("write-key", "KEY,...", value_types.keys, OWN,
+           "permission to write this key", "list"),
+)  # fmt: skip
+GRANT_SWITCHES = (
+    switch("state", "permission to read status, events and metrics"),
+    switch("compact", "permission to compact the history"),
+    switch("admin", "all permissions"),
+)
 
 _ACTIONS = ("read", "write")
 
@@ -25,13 +43,14 @@ _ACTIONS = ("read", "write")
 def new_token(client: Client, plan: RunSubcommand) -> int:
     """Create a token and print only the token, so that scripts can capture it."""
     (name,) = plan.operands
-    response = client.administer("POST", f"{_user_path(name)}/tokens", plan.grants)
+    grants = requested_grants(plan)
+    response = client.administer("POST", f"{_user_path(name)}/tokens", grants or None)
     try:
         write(f"{response['token']}\n".encode())
     except OutputError as error:
         reason = f"{error}; revoke the lost token with 'token revoke {response['id']}'"
         return fail(f"token new {name}", reason, ERROR)
-    _warn_about_wildcards(plan.grants or {})
+    _warn_about_wildcards(grants)
     return OK
 
 
@@ -82,16 +101,30 @@ def remove(client: Client, plan: RunSubcommand) -> int:
 def change_permissions(client: Client, plan: RunSubcommand) -> int:
     """Grant or revoke a user's permissions."""
     operation = plan.subcommand.removeprefix("user ")
-    if not plan.grants:
+    grants = requested_grants(plan)
+    if not grants:
         reason = "specify the permissions, such as --read app/"
         return fail(f"user {operation} {plan.operands[0]}", reason, USAGE)
     path = _user_path(plan.operands[0])
     if operation == "revoke":
-        _revoke(client, path, plan.grants)
+        _revoke(client, path, grants)
     else:
-        client.administer("POST", path, {"grant": plan.grants})
-        _warn_about_wildcards(plan.grants)
+        client.administer("POST", path, {"grant": grants})
+        _warn_about_wildcards(grants)
     return print_ok()
+
+
+def requested_grants(plan: RunSubcommand) -> dict[str, object]:
+    """Return the permissions that the flags name, in the HTTP API's format."""
+    grants: dict[str, object] = {
+        name: [
+            *({"prefix": prefix} for prefix in plan.options.get(name, ())),
+            *({"key": key} for key in plan.options.get(f"{name}-key", ())),
+        ]
+        for name in _ACTIONS
+    }
+    grants |= {each.name: each.flag in plan.switches for each in GRANT_SWITCHES}
+    return {name: granted for name, granted in grants.items() if granted}
 
 
 def _warn_about_wildcards(grants: Mapping[str, Any]) -> None:
@@ -163,3 +196,38 @@ def _user_path(name: str) -> str:
 
 def _format_date(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).date().isoformat()
+
+
+_subcommand = partial(
+    Subcommand,
+    no_route_reason="a node has users and tokens only with --secure (see 'help security')",
+)
+
+SUBCOMMANDS = {
+    "token new": _subcommand(
+        new_token, (1, 1),
+        "Prints only the token, which cannot be retrieved later. A new user is created with the "
+        "given permissions. An existing user gets an additional token with its current "
+        "permissions.",
+        options=GRANT_OPTIONS, switches=GRANT_SWITCHES,
+    ),
+    "token list": _subcommand(tokens, (0, 0)),
+    "token revoke": _subcommand(
+        revoke_token, (1, 1),
+        "ID is shown by 'token list'. The last administrator token cannot be revoked.",
+    ),
+    "user list": _subcommand(users, (0, 0)),
+    "user show": _subcommand(show, (1, 1)),
+    "user grant": _subcommand(
+        change_permissions, (1, 1),
+        "Creates the user if necessary, for example one that authenticates with a certificate.",
+        options=GRANT_OPTIONS, switches=GRANT_SWITCHES,
+    ),
+    "user revoke": _subcommand(
+        change_permissions, (1, 1),
+        "Specify each permission as it was granted, or as 'user show' prints it. Watches that "
+        "depend on it are canceled immediately.",
+        options=GRANT_OPTIONS, switches=GRANT_SWITCHES,
+    ),
+    "user remove": _subcommand(remove, (1, 1)),
+}  # fmt: skip

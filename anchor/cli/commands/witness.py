@@ -4,16 +4,22 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from anchor.cli.commands.members import MEMBERSHIP_TIMEOUT_MS
+from anchor.cli.config import witness_types
+from anchor.cli.config.options import switch
 from anchor.cli.config.value_types import printable
 from anchor.cli.diagnostics.routes import fetch, reading
 from anchor.cli.output import ERROR, NOT_FOUND, OK, print_ok, table, write, write_json
+from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.system.quorum import WITNESS_ADVICE, WitnessStatus, parse_witness
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator, Mapping
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
+
+FORCE_SWITCH = switch("force", "overwrite the record of another cluster")
 
 
 def status(client: Client, plan: RunSubcommand) -> int:
@@ -65,7 +71,8 @@ def _describe(document: Mapping[str, Any], views: Mapping[str, Any]) -> str:
 
 def set_location(client: Client, plan: RunSubcommand) -> int:
     """Add or replace the witness."""
-    client.administer("PUT", "/witness", {"location": plan.operands[0], "force": plan.is_forced})
+    request = {"location": plan.operands[0], "force": "--force" in plan.switches}
+    client.administer("PUT", "/witness", request)
     return print_ok()
 
 
@@ -77,5 +84,42 @@ def remove(client: Client, _plan: RunSubcommand) -> int:
 
 def reset(client: Client, plan: RunSubcommand) -> int:
     """Replace the witness's record with a new one."""
-    client.administer("POST", "/witness/reset", {"force": plan.is_forced})
+    client.administer("POST", "/witness/reset", {"force": "--force" in plan.switches})
     return print_ok()
+
+
+def _check_location(line: CommandLine) -> Iterator[str]:
+    try:
+        for text in line.operands[:1]:
+            witness_types.absolute_location(text)
+    except ValueError as error:
+        yield f"witness set: invalid location: {error}"
+
+
+SUBCOMMANDS = {
+    "witness status": Subcommand(
+        status, (0, 0),
+        "Needs no leader. Exits with 1 if a member is down, the witness fails or is too slow, or "
+        "the cluster is degraded, and with 3 if there is no witness (see 'help witness').",
+    ),
+    "witness set": Subcommand(
+        set_location, (1, 1),
+        "LOCATION is the absolute path of a directory that all nodes share, s3://BUCKET/KEY, or "
+        "https://HOST:PORT/KEY in another cluster. Every voter must be up, and tests the storage "
+        "with its own credentials. Safe to retry.",
+        switches=(FORCE_SWITCH,), check=_check_location,
+        timeout_ms=MEMBERSHIP_TIMEOUT_MS, what_to_check="the witness",
+    ),
+    "witness reset": Subcommand(
+        reset, (0, 0),
+        "Use it when the record is missing, damaged, rolled back or another cluster's. Every voter "
+        "must be up. Safe to retry.",
+        switches=(FORCE_SWITCH,), timeout_ms=MEMBERSHIP_TIMEOUT_MS, what_to_check="the witness",
+    ),
+    "witness remove": Subcommand(
+        remove, (0, 0),
+        "Fails unless a majority of the voters is up. Deletes the record, and cancels a pending "
+        "witness. Afterwards the nodes ignore --witness. Safe to retry.",
+        timeout_ms=MEMBERSHIP_TIMEOUT_MS, what_to_check="the witness",
+    ),
+}  # fmt: skip

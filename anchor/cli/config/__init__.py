@@ -1,1 +1,1 @@
-"""Defines the options and subcommands, and reads option values for :mod:`anchor.cli.parse`."""
+"""Defines the shared options, and reads option values for :mod:`anchor.cli.parse`."""

@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 
     from anchor.cli.config.options import Option
 
+GLOBAL_SWITCHES = ("--help", "-h", "--version")
+
 
 @dataclass(frozen=True, slots=True)
 class OptionValue:
@@ -54,11 +56,16 @@ class Flags:
     positionals: tuple[str, ...]
     unknown: tuple[str, ...] = ()
 
+    @property
+    def has_help(self) -> bool:
+        """Whether the help text was requested."""
+        return bool(self.switches & {"--help", "-h"})
+
 
 def read_flags(
     arguments: Sequence[str],
     options: Iterable[Option],
-    switches: Iterable[str],
+    switches: Iterable[Option],
     problems: list[str],
     misplaced: Mapping[str, str] = MappingProxyType({}),
 ) -> Flags:
@@ -67,7 +74,8 @@ def read_flags(
     ``misplaced`` maps flags that belong to another subcommand to their error message.
     """
     table = {option.flag: option for option in options}
-    classified = _classify_arguments(arguments, table, frozenset(switches))
+    all_switches = frozenset((*GLOBAL_SWITCHES, *(switch.flag for switch in switches)))
+    classified = _classify_arguments(arguments, table, all_switches)
     problems += [
         f"{printable(name, 60)}: {misplaced.get(name) or _flag_error(name, classified.known)}"
         for name in classified.unknown

@@ -1,4 +1,7 @@
-"""The option tables. An option is a flag, an environment variable and a TOML key.
+"""The options of a node, and those that subcommands share.
+
+An option is a flag, an environment variable and a TOML key. A subcommand's own options are only
+flags, and are declared in its module in :mod:`anchor.cli.commands`.
 
 This module runs before gevent's monkey-patching, so it must not use sockets, threads or logging.
 """
@@ -6,6 +9,7 @@ This module runs before gevent's monkey-patching, so it must not use sockets, th
 from __future__ import annotations
 
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli.config import backup_types, value_types, witness_types
@@ -56,6 +60,15 @@ class Option:
     def variable(self) -> str:
         """The name of the environment variable."""
         return "ANCHOR_" + self.name.upper().replace("-", "_")
+
+
+OWN = "Options"
+"""The group of a subcommand's own options, which the top-level help does not list."""
+
+
+def switch(name: str, help_text: str) -> Option:
+    """Return a flag that never takes a value. List it in ``switches``, not in ``options``."""
+    return Option(name, "", value_types.boolean, OWN, help_text, "switch")
 
 
 _NODE, _NETWORK, _SECURITY = "Node", "Network", "Security"
@@ -232,130 +245,10 @@ SUBCOMMAND_OPTIONS: tuple[Option, ...] = (
            "read consistency: linearizable, lease or stale (default linearizable)"),
 )  # fmt: skip
 
-# For ``ready``.
-WAIT_OPTION = Option(
-    "wait", "TIME", value_types.milliseconds(0, 86_400_000, default_unit_ms=1000), _CLIENT,
-    "how long to wait for readiness, such as 30s (default: do not wait)",
-)  # fmt: skip
-
 # For the subcommands that write.
 MESSAGE_OPTION = Option(
-    "message", "TEXT", check_message, _CLIENT,
+    "message", "TEXT", check_message, OWN,
     "why the change is made; recorded in the history (at most 1 KiB)", short="-m",
-)  # fmt: skip
-
-# For ``put``.
-TTL_OPTION = Option(
-    "ttl", "TIME", value_types.milliseconds(1000, 31_536_000_000, default_unit_ms=1000), _CLIENT,
-    "expire the key this long after the write, such as 15s (default: never)",
-)  # fmt: skip
-
-# For ``lock`` and ``elect``.
-LOCK_WAIT_OPTION = Option(
-    "wait", "TIME", value_types.milliseconds(0, 86_400_000, default_unit_ms=1000), _CLIENT,
-    "how long to wait for other holders, such as 1m (default: no limit)",
-)  # fmt: skip
-LOCK_TTL_OPTION = Option(
-    "ttl", "TIME", value_types.milliseconds(1000, 86_400_000, default_unit_ms=1000), _CLIENT,
-    "session TTL: how long others wait after the holder dies (default 15s)",
-)  # fmt: skip
-LOCK_LIMIT_OPTION = Option(
-    "limit", "N", value_types.integer(1, 100_000), _CLIENT,
-    "how many clients may hold the lock at once (default 1)",
-)  # fmt: skip
-VALUE_OPTION = Option(
-    "value", "TEXT", str, _CLIENT,
-    "identifies the holder to other clients (default: process ID and host name)",
-)  # fmt: skip
-
-# For ``cron``.
-CRON_OPTIONS: tuple[Option, ...] = (
-    Option("timezone", "ZONE", str, _CLIENT,
-           "time zone of the schedule, such as Europe/Berlin or +05:30 (default UTC, whatever "
-           "the host's zone is)"),
-    Option("grace", "TIME", value_types.milliseconds(1000, 31_622_400_000, default_unit_ms=1000),
-           _CLIENT, "how late a run may still start, such as 12h (default 5m)"),
-)  # fmt: skip
-
-
-def point_option(name: str, help_text: str) -> Option:
-    """Return an option whose value is a point in history; see ``RunSubcommand.points``."""
-    return Option(name, "POINT", value_types.point, _CLIENT, help_text)
-
-
-# For ``get``, ``ls`` and ``export``.
-AT_OPTION = point_option("at", "read the state at this point in history (default: now)")
-REVISION_OPTION = Option(
-    "revision", "N", value_types.revision, _CLIENT, "read at this revision (default: the latest)",
-)  # fmt: skip
-
-# For ``snapshot info`` and ``snapshot restore``, as flags only.
-IDENTITY_OPTION = Option(
-    "identity", "FILE", value_types.directory, _CLIENT,
-    "the private key of encrypted backups, as written by age-keygen",
-)  # fmt: skip
-CLUSTER_ID_OPTION = Option(
-    "cluster-id", "ID", backup_types.cluster_id, _CLIENT,
-    "the cluster to read, if the location has several",
-)  # fmt: skip
-INFO_OPTIONS = (IDENTITY_OPTION, CLUSTER_ID_OPTION)
-RESTORE_OPTIONS = (
-    Option("to", "POINT", backup_types.restore_point, _CLIENT,
-           "restore to this point in the archive (default: the latest)"),
-    *INFO_OPTIONS,
-)  # fmt: skip
-
-# For ``log``, ``export`` and ``revert``.
-ARCHIVE_OPTIONS = (
-    Option("archive", "LOCATION", backup_types.location, _CLIENT,
-           "read history from this directory or s3://BUCKET/PREFIX, instead of from the cluster"),
-    *INFO_OPTIONS,
-)  # fmt: skip
-
-# For ``export``.
-PREFIX_OPTION = Option(
-    "prefix", "PREFIX", str, _CLIENT, "export only the keys with this prefix (default: all keys)",
-)  # fmt: skip
-
-# For ``log``.
-LOG_OPTIONS: tuple[Option, ...] = (
-    point_option("since", "show the changes after this point (default: all that are retained)"),
-    point_option("until", "show the changes up to this point (default: now)"),
-    Option("limit", "N", value_types.integer(1, 999_999_999), _CLIENT,
-           "show only the newest N of those changes"),
-)  # fmt: skip
-
-# For ``diff``.
-DIFF_OPTIONS: tuple[Option, ...] = (
-    point_option("from", "the old state (required)"),
-    point_option("to", "the new state (default: now)"),
-)
-
-# For ``undo`` and ``revert``.
-UNDO_OPTIONS: tuple[Option, ...] = (
-    Option("prefix", "PREFIX", str, _CLIENT, "undo only the changes to keys with this prefix"),
-    MESSAGE_OPTION,
-)
-REVERT_OPTIONS: tuple[Option, ...] = (
-    point_option("to", "the state to return to (required)"),
-    MESSAGE_OPTION,
-)
-
-# For ``watch``.
-SINCE_OPTION = Option(
-    "since", "N", value_types.revision, _CLIENT,
-    "start after this revision (default: the current one)",
-)  # fmt: skip
-
-# For ``token new``, ``user grant`` and ``user revoke``.
-GRANT_OPTIONS: tuple[Option, ...] = (
-    Option("read", "PREFIX,...", value_types.keys, _CLIENT,
-           "permission to read keys with this prefix; '' means all keys", "list"),
-    Option("write", "PREFIX,...", value_types.keys, _CLIENT,
-           "permission to write and delete keys with this prefix", "list"),
-    Option("read-key", "KEY,...", value_types.keys, _CLIENT, "permission to read this key", "list"),
-    Option("write-key", "KEY,...", value_types.keys, _CLIENT,
-           "permission to write this key", "list"),
 )  # fmt: skip
 
 # For subcommands, as a flag only: ANCHOR_CONFIG applies to nodes.
@@ -372,34 +265,16 @@ DASHBOARD_OPTIONS: tuple[Option, ...] = (
     Option("read-only", "", value_types.boolean, "Dashboard", "disable all changes", "switch"),
 )  # fmt: skip
 
-# For ``recover``, as flags only: an environment variable must not trigger a recovery.
-RECOVER_OPTIONS: tuple[Option, ...] = (
-    Option("members", "ID=HOST:PORT,...", value_types.members, "Recovery",
-           "the new set of voters, including this node; usually only this node", "list"),
-)  # fmt: skip
-RECOVER_SWITCHES = ("--show", "--yes", "--no-fence")
-# ``recover`` takes these node options, to find the data and the credentials for its witness.
-RECOVER_NODE_OPTIONS = tuple(
-    option for option in NODE_OPTIONS if option.name == "dir" or option.name.startswith("witness")
-)
+# The switches that several commands share.
+HELP_SWITCH = switch("help", "print the help text")
+VERSION_SWITCH = switch("version", "print the version")
+JSON_SWITCH = switch("json", "print JSON instead of text")
+PREFIX_SWITCH = switch("prefix", "treat KEY as a prefix")
+DRY_RUN_SWITCH = switch("dry-run", "show what would be done, and change nothing")
+YES_SWITCH = switch("yes", "do not ask for confirmation")
 
-# For ``snapshot info`` and ``snapshot restore``, as in etcdutl.
-SKIP_HASH_SWITCH = "--skip-hash-check"
-
-# ``snapshot restore`` rejects these as flags. It ignores them in the environment and the
-# configuration file, where they are meant for the node's later starts.
-JOIN_OPTIONS = ("peers", "bootstrap-expect", "learner", "replace", "replace-lost")
-
-# For ``secure``, as flags only.
-SECURE_OPTIONS: tuple[Option, ...] = (
-    Option("node", "ID=HOST,...", value_types.nodes_and_hosts, _SECURITY,
-           "a node's ID, and the IP addresses and host names that clients use for it", "list"),
-    Option("any-node", "HOST,...", value_types.certificate_hosts, _SECURITY,
-           "one certificate shared by all nodes, such as the pods of a StatefulSet; *.NAME is a "
-           "wildcard", "list"),
-    Option("user", "NAME,...", value_types.user_names, _SECURITY,
-           "with add: issue a client certificate for this user", "list"),
-)  # fmt: skip
+SETTINGS_FILE = Path("/etc/anchor/anchor.toml")
+"""The configuration file of the systemd service."""
 
 # Internal: ``--cluster`` sets it for its child processes (see anchor.cli.local_cluster).
 SUPERVISED_VARIABLE = "ANCHOR_SUPERVISED"

@@ -11,24 +11,15 @@ from anchor.cli.config import value_types
 def location(text: str) -> str:
     """Parse the location of a witness. A relative directory becomes absolute."""
     if re.match(r"[\w.+-]+:", text):  # a URL, or a mistyped one
-        return _parse(text)
+        return absolute_location(text)
     try:
-        return _parse(os.path.abspath(value_types.directory(text)))  # noqa: PTH100 - drops ..
+        return absolute_location(os.path.abspath(value_types.directory(text)))  # noqa: PTH100 - drops ..
     except OSError:
         raise ValueError("the working directory is gone; use an absolute path") from None
 
 
-def operand_errors(operands: tuple[str, ...]) -> list[str]:
-    """Check the operand of ``witness set``. It is for other hosts, so it must not be relative."""
-    try:
-        for text in operands:
-            _parse(text)
-    except ValueError as error:
-        return [f"witness set: invalid location: {error}"]
-    return []
-
-
-def _parse(text: str) -> str:
+def absolute_location(text: str) -> str:
+    """Parse a location that is meant for other hosts, and therefore must not be relative."""
     from anchor.security.witness_location import parse_location  # noqa: PLC0415 - rarely needed
 
     return parse_location(text)

@@ -1,1 +1,1 @@
-"""What the subcommands that show history share: their data source and their output formats."""
+"""What the subcommands that read history share: their options, source and output formats."""

@@ -9,8 +9,6 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from pathlib import Path
 
-    from anchor.client.history.points import Point
-    from anchor.security.witness_location import WitnessCredentials
     from anchor.settings import Settings
 
 
@@ -57,15 +55,6 @@ DEFAULT_ENDPOINTS = ("localhost:8001",)
 
 
 @dataclass(frozen=True, slots=True)
-class ArchiveOptions:
-    """The archive to read: a directory or an ``s3://`` address, and a cluster in it."""
-
-    location: Path | str
-    identity: Path | None = None
-    cluster_id: str = ""
-
-
-@dataclass(frozen=True, slots=True)
 class RunSubcommand:
     """Run a client subcommand against a cluster. ``operands`` are its positional arguments."""
 
@@ -75,85 +64,31 @@ class RunSubcommand:
     timeout_ms: int = 10_000
     connect_timeout_ms: int = 1_500  # applies while no endpoint accepts a connection
     consistency: str = "linearizable"
-    wait_ms: int | None = None
-    as_json: bool = False
-    as_learner: bool = False
-    as_prefix: bool = False
-    prefix: str | None = None  # for ``export`` and ``undo``, whose operand is no key
-    is_dry_run: bool = False
-    is_confirmed: bool = False
-    is_forced: bool = False
-    revisions: tuple[int, int] = (0, 0)  # the first and the last for ``undo``
-    allow_empty_values: bool = False
-    revision: int | None = None
-    since: int | None = None
-    points: Mapping[str, Point] = field(default_factory=dict)
-    """The points in history that were given, by the name of their option."""
-    archive: ArchiveOptions | None = None
-    is_exact: bool = False
-    with_values: bool = False
-    ttl_ms: int | None = None
-    limit: int | None = None
-    message: str | None = None
-    value: str | None = None
-    timezone: str | None = None
-    grace_ms: int | None = None
-    grants: Mapping[str, object] | None = None
     options: Mapping[str, Any] = field(default_factory=dict)
-    """The values of a diagnostic's own options that were given, by name."""
+    """The values of the subcommand's own options that were given, by name."""
+    switches: frozenset[str] = frozenset()
+    """The switches that were given, such as ``--prefix``."""
     command: tuple[str, ...] = ()
-    """The command that ``watch``, ``lock``, ``elect`` or ``cron`` runs."""
+    """The command after ``--``, for the subcommands that run one."""
     notes: tuple[str, ...] = ()
     """How times without a zone were read."""
     variables: Variables = ()
     warnings: tuple[str, ...] = ()
 
+    @property
+    def as_json(self) -> bool:
+        """Whether ``--json`` was given."""
+        return "--json" in self.switches
 
-@dataclass(frozen=True, slots=True)
-class RunRecover:
-    """Force a new membership on a stopped node's data directory, or only ``show`` its state."""
+    @property
+    def is_dry_run(self) -> bool:
+        """Whether ``--dry-run`` was given."""
+        return "--dry-run" in self.switches
 
-    directory: Path
-    members: Mapping[str, str]
-    witness_credentials: WitnessCredentials
-    show: bool = False
-    as_json: bool = False
-    confirmed: bool = False
-    may_fence: bool = True
-    warnings: tuple[str, ...] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class RunSnapshot:
-    """Run ``snapshot save``, ``info`` or ``restore`` (the ``action``) on ``file``."""
-
-    action: str
-    file: Path | str
-    """A string is an ``s3://`` address."""
-    source: RunSubcommand | None = None
-    """The connection options for ``save``."""
-    settings: Settings | None = None
-    """The settings of the node whose data directory ``restore`` creates."""
-    as_json: bool = False
-    skip_hash_check: bool = False
-    """Whether to accept an etcd database that has no hash."""
-    archive: ArchiveOptions | None = None
-    """Set if the operand is a location with many backups, rather than one file."""
-    point: Point | None = None
-    identity: Path | None = None
-    notes: tuple[str, ...] = ()
-    warnings: tuple[str, ...] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class RunSecure:
-    """Run ``secure ACTION`` on ``directory``. ``nodes`` maps node IDs to host names."""
-
-    action: str
-    directory: Path
-    nodes: Mapping[str, tuple[str, ...]]
-    users: tuple[str, ...] = ()
-    warnings: tuple[str, ...] = ()
+    def seconds(self, name: str) -> float | None:
+        """Return the value of a TIME option in seconds, or None if it was not given."""
+        milliseconds: int | None = self.options.get(name)
+        return None if milliseconds is None else milliseconds / 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,31 +106,11 @@ class RunDashboard:
     warnings: tuple[str, ...] = ()
 
 
-Setting: TypeAlias = str | int | bool | list[str]
-"""A value in the TOML configuration file."""
-
-
-@dataclass(frozen=True, slots=True)
-class RunInstall:
-    """Install a node as a systemd service.
-
-    The service's configuration is ``file``, if any, with ``changes`` applied. ``secure`` is the
-    directory to copy certificates from.
-    """
-
-    settings: Settings
-    file: Path | None
-    changes: Mapping[str, Setting]
-    secure: Path | None
-    warnings: tuple[str, ...] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class RunUninstall:
-    """Remove the systemd service and keep its data."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LocalPlan:
+    """The base of a local subcommand's plan. The subclass's module executes it, in ``run``."""
 
     warnings: tuple[str, ...] = ()
 
 
-OfflinePlan = RunRecover | RunSnapshot | RunSecure | RunInstall | RunUninstall
-Plan = Show | UsageErrors | RunNode | RunCluster | RunDashboard | RunSubcommand | OfflinePlan
+Plan = Show | UsageErrors | RunNode | RunCluster | RunDashboard | RunSubcommand | LocalPlan

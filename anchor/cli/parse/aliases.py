@@ -1,28 +1,122 @@
 """Rewrites a command line that uses the spellings of etcdctl or Consul.
 
-Only words that would otherwise be errors are rewritten, so an alias never changes the meaning of a
-valid command line.
+A spelling with the same meaning as one of anchor's is an alias, and any other gets a hint. Only
+words that would otherwise be errors are rewritten, so an alias never changes the meaning of a valid
+command line.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.cli.config.aliases import (
-    COMMAND_ALIASES,
-    COMMAND_HINTS,
-    CONSISTENCY_ALIASES,
-    FLAG_ALIASES,
-    FLAG_HINTS,
-    FORMAT_FLAGS,
-    TABLE_COMMANDS,
-    FlagAlias,
-)
-from anchor.cli.config.subcommands import SUBCOMMANDS
-from anchor.cli.syntax import value_flags
+from anchor.cli.parse.subcommands import SUBCOMMANDS, load, takes_value
 
 if TYPE_CHECKING:
     from collections.abc import Container, Sequence
+
+COMMAND_ALIASES = {
+    "delete": "del", "rm": "del", "set": "put", "list": "ls",
+    "member list": "members", "move-leader": "leader transfer",
+    "endpoint status": "status", "endpoint health": "ready",
+    "snapshot status": "snapshot info", "snapshot inspect": "snapshot info",
+    "user get": "user show", "user delete": "user remove",
+    "kv get": "get", "kv put": "put", "kv delete": "del", "kv export": "export",
+    "kv import": "import",
+    "operator raft list-peers": "members", "operator raft transfer-leader": "leader transfer",
+}  # fmt: skip
+
+_ETCD_ONLY = "etcdctl itself works against anchor (see 'help etcd')"
+_USERS = "use 'token new NAME' to create a user, and 'user grant NAME' to give it permissions"
+_EXPIRY = "use 'put KEY VALUE --ttl TIME' for a key that expires"
+_CONDITIONAL = "use 'txn' or 'edit KEY' for a conditional write"
+_TOKEN = "use --token-file FILE or ANCHOR_TOKEN"  # noqa: S105 - a hint
+
+COMMAND_HINTS = {
+    "lease": f"{_EXPIRY}; for leases, {_ETCD_ONLY}",
+    "session": f"{_EXPIRY}, or 'lock NAME -- COMMAND'",
+    "role": _USERS,
+    "acl": _USERS,
+    "user add": _USERS,
+    "user passwd": "users authenticate with tokens; use 'token new NAME'",
+    "user grant-role": "use 'user grant NAME --read PREFIX --write PREFIX'",
+    "user revoke-role": "use 'user revoke NAME --read PREFIX --write PREFIX'",
+    "auth": "--secure enables authentication (see 'help security')",
+    "compaction": "nodes compact their history automatically (see --history in 'help flags')",
+    "compact": "nodes compact their history automatically (see --history in 'help flags')",
+    "defrag": "nodes reclaim disk space automatically",
+    "alarm": f"use 'status' or 'ready'; for alarms, {_ETCD_ONLY}",
+    "endpoint hashkv": _ETCD_ONLY,
+    "member update": "see 'help membership' on changing a member's address",
+    "make-mirror": "use 'export' and 'import' to copy keys once",
+    "agent": "start a node with --id NAME, or a local cluster with --cluster 3",
+    "info": "use 'status'",
+    "join": "use 'member add ID ADDR', or start the node with --peers",
+    "leave": "use 'member remove ID'",
+    "force-leave": "use 'member remove ID'",
+    "operator raft remove-peer": "use 'member remove ID'",
+}
+
+
+class FlagAlias(NamedTuple):
+    """The flag that replaces another program's flag, in ``commands`` or else in all of them."""
+
+    flag: str
+    commands: tuple[str, ...] = ()
+    is_switch: bool = False
+
+
+FLAG_ALIASES = {
+    "-recurse": FlagAlias("--prefix", ("get", "del"), is_switch=True),
+    "--recurse": FlagAlias("--prefix", ("get", "del"), is_switch=True),
+    "--recursive": FlagAlias("--prefix", ("get", "del", "watch"), is_switch=True),
+    "--prefix": FlagAlias("", ("ls",), is_switch=True),
+    "-stale": FlagAlias("--consistency=stale", is_switch=True),
+    "-help": FlagAlias("--help", is_switch=True),
+    "--print-value-only": FlagAlias("", ("get",), is_switch=True),
+    "--rev": FlagAlias("--revision", ("get", "ls", "export")),
+    "--command-timeout": FlagAlias("--timeout"),
+    "--cacert": FlagAlias("--ca"),
+    "-http-addr": FlagAlias("--endpoints"),
+    "-ca-file": FlagAlias("--ca"),
+    "-client-cert": FlagAlias("--cert"),
+    "-client-key": FlagAlias("--key"),
+    "-token-file": FlagAlias("--token-file"),
+    "--data-dir": FlagAlias("--dir", ("snapshot restore",)),
+    "--name": FlagAlias("--id", ("snapshot restore",)),
+}
+
+CONSISTENCY_ALIASES = {"l": "linearizable", "s": "stale"}
+
+# etcdctl's ``-w table`` asks for what these commands print anyway.
+FORMAT_FLAGS = ("-w", "--write-out")
+TABLE_COMMANDS = ("members", "status", "snapshot info")
+
+_FORMAT = "log, diff, status, members and most other reports take --json, and export prints JSON"
+_RANGE = "ranges are selected with --prefix"
+
+FLAG_HINTS = {
+    "--keys-only": "use 'ls PREFIX'",
+    "-keys": "use 'ls PREFIX', which also lists the keys below each '/'",
+    "--count-only": "use 'ls PREFIX | wc -l'",
+    "--from-key": _RANGE,
+    "--rev": "watch takes --since N, which starts after revision N",
+    "--print-value-only": "applies to get with one key",
+    "-w": _FORMAT,
+    "--write-out": _FORMAT,
+    "-format": _FORMAT,
+    "--lease": _EXPIRY,
+    "-cas": _CONDITIONAL,
+    "-modify-index": _CONDITIONAL,
+    "-acquire": "use 'lock NAME -- COMMAND'",
+    "-base64": "values are raw bytes; pipe them through base64",
+    "-flags": "keys have no flags",
+    "--user": _TOKEN,
+    "--password": _TOKEN,
+    "-token": _TOKEN,
+    "--peer-urls": "use 'member add ID HOST:PORT'",
+    "-id": "pass the ID without a flag",
+}
+"""Hints for flags that are no alias in the subcommand at hand."""
 
 _WITH_FLAG_ALIASES = {*SUBCOMMANDS, "snapshot save", "snapshot info", "snapshot restore"}
 
@@ -68,18 +162,23 @@ def translate(arguments: Sequence[str]) -> list[str]:
 
 
 def _group(arguments: Sequence[str]) -> list[_Argument]:
-    with_value = value_flags() | {
-        name for name, alias in FLAG_ALIASES.items() if not alias.is_switch
-    }
-    with_value |= set(FORMAT_FLAGS)  # they often precede the subcommand
     grouped: list[_Argument] = []
     for argument in arguments:
-        last = grouped[-1].words if grouped else ()
-        if len(last) == 1 and last[0] in with_value and not argument.startswith("--"):
-            grouped[-1] = _Argument((*last, argument), is_flag=True)
+        if grouped and not argument.startswith("--") and _awaits_value(grouped[-1], arguments):
+            grouped[-1] = _Argument((*grouped[-1].words, argument), is_flag=True)
         else:
             grouped.append(_Argument((argument,), argument.startswith("-") and argument != "-"))
     return grouped
+
+
+def _awaits_value(argument: _Argument, arguments: Sequence[str]) -> bool:
+    name, *value = argument.words
+    if not argument.is_flag or value or "=" in name:
+        return False
+    if name in FLAG_ALIASES:
+        return not FLAG_ALIASES[name].is_switch
+    # The format flags often precede the subcommand.
+    return name in FORMAT_FLAGS or bool(takes_value(name, arguments))
 
 
 def _match(positionals: Sequence[str], names: Container[str]) -> str:
@@ -98,10 +197,10 @@ def _translate_flag(argument: _Argument, command: str) -> _Argument:
         return _Argument((name, CONSISTENCY_ALIASES[value[0]]), is_flag=True)
     if name in FORMAT_FLAGS and value == ["table"] and command in TABLE_COMMANDS:
         return _Argument((), is_flag=True)
-    own, alias = SUBCOMMANDS.get(command), FLAG_ALIASES.get(name)
-    if own and name in own.switches and attached in {"true", "false"}:
+    own, alias = load(command) if command in SUBCOMMANDS else None, FLAG_ALIASES.get(name)
+    if own and name in {each.flag for each in own.switches} and attached in {"true", "false"}:
         alias = FlagAlias(name, is_switch=True)
-    elif own and name in {*own.switches, *(option.flag for option in own.options)}:
+    elif own and name in {each.flag for each in (*own.switches, *own.options)}:
         return argument
     if alias is None or (alias.commands and command not in alias.commands):
         if name in FLAG_HINTS:

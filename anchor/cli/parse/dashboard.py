@@ -1,64 +1,17 @@
-"""Parses ``dashboard`` and ``--tui``."""
+"""Builds the dashboard's plan, for ``--tui`` and for the ``dashboard`` subcommand."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.cli.config.loader import read_flags, unknown_variables
-from anchor.cli.config.options import (
-    CLIENT_OPTIONS,
-    DASHBOARD_OPTIONS,
-    NODE_CONFIG_OPTION,
-    NODE_OPTIONS,
-)
-from anchor.cli.config.value_types import printable
-from anchor.cli.help import dashboard_help
-from anchor.cli.parse.actions import (
-    DEFAULT_ENDPOINTS,
-    Plan,
-    RunCluster,
-    RunDashboard,
-    RunNode,
-    Show,
-    UsageErrors,
-)
-from anchor.cli.parse.sources import (
-    GLOBAL_SWITCHES,
-    Sources,
-    client_sources,
-    credential_variables,
-    server_ca_file,
-)
+from anchor.cli.config.options import DASHBOARD_OPTIONS, NODE_OPTIONS
+from anchor.cli.parse.actions import Plan, RunCluster, RunDashboard, RunNode
+from anchor.cli.parse.sources import Sources, server_ca_file
 from anchor.settings import is_wildcard, join_address
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-
-def parse(arguments: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
-    """Return the plan for ``dashboard``."""
-    problems: list[str] = []
-    options = (*CLIENT_OPTIONS, NODE_CONFIG_OPTION, *DASHBOARD_OPTIONS)
-    misplaced = {
-        option.flag: "is a node option; use --endpoints with dashboard" for option in NODE_OPTIONS
-    }
-    flags = read_flags(arguments, options, GLOBAL_SWITCHES, problems, misplaced)
-    if flags.switches & {"--help", "-h"}:
-        return Show(dashboard_help(program))
-    problems += [
-        f"{printable(argument, 60)}: unexpected argument; use --endpoints HOST:PORT"
-        for argument in flags.positionals[1:]
-    ]
-    sources = client_sources(flags, environ, (*CLIENT_OPTIONS, *DASHBOARD_OPTIONS), problems)
-    if problems:
-        return UsageErrors(tuple(problems), f"Try: {program} dashboard --help")
-    endpoints = sources.get("endpoints", DEFAULT_ENDPOINTS)
-    return replace(
-        _dashboard_plan(endpoints, sources),
-        variables=credential_variables(sources, flags),
-        warnings=tuple(unknown_variables(environ)),
-    )
+    from collections.abc import Sequence
 
 
 def with_dashboard(
@@ -81,7 +34,7 @@ def with_dashboard(
         own_ca = server_ca_file(sources) if isinstance(background, RunNode) else None
         ca_path = str((own_ca or credentials.ca).absolute())
     return replace(
-        _dashboard_plan(tuple(endpoints), sources),
+        dashboard_plan(tuple(endpoints), sources),
         background=background,
         arguments=tuple(_without_dashboard_flags(arguments)),
         variables=(("ANCHOR_CA", ca_path),) if ca_path else (),
@@ -89,7 +42,8 @@ def with_dashboard(
     )
 
 
-def _dashboard_plan(endpoints: tuple[str, ...], sources: Sources) -> RunDashboard:
+def dashboard_plan(endpoints: tuple[str, ...], sources: Sources) -> RunDashboard:
+    """Return a plan that has the endpoints and the values of ``DASHBOARD_OPTIONS``."""
     return RunDashboard(
         endpoints,
         theme=sources.get("theme"),

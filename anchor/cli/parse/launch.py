@@ -8,9 +8,8 @@ from dataclasses import fields
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli.config.options import NODE_OPTIONS, SUPERVISED_VARIABLE
+from anchor.cli.config.options import NODE_OPTIONS, SETTINGS_FILE, SUPERVISED_VARIABLE
 from anchor.cli.parse.node import COMMON_SETTINGS
-from anchor.cli.parse.service import SETTINGS_FILE
 from anchor.settings import Settings
 
 if TYPE_CHECKING:

@@ -6,29 +6,26 @@ import re
 from typing import TYPE_CHECKING
 
 from anchor.cli import manual
-from anchor.cli.config.aliases import COMMAND_ALIASES
 from anchor.cli.config.loader import did_you_mean, read_flags, unknown_variables
-from anchor.cli.config.options import (
-    DASHBOARD_OPTIONS,
-    NODE_OPTIONS,
-    RECOVER_OPTIONS,
-    RECOVER_SWITCHES,
-    SECURE_OPTIONS,
-    SUBCOMMAND_OPTIONS,
-)
-from anchor.cli.config.subcommands import JSON_SUBCOMMANDS, OFFLINE_SUBCOMMANDS, SHELLS, SUBCOMMANDS
+from anchor.cli.config.options import DASHBOARD_OPTIONS, NODE_OPTIONS, SUBCOMMAND_OPTIONS
 from anchor.cli.config.value_types import printable
-from anchor.cli.help import offline_help, overview, usage_hint
-from anchor.cli.parse import aliases, client_commands, dashboard, offline, secure, service
-from anchor.cli.parse.actions import Show, UsageErrors
+from anchor.cli.help import overview, usage_hint
+from anchor.cli.parse import aliases, client_commands, dashboard
+from anchor.cli.parse.actions import Plan, Show, UsageErrors
 from anchor.cli.parse.node import CLUSTER_CONFLICTS, plan_cluster, plan_node
-from anchor.cli.parse.sources import GLOBAL_SWITCHES, merge_sources
+from anchor.cli.parse.sources import merge_sources
+from anchor.cli.parse.subcommands import (
+    ALL_SUBCOMMANDS,
+    JSON_SUBCOMMANDS,
+    SUBCOMMANDS,
+    CommandLine,
+    load_local,
+    takes_value,
+)
 from anchor.settings import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
-
-    from anchor.cli.parse.actions import Plan
 
 
 def parse_command_line(arguments: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
@@ -48,8 +45,8 @@ def _parse(arguments: Sequence[str], environ: Mapping[str, str], program: str) -
         return _parse_subcommand(subcommand, arguments, environ, program)
     problems: list[str] = []
     options = (*NODE_OPTIONS, *DASHBOARD_OPTIONS)
-    flags = read_flags(arguments, options, GLOBAL_SWITCHES, problems, _SUBCOMMAND_FLAGS)
-    if flags.switches & {"--help", "-h"} or flags.positionals[:1] == ("help",):
+    flags = read_flags(arguments, options, (), problems, _SUBCOMMAND_FLAGS)
+    if flags.has_help or flags.positionals[:1] == ("help",):
         return _parse_help(flags.positionals, environ, program)
     if "--version" in flags.switches:
         return Show(f"anchor {VERSION}")
@@ -71,42 +68,31 @@ def _parse(arguments: Sequence[str], environ: Mapping[str, str], program: str) -
 
 
 def _parse_subcommand(
-    subcommand: str, arguments: Sequence[str], environ: Mapping[str, str], program: str
+    name: str, arguments: Sequence[str], environ: Mapping[str, str], program: str
 ) -> Plan:
-    if subcommand == "completion":
-        return _parse_completion(arguments, program)
-    if subcommand == "secure":
-        return secure.parse(arguments, environ, program)
-    if subcommand in {"install", "uninstall"}:
-        return service.parse(subcommand, arguments, environ, program)
-    if subcommand in OFFLINE_SUBCOMMANDS:
-        return offline.parse(subcommand, arguments, environ, program)
-    if subcommand == "dashboard":
-        return dashboard.parse(arguments, environ, program)
-    return client_commands.parse(subcommand, arguments, environ, program)
+    if name in SUBCOMMANDS:
+        return client_commands.parse(name, arguments, environ, program)
+    line, subcommand = read_local(name, arguments, environ, program), load_local(name)
+    return Show(subcommand.help(program)) if line.flags.has_help else subcommand.parse(line)
 
 
-def _parse_completion(arguments: Sequence[str], program: str) -> Plan:
-    from anchor.cli import completion  # noqa: PLC0415 - rarely needed
-
+def read_local(
+    name: str, arguments: Sequence[str], environ: Mapping[str, str], program: str
+) -> CommandLine:
+    """Read the flags of a local subcommand."""
+    subcommand = load_local(name)
+    options, switches = subcommand.syntax.options, subcommand.syntax.switches
     problems: list[str] = []
-    flags = read_flags(arguments, (), GLOBAL_SWITCHES, problems)
-    if flags.switches & {"--help", "-h"}:
-        return Show(offline_help("completion", program))
-    shell = " ".join(flags.positionals[1:])
-    if shell not in SHELLS:
-        problem = f"unknown shell {printable(shell, 60)}" if shell else "missing shell"
-        problems.append(f"completion: {problem}; use bash, zsh or fish")
-    if problems:
-        return UsageErrors(tuple(problems), f"Try: {program} completion --help")
-    return Show(completion.script(shell, program))
+    flags = read_flags(arguments, options, switches, problems, subcommand.misplaced)
+    return CommandLine(program, name, arguments, environ, flags, problems)
 
 
 def _parse_help(words: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
     """Return the plan for ``help``: the overview, a subcommand's help or a manual page."""
     command, *words = words or ("",)
     if command != "help" or not words:
-        return Show(overview(program))
+        summaries = {entry.synopsis: entry.summary for entry in ALL_SUBCOMMANDS.values()}
+        return Show(overview(program, summaries))
     pages = manual.pages()
     name = " ".join(words).lower()
     name = manual.FORMER_NAMES.get(name, name)
@@ -124,21 +110,22 @@ def _find_subcommand(arguments: Sequence[str]) -> str | None:
     words = _positionals(arguments)
     for count in (2, 1):
         subcommand = " ".join(words[:count])
-        if subcommand in {*SUBCOMMANDS, "dashboard", *OFFLINE_SUBCOMMANDS}:
+        if subcommand in ALL_SUBCOMMANDS:
             return subcommand
     return None
 
 
-def _positionals(arguments: Sequence[str]) -> tuple[str, ...]:
+def _positionals(arguments: Sequence[str]) -> list[str]:
     """Return the positional arguments, whichever subcommand the flags belong to."""
-    options = (
-        *NODE_OPTIONS, *DASHBOARD_OPTIONS, *SUBCOMMAND_OPTIONS, *RECOVER_OPTIONS,
-        *SECURE_OPTIONS,
-        *(option for subcommand in SUBCOMMANDS.values() for option in subcommand.options),
-    )  # fmt: skip
-    switches = [*GLOBAL_SWITCHES, "--json", *RECOVER_SWITCHES]
-    switches += [switch for subcommand in SUBCOMMANDS.values() for switch in subcommand.switches]
-    return read_flags(arguments, options, switches, []).positionals
+    positionals, rest = [], list(arguments)
+    while rest and (argument := rest.pop(0)) != "--":
+        if not argument.startswith("-") or argument == "-":
+            positionals.append(argument)
+        elif "=" in argument or not rest or rest[0].startswith("--"):
+            continue
+        elif takes_value(argument, arguments) is not False:  # as read_flags treats unknown flags
+            rest.pop(0)
+    return positionals + rest
 
 
 _SUBCOMMAND_FLAGS = {
@@ -153,8 +140,7 @@ _SUBCOMMAND_FLAGS = {
 def _suggestion(word: str) -> str:
     if re.search(r":[0-9]+$", word):
         return "; separate addresses with commas"
-    subcommands = [*SUBCOMMANDS, "dashboard", *OFFLINE_SUBCOMMANDS]
-    for names in (subcommands, COMMAND_ALIASES):
+    for names in (ALL_SUBCOMMANDS, aliases.COMMAND_ALIASES):
         if group := [name for name in names if name.startswith(f"{word} ")]:
             return f"; use {', '.join(group[:-1])} or {group[-1]}" if group[1:] else ""
-    return did_you_mean(word, [*subcommands, *COMMAND_ALIASES])
+    return did_you_mean(word, [*ALL_SUBCOMMANDS, *aliases.COMMAND_ALIASES])

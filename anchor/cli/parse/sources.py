@@ -19,12 +19,11 @@ from anchor.security.x509.der import trust_file_for
 from anchor.settings import HTTP_PORT_OFFSET, is_wildcard, join_address, split_address
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
     from collections.abc import Set as AbstractSet
 
     from anchor.cli.parse.actions import Variables
 
-GLOBAL_SWITCHES = ("--help", "-h", "--version")
 DEFAULT_PORT = 7001
 """Gives the HTTP port 8001, which is the default endpoint of the subcommands."""
 
@@ -50,6 +49,15 @@ class Sources:
     def warnings(self) -> list[str]:
         """Return warnings about effective values that are probably unintended."""
         return [f"{value.label}: {value.warning}" for value in self.given.values() if value.warning]
+
+    def point_notes(self, options: Iterable[Option]) -> tuple[str, ...]:
+        """Return a line for standard error about each time that was given without a zone."""
+        points = {each.name: self.get(each.name) for each in options if each.metavar == "POINT"}
+        return tuple(
+            f"{self.label(name)} is read as {point.note}"
+            for name, point in points.items()
+            if point is not None and point.note
+        )
 
     def is_unset(self, name: str) -> bool:
         """Return whether the option is unset or an empty list. An invalid value counts as set."""

@@ -1,5 +1,5 @@
-"""Runs a node as a systemd service: ``anchor.pyz install`` and ``uninstall``.
+"""The parts of the systemd service that ``anchor.pyz install`` and ``uninstall`` manage.
 
 Errors that can be detected in advance raise :class:`anchor.cli.preflight.StartError` before
-anything is changed. A repeated ``install`` changes only what differs.
+anything is changed.
 """

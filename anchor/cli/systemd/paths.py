@@ -1,4 +1,4 @@
-"""The service's installation paths. The configuration paths are in ``anchor.cli.parse.service``."""
+"""The service's installation paths. ``SETTINGS_FILE`` is in :mod:`anchor.cli.config.options`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ NAME = "anchor"
 
 PROGRAM = Path("/usr/local/bin/anchor.pyz")
 UNIT = Path("/etc/systemd/system/anchor.service")
+CERTIFICATE_DIRECTORY = Path("/etc/anchor/secure")
+DATA_DIRECTORY = Path("/var/lib/anchor/data")
 AWS_FILE = Path("/etc/anchor/aws.env")
 REPLACE_FILE = Path("/run/anchor-replace.env")
 STATE = Path("/var/lib/anchor")

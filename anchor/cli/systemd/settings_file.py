@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import re
 import tomllib
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeAlias
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.cli.parse.actions import Setting
+Setting: TypeAlias = str | int | bool | list[str]
+"""A value in the TOML configuration file."""
 
 HEADER = """\
 # This node's settings; `anchor.pyz help flags` lists them all. After a change, run:

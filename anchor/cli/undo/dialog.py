@@ -34,26 +34,27 @@ class Wording:
 
 
 def carry_out(
-    client: Client, options: RunSubcommand, plan: Plan, checker: Checker, wording: Wording
+    client: Client, request: RunSubcommand, plan: Plan, checker: Checker, wording: Wording
 ) -> int:
     """Preview a plan, and write it once it is confirmed. Returns the exit code."""
     if checker.has_conflicts():
         return _fail_with_conflicts(
-            checker, wording, "nothing was changed", lists_all=options.is_dry_run
+            checker, wording, "nothing was changed", lists_all=request.is_dry_run
         )
     print(wording.heading)
-    totals = report.print_preview(plan, is_complete=options.is_dry_run)
+    totals = report.print_preview(plan, is_complete=request.is_dry_run)
     sys.stdout.flush()
     if not totals.keys:
-        print(f"Nothing to {options.subcommand}.")
+        print(f"Nothing to {request.subcommand}.")
         return OK
-    if options.is_dry_run:
+    if request.is_dry_run:
         print_note("dry run: nothing was changed")
         return OK
-    if not options.is_confirmed and not sys.stdin.isatty():
+    is_confirmed = "--yes" in request.switches
+    if not is_confirmed and not sys.stdin.isatty():
         reason = "cannot ask for confirmation without a terminal; nothing was changed; pass --yes"
         return fail(wording.subject, reason, USAGE)
-    if not options.is_confirmed and not _ask(f"Change {counted(totals.keys, 'key')}?"):
+    if not is_confirmed and not _ask(f"Change {counted(totals.keys, 'key')}?"):
         return fail(wording.subject, "not confirmed; nothing was changed", ERROR)
     return _write(Writer(client, plan, checker, wording.message), totals, checker, wording)
 

@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import json
 import os
+import pkgutil
 import pty
 import socket
 import subprocess
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli import errors
-from anchor.cli.commands import dispatch
-from anchor.cli.commands.snapshot import subcommand as snapshot
+from anchor.cli import commands, errors
+from anchor.cli.commands import dispatch, snapshot
+from anchor.cli.commands.snapshot import RunSnapshot
 from anchor.cli.output import table
-from anchor.cli.parse.actions import RunSnapshot, RunSubcommand
+from anchor.cli.parse import subcommands
+from anchor.cli.parse.actions import RunSubcommand
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import (
     Act,
@@ -437,5 +440,16 @@ def test_table_escapes_control_characters() -> None:
 
 
 def test_every_subcommand_handler_can_be_loaded() -> None:
-    for subcommand in dispatch.HANDLERS:
-        assert callable(dispatch.load_handler(subcommand)), subcommand
+    for name, entry in subcommands.SUBCOMMANDS.items():
+        assert callable(subcommands.load(name).run), name
+        if entry.module == "diagnostics":
+            assert callable(import_module(f"anchor.cli.diagnostics.{name}").run), name
+
+
+def test_the_table_lists_every_declared_subcommand_with_its_module() -> None:
+    declared = {
+        name: module.name
+        for module in pkgutil.iter_modules(commands.__path__)
+        for name in getattr(import_module(f"{commands.__name__}.{module.name}"), "SUBCOMMANDS", ())
+    }
+    assert declared == {name: entry.module for name, entry in subcommands.ALL_SUBCOMMANDS.items()}

@@ -61,7 +61,10 @@ def read_until(process, text):
 def test_cron_takes_a_name_a_schedule_and_a_command():
     arguments = ["cron", "n", "*/5 * * * *", "--timezone", "CET", "--grace", "2h", "--", "x", "-v"]
     assert parse_command_line(arguments, {}, "anchor") == RunSubcommand(
-        "cron", ("n", "*/5 * * * *"), timezone="CET", grace_ms=7_200_000, command=("x", "-v")
+        "cron",
+        ("n", "*/5 * * * *"),
+        options={"timezone": "CET", "grace": 7_200_000},
+        command=("x", "-v"),
     )
     unquoted = parse_command_line(["cron", "n", "0", "a.txt", "b.txt", "--", "x"], {}, "anchor")
     assert "Quote the schedule" in unquoted.hint

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.commands.import_export import subcommand as import_export
+from anchor.cli.commands import import_export
 from anchor.cli.importers import ImportFormatError, text
 from anchor.cli.parse.actions import RunSubcommand
 from anchor.client import Client, CommitUnknown, Refused, Unreachable

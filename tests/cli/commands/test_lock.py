@@ -51,7 +51,7 @@ def test_lock_requires_a_name_and_a_command() -> None:
         ["lock", "nightly", "--wait", "1m", "--", "./backup.sh", "-v"], {}, "anchor"
     )
     assert plan == RunSubcommand(
-        "lock", ("nightly",), wait_ms=60_000, command=("./backup.sh", "-v")
+        "lock", ("nightly",), options={"wait": 60_000}, command=("./backup.sh", "-v")
     )
     for arguments in (
         ["lock", "n"],

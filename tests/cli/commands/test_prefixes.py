@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from anchor.cli.commands.import_export.export_target import PrefixDetector
+from anchor.cli.commands.import_export import PrefixDetector
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.client import Client

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from anchor.cli.commands.watch.runner import CHANGED, CommandRunner, PendingChanges
+from anchor.cli.commands.watch import CHANGED, CommandRunner, PendingChanges
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
 from anchor.cli.process.event_queue import EventQueue
@@ -45,7 +45,9 @@ def test_command_after_double_dash_keeps_its_own_flags() -> None:
     plan = parse_command_line(
         ["watch", "app/", "--prefix", "--", "ls", "--since", "x"], {}, "anchor"
     )
-    assert plan == RunSubcommand("watch", ("app/",), as_prefix=True, command=("ls", "--since", "x"))
+    assert plan == RunSubcommand(
+        "watch", ("app/",), switches=frozenset({"--prefix"}), command=("ls", "--since", "x")
+    )
     for arguments in (
         ["watch", "--", "ls"],
         ["watch", "k", "--"],

@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from anchor.cli.commands.snapshot import RunSnapshot
 from anchor.cli.config import address_checks
 from anchor.cli.parse import parse_command_line
-from anchor.cli.parse.actions import RunCluster, RunNode, RunSnapshot
+from anchor.cli.parse.actions import RunCluster, RunNode
 from anchor.settings import CredentialFiles, Settings
 from tests.cli.processes import COMMAND, environment
 from tests.ports import free_ports

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from anchor.cli.commands.snapshot import RunSnapshot
 from anchor.cli.parse import parse_command_line
-from anchor.cli.parse.actions import Plan, RunNode, RunSnapshot, RunSubcommand, UsageErrors
+from anchor.cli.parse.actions import Plan, RunNode, RunSubcommand, UsageErrors
 from tests.cli.processes import ROOT
 
 if TYPE_CHECKING:

@@ -4,10 +4,10 @@ import shlex
 
 import pytest
 
-from anchor.cli.config.aliases import COMMAND_ALIASES, COMMAND_HINTS
+from anchor.cli.commands.completion import all_commands
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunNode, UsageErrors
-from anchor.cli.syntax import commands
+from anchor.cli.parse.aliases import COMMAND_ALIASES, COMMAND_HINTS
 
 
 def plan(line):
@@ -93,9 +93,10 @@ def test_values_and_commands_are_not_rewritten():
     assert isinstance(plan("--id delete"), RunNode)
     assert plan("put member list").operands == ("member", "list")
     locked = plan("lock l --value -stale -- consul kv get -recurse")
-    assert (locked.value, locked.command) == ("-stale", ("consul", "kv", "get", "-recurse"))
+    assert locked.options == {"value": "-stale"}
+    assert locked.command == ("consul", "kv", "get", "-recurse")
 
 
 def test_no_alias_or_hint_hides_a_command():
-    assert not commands().keys() & {*COMMAND_ALIASES, *COMMAND_HINTS}
-    assert set(COMMAND_ALIASES.values()) <= commands().keys()
+    assert not all_commands().keys() & {*COMMAND_ALIASES, *COMMAND_HINTS}
+    assert set(COMMAND_ALIASES.values()) <= all_commands().keys()

@@ -6,9 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from anchor.cli.commands.recover import RunRecover
+from anchor.cli.commands.snapshot import RunSnapshot
 from anchor.cli.config.value_types import members
 from anchor.cli.parse import parse_command_line
-from anchor.cli.parse.actions import Plan, RunRecover, RunSnapshot, Show, UsageErrors
+from anchor.cli.parse.actions import Plan, Show, UsageErrors
 
 
 def plan(*arguments: str, **environ: str) -> Plan:

@@ -563,7 +563,7 @@ def test_two_word_subcommands_are_found_among_flags() -> None:
     parsed = plan("--endpoints a:1 member add n4 h:7004 --learner")
     assert isinstance(parsed, RunSubcommand)
     assert (parsed.subcommand, parsed.operands) == ("member add", ("n4", "h:7004"))
-    assert parsed.as_learner
+    assert parsed.switches == {"--learner"}
     assert parsed.timeout_ms == 35_000
     transfer = plan("leader transfer n2")
     assert isinstance(transfer, RunSubcommand)

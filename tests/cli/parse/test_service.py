@@ -6,10 +6,13 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from anchor.cli.commands.install import RunInstall
+from anchor.cli.commands.install import parse as plan_install
+from anchor.cli.commands.uninstall import RunUninstall
 from anchor.cli.parse import parse_command_line
-from anchor.cli.parse.actions import RunInstall, RunUninstall, Show, UsageErrors
-from anchor.cli.parse.service import DATA_DIRECTORY
-from anchor.cli.parse.service import parse as plan_service
+from anchor.cli.parse.actions import Show, UsageErrors
+from anchor.cli.parse.parser import read_local
+from anchor.cli.systemd.paths import DATA_DIRECTORY
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -17,7 +20,8 @@ if TYPE_CHECKING:
 
 def install(arguments: str, file: Path, **environ: str) -> RunInstall:
     """Parse ``install``; ``file`` is the configuration of an earlier installation."""
-    parsed = plan_service("install", ["install", *arguments.split()], environ, "anchor", file)
+    line = read_local("install", ["install", *arguments.split()], environ, "anchor")
+    parsed = plan_install(line, file)
     assert isinstance(parsed, RunInstall), parsed
     return parsed
 

@@ -9,7 +9,7 @@ import pytest
 from anchor.cli.systemd.settings_file import apply_changes, differences, parse_settings
 
 if TYPE_CHECKING:
-    from anchor.cli.parse.actions import Setting
+    from anchor.cli.systemd.settings_file import Setting
 
 FILE = """\
 # of the hall below

@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from anchor.cli.commands.undo import parse_revisions
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.cli.undo.excerpts import describe_values
@@ -41,7 +42,8 @@ def mistake(client, app):
 )
 def test_revisions_are_accepted_as_they_are_printed(text, revisions):
     for words in ([text], text.split()):
-        assert parse_command_line(["undo", *words], {}, "anchor").revisions == revisions
+        operands = parse_command_line(["undo", *words], {}, "anchor").operands
+        assert parse_revisions(operands) == revisions
 
 
 @pytest.mark.parametrize(

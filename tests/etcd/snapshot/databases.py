@@ -6,8 +6,7 @@ import hashlib
 import struct
 from contextlib import closing
 
-from anchor.cli.commands.snapshot import etcd_snapshot
-from anchor.cli.parse.actions import RunSnapshot
+from anchor.cli.archive import etcd_snapshot
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.snapshot.bbolt import fnv_1a
 from anchor.fsm import KEY_PREFIX, Expiry, StateMachine, decode_value
@@ -72,9 +71,8 @@ def _leaf(number, elements, is_bucket=0):
 def restored_state(file, directory, *, skip_hash_check=False, **options):
     """Restore a file, and return a state machine on a copy of the resulting records."""
     settings = Settings(node_id=MEMBER.node_id, port=7001, directory=directory, **options)
-    plan = RunSnapshot("restore", file, settings=settings, skip_hash_check=skip_hash_check)
     with file.open("rb") as stream:
-        etcd_snapshot.restore(stream, plan, settings, MEMBER)
+        etcd_snapshot.restore(stream, file, settings, MEMBER, needs_hash=not skip_hash_check)
     with closing(DataDirectory.open(directory, MEMBER.node_id)) as opened:
         return StateMachine(DictStore(dict(opened.state.iterate(b""))))
 

@@ -11,17 +11,18 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from anchor.cli.commands.install import RunInstall
+from anchor.cli.commands.recover import MEMBERS_OPTION
+from anchor.cli.commands.secure import SECURE_OPTIONS
 from anchor.cli.config.options import (
     DASHBOARD_OPTIONS,
     NODE_OPTIONS,
-    RECOVER_OPTIONS,
-    SECURE_OPTIONS,
     SUBCOMMAND_OPTIONS,
 )
-from anchor.cli.config.subcommands import SUBCOMMANDS
 from anchor.cli.config.value_types import printable
 from anchor.cli.parse import parse_command_line
-from anchor.cli.parse.actions import RunInstall, UsageErrors
+from anchor.cli.parse.actions import UsageErrors
+from anchor.cli.parse.subcommands import SUBCOMMANDS
 from anchor.cli.systemd import settings_file
 from anchor.settings import split_address
 from tests.fuzzing.target import Target, kind_of, require
@@ -29,14 +30,14 @@ from tests.fuzzing.target import Target, kind_of, require
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from anchor.cli.parse.actions import Setting
+    from anchor.cli.systemd.settings_file import Setting
     from anchor.settings import Settings
 
 OPTIONS = [
     *NODE_OPTIONS,
     *SUBCOMMAND_OPTIONS,
     *DASHBOARD_OPTIONS,
-    *RECOVER_OPTIONS,
+    MEMBERS_OPTION,
     *SECURE_OPTIONS,
 ]
 NODE = b"--id\nn1\n--port=9001\n--peers\na.example:9001,[::1]:9002"

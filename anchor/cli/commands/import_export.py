@@ -8,9 +8,12 @@ it; otherwise a delayed copy could overwrite later writes.
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import re
+import shlex
+import sys
 from binascii import a2b_base64
 from contextlib import suppress
 from functools import partial
@@ -18,23 +21,37 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from anchor.cli.archive.selection import open_source
-from anchor.cli.commands.import_export.export_target import PrefixDetector, check_target
+from anchor.cli.config.options import MESSAGE_OPTION, OWN, Option, switch
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
-from anchor.cli.importers import ImportFormatError, read_source
+from anchor.cli.history.options import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
+from anchor.cli.importers import ImportFormatError, ImportSource, read_source
 from anchor.cli.output import ERROR, OK
+from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.progress import Progress
-from anchor.cli.streams import STDIO, file_size, is_standard_output, open_output, open_seekable
-from anchor.client import ClientError, PreconditionFailed, Refused
+from anchor.cli.streams import (
+    STDIO,
+    file_size,
+    is_standard_output,
+    looks_like_prefix,
+    open_output,
+    open_seekable,
+)
+from anchor.client import Client, ClientError, PreconditionFailed, Refused
 from anchor.client.history.points import Point
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from anchor.cli.importers import ImportSource
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.client import Client
+
+PREFIX_OPTION = Option(
+    "prefix", "PREFIX", str, OWN, "export only the keys with this prefix (default: all keys)",
+)  # fmt: skip
+EMPTY_VALUES_SWITCH = switch(
+    "allow-empty-values", "accept an etcd export in which all values are empty"
+)
 
 BLOCK_BYTES = 1 << 20
 _IMPOSSIBLE_INDEX = 10**18
@@ -83,7 +100,7 @@ def _validated_source(client: Client, plan: RunSubcommand, file: BinaryIO) -> Im
     """Validate the whole file, and return its content from the start."""
     from anchor.cli.importers.validation import validate  # noqa: PLC0415 - imports the node's parser
 
-    start, allowed = file.tell(), plan.allow_empty_values
+    start, allowed = file.tell(), "--allow-empty-values" in plan.switches
     read = partial(read_source, file, BLOCK_BYTES, plan.operands[0], allow_empty_values=allowed)
     try:
         content = read()
@@ -127,7 +144,7 @@ def _send_blocks(
     try:
         for block in _with_progress(content.chunks, progress):
             in_flight = block.count(b"\n")
-            client.load(block, message=plan.message)
+            client.load(block, message=plan.options.get("message"))
             applied, in_flight = applied + in_flight, 0
     except (ClientError, ImportFormatError, KeyboardInterrupt) as failure:
         error: BaseException = failure
@@ -173,8 +190,9 @@ def export_lines(client: Client, plan: RunSubcommand) -> None:
     """Export to a file or to standard output. Raises ClientError or OSError."""
     name = plan.operands[0] if plan.operands else STDIO
     os.umask(0o077)  # an export is as sensitive as a data directory
-    check_target(name, plan.prefix)
-    detector = PrefixDetector(name, plan.prefix)
+    prefix = plan.options.get("prefix")
+    _check_target(name, prefix)
+    detector = PrefixDetector(name, prefix)
     with open_output(name) as output:
         count = _export(client, plan, output, detector)
     if not is_standard_output(name) and Path(name).is_file():
@@ -183,13 +201,98 @@ def export_lines(client: Client, plan: RunSubcommand) -> None:
 
 def _export(client: Client, plan: RunSubcommand, output: BinaryIO, detector: PrefixDetector) -> int:
     """Stream the export to ``output`` and return the number of lines."""
-    at = Point(revision=plan.revision) if plan.revision else plan.points.get("at")
+    revision = plan.options.get("revision")
+    at = Point(revision=revision) if revision else plan.options.get("at")
     count = 0
     with open_source(client, plan) as source, Progress("exporting") as progress:
-        for chunk in source.export(os.fsencode(plan.prefix or ""), at):
+        for chunk in source.export(os.fsencode(plan.options.get("prefix", "")), at):
             detector.inspect(chunk)
             output.write(chunk)
             count += chunk.count(b"\n")
             progress.add(len(chunk))
     output.flush()
     return count
+
+
+def _check_target(name: str, prefix: str | None) -> None:
+    """Raise OSError if the name is a directory, or is in a directory that cannot hold it."""
+    if is_standard_output(name):
+        return
+    path = Path(os.path.realpath(name))
+    if path.is_dir():
+        code, reason = errno.EISDIR, "this is a directory; name a file in it"
+    elif not path.parent.is_dir():
+        code, reason = errno.ENOENT, f"there is no directory {path.parent}"
+    elif not Path(name).exists() and not os.access(path.parent, os.W_OK):
+        code, reason = errno.EACCES, f"cannot create a file in {path.parent}"
+    else:
+        return
+    raise OSError(code, reason if prefix is not None else f"{reason}; {_prefix_hint(name)}", name)
+
+
+class PrefixDetector:
+    """Notices if an export of all keys goes to a new file that is named like some of the keys.
+
+    A script may have used such a name for years, so it gets only a warning. On a terminal the
+    export is canceled.
+    """
+
+    def __init__(self, name: str, prefix: str | None) -> None:
+        self._name = name
+        self._start = b'{"key":' + os.fsencode(json.dumps(name, ensure_ascii=False)[:-1])
+        self._pattern = re.compile(re.escape(self._start) + b'["/:]')
+        self._tail = b""
+        self._is_active = (
+            prefix is None and not is_standard_output(name) and not Path(name).exists()
+        )
+
+    def inspect(self, chunk: bytes) -> None:
+        """Inspect the next part of the export. Raises OSError to cancel it."""
+        if not self._is_active:
+            return
+        text = self._tail + chunk
+        self._tail = text[-len(self._start) :]
+        if match := self._pattern.search(text):
+            self._is_active = False
+            hint = _prefix_hint(self._name + match[0][-1:].decode().strip('"'))
+            reason = f"this names the output file, although keys start with it; {hint}"
+            if sys.stderr.isatty():
+                reason += "; to export all keys to this file, add --prefix ''"
+                raise OSError(errno.EINVAL, reason, self._name)
+            print_error(f"warning: exporting all keys to {self._name}: {reason}")
+
+
+def _prefix_hint(name: str) -> str:
+    """Return the ``export`` command that the user probably meant."""
+    prefix = shlex.quote(printable(name.rstrip("*"), 80))
+    return f"to export the keys with this prefix, use: export --prefix {prefix} [FILE]"
+
+
+def _check_export(line: CommandLine) -> Iterator[str]:
+    for name in filter(looks_like_prefix, line.operands[:1]):
+        prefix = line.flags.options.get("prefix")
+        has_prefix = prefix is not None and prefix.value is not None
+        advice = "name the output file" if has_prefix else _prefix_hint(name)
+        yield f"export: '{printable(name, 80)}' is not a file name; {advice}"
+    yield from history_errors(line)
+
+
+SUBCOMMANDS = {
+    "import": Subcommand(
+        transfer, (1, 1),
+        'FILE has one JSON object per line, {"key": ..., "value": ...} or {"delete": ...}; \'-\' '
+        "reads standard input. Also accepts Consul exports, etcd snapshots and exports, .env "
+        "files, and CSV files with the columns key and value (see 'help importing'). The whole "
+        "file is checked first, and nothing is written if it is invalid or incomplete. If the "
+        "cluster fails during the import, it reports how many lines were applied.",
+        options=(MESSAGE_OPTION,), switches=(EMPTY_VALUES_SWITCH,), what_to_check="those keys",
+    ),
+    "export": Subcommand(
+        transfer, (0, 1),
+        "Exports a consistent snapshot while the cluster keeps serving, in the format that import "
+        "reads. Without FILE, or with '-', writes to standard output. FILE appears only when it "
+        "is complete. Expiring keys are omitted.",
+        options=(PREFIX_OPTION, AT_OPTION, REVISION_OPTION, *ARCHIVE_OPTIONS),
+        check=_check_export, is_read=True,
+    ),
+}  # fmt: skip

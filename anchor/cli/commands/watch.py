@@ -1,4 +1,6 @@
-"""``watch -- COMMAND``: runs a command at the start and after changes.
+"""The ``watch`` subcommand: prints one line per change, or runs a command.
+
+With ``-- COMMAND``, the command runs at the start and after changes:
 
 - Runs never overlap. Changes during a run trigger one more run after it.
 - A failed run is reported, and the next change triggers another. Only a failure to start the first
@@ -13,36 +15,121 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import signal
 import sys
 import threading
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from anchor.cli.config.options import WATCH_CHANGED, WATCH_KEY, WATCH_REVISION
+from anchor.api.http.key_json import bytes_field, metadata_fields
+from anchor.cli.commands.keys import check_key
+from anchor.cli.config import value_types
+from anchor.cli.config.options import (
+    OWN,
+    PREFIX_SWITCH,
+    WATCH_CHANGED,
+    WATCH_KEY,
+    WATCH_REVISION,
+    Option,
+)
 from anchor.cli.config.value_types import printable
-from anchor.cli.errors import print_error
-from anchor.cli.output import ERROR
+from anchor.cli.errors import fail, print_error
+from anchor.cli.output import ERROR, OK, write
+from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.process.children import describe_exit, signal_group
 from anchor.cli.process.event_queue import EventQueue
 from anchor.cli.process.reaper import Reaper
-from anchor.client import ClientError, Compacted
+from anchor.client import Change, Client, ClientError, Compacted, Watch
 
 if TYPE_CHECKING:
     import subprocess
     from collections.abc import Callable
 
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.client import Watch
+
+SINCE_OPTION = Option(
+    "since", "N", value_types.revision, OWN,
+    "start after this revision (default: the current one)",
+)  # fmt: skip
 
 MAX_CHANGED_KEYS_BYTES = 64 << 10
 """The size limit of ANCHOR_WATCH_CHANGED; operating systems limit a variable's size."""
 
-
 CHANGED = "changed"
 
+_MAX_VALUE_CHARACTERS = 200
 
-def run_on_changes(open_watch: Callable[[], Watch], plan: RunSubcommand) -> int:
+
+def watch(client: Client, plan: RunSubcommand) -> int:
+    """Watch for changes until interrupted."""
+    if plan.command:
+        # The command runs at the start, which covers all earlier changes, so --since is unused.
+        return _run_on_changes(lambda: _open_watch(client, plan, None), plan)
+    is_terminal = sys.stdout.isatty()
+    format_change = _format_text if is_terminal else _format_json
+    on_quiet = None if is_terminal else _print_progress
+    try:
+        with _open_watch(client, plan, plan.options.get("since"), on_quiet) as changes:
+            for change in changes:
+                write(format_change(change).encode() + b"\n")
+    except Compacted as compacted:
+        oldest = compacted.oldest_revision
+        reason = f"changes up to revision {oldest} were compacted; read the current state and"
+        return fail(f"watch {plan.operands[0]}", f"{reason} resume with --since {oldest}", ERROR)
+    return OK
+
+
+def _open_watch(
+    client: Client,
+    plan: RunSubcommand,
+    since: int | None,
+    on_quiet: Callable[[int], None] | None = None,
+) -> Watch:
+    """Open the watch that the plan describes."""
+    name = plan.operands[0]
+
+    def report_disconnect(error: ClientError) -> None:
+        print_error(f"watch {printable(name, 80)}: {printable(str(error), 300)}; retrying")
+
+    key = os.fsencode(name)
+    if "--prefix" in plan.switches:
+        return client.watch(prefix=key, since=since, on_lost=report_disconnect, on_quiet=on_quiet)
+    return client.watch(key, since=since, on_lost=report_disconnect, on_quiet=on_quiet)
+
+
+def _print_progress(revision: int) -> None:
+    """Print a progress line: all changes up to ``revision`` were printed."""
+    write(b'{"revision":%d}\n' % revision)
+
+
+def _change_type(change: Change) -> str:
+    if change.entry is not None:
+        return "put"
+    return "expire" if change.expired else "delete"
+
+
+def _format_text(change: Change) -> str:
+    """Format a change for a terminal."""
+    key = printable(os.fsdecode(change.key))
+    if change.value is None:
+        return f"{change.revision}  {_change_type(change)}  {key}"
+    value = printable(os.fsdecode(change.value[: 4 * _MAX_VALUE_CHARACTERS]), _MAX_VALUE_CHARACTERS)
+    return f"{change.revision}  put     {key}  {value}"
+
+
+def _format_json(change: Change) -> str:
+    """Format a change as JSON, as ``GET /watch`` does."""
+    fields: dict[str, Any] = {"revision": change.revision, "type": _change_type(change)}
+    fields |= bytes_field("key", "key_encoding", change.key)
+    if (entry := change.entry) is not None:
+        fields |= bytes_field("value", "encoding", entry.value) | metadata_fields(entry)
+    if change.more:
+        fields["more"] = True
+    return json.dumps(fields, ensure_ascii=False, separators=(",", ":"))
+
+
+def _run_on_changes(open_watch: Callable[[], Watch], plan: RunSubcommand) -> int:
     """Run the plan's command on changes until a signal arrives. Raises ClientError."""
     # Fork the reaper first, so that it inherits no connection.
     with contextlib.closing(Reaper()) as reaper, contextlib.closing(EventQueue()) as events:
@@ -168,3 +255,18 @@ class CommandRunner:
     def _print_error(self, message: str) -> None:
         name = printable(self._plan.operands[0], 80)
         print_error(f"watch {name}: {printable(self._plan.command[0], 80)} {message}")
+
+
+SUBCOMMANDS = {
+    "watch": Subcommand(
+        watch, (1, 1),
+        "Prints one line per change: text on a terminal, otherwise JSON. While nothing changes, "
+        'JSON output has a progress line {"revision": N} every few seconds, which means that all '
+        "changes up to N were printed; --since N resumes from there. With COMMAND, watch prints "
+        "nothing and runs the command at the start and after changes. Runs never overlap: changes "
+        "during a run trigger one more run. ANCHOR_WATCH_CHANGED lists the changed keys, one per "
+        "line, and is empty if any key may have changed. ANCHOR_WATCH_REVISION is the revision of "
+        "those changes. watch reconnects after failures and runs until it is stopped.",
+        options=(SINCE_OPTION,), switches=(PREFIX_SWITCH,), check=check_key,
+    ),
+}  # fmt: skip

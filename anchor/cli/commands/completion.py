@@ -1,4 +1,4 @@
-"""Generates the completion scripts for bash, zsh and fish from :mod:`anchor.cli.syntax`.
+"""The ``completion`` subcommand: generates scripts for bash, zsh and fish from the declarations.
 
 The scripts work alike. They find the command among the words before the cursor, and then look up
 what may follow it. They never run anchor, so they respond at once and need no cluster.
@@ -11,14 +11,32 @@ from dataclasses import replace
 from shlex import quote
 from typing import TYPE_CHECKING
 
-from anchor.cli import syntax
-from anchor.cli.config.aliases import COMMAND_ALIASES
-from anchor.cli.syntax import Command
+from anchor.cli import manual
+from anchor.cli.config.options import (
+    DASHBOARD_OPTIONS,
+    HELP_SWITCH,
+    NODE_OPTIONS,
+    VERSION_SWITCH,
+    Option,
+)
+from anchor.cli.config.value_types import OneOf, printable
+from anchor.cli.parse.actions import Plan, Show
+from anchor.cli.parse.aliases import COMMAND_ALIASES
+from anchor.cli.parse.subcommands import (
+    ALL_SUBCOMMANDS,
+    LOCAL_SUBCOMMANDS,
+    CommandLine,
+    LocalSubcommand,
+    Syntax,
+    load_local,
+    syntax_of,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from anchor.cli.syntax import Flag
+SHELLS = ("bash", "zsh", "fish")
+_PATHS = {"FILE", "DIR", "PATH"}
 
 _BASH = r"""# Completion for anchor. Load it with: eval "$(anchor completion bash)"
 _anchor() {
@@ -133,7 +151,7 @@ def script(shell: str, program: str) -> str:
     separator = " " if shell == "fish" else "|"
     parts = {
         "PROGRAMS": " ".join(dict.fromkeys(programs)),
-        "VALUE_FLAGS": separator.join(sorted(syntax.value_flags())),
+        "VALUE_FLAGS": separator.join(sorted(_value_flags(commands))),
         "NAMES": separator.join(quote(name) for name in commands if name),
     }
     if shell == "fish":
@@ -147,18 +165,34 @@ def script(shell: str, program: str) -> str:
     return re.sub(r"@([A-Z_]+)@", lambda match: parts[match[1]], template)
 
 
-def _command_tree() -> dict[str, Command]:
+def all_commands() -> dict[str, Syntax]:
+    """Return the commands by name. The name "" stands for a node, which has no subcommand."""
+    commands = {"": Syntax((*NODE_OPTIONS, *DASHBOARD_OPTIONS), (VERSION_SWITCH,))}
+    commands |= {name: syntax_of(name) for name in ALL_SUBCOMMANDS}
+    commands["help"] = Syntax(summary="show the manual")
+    for name in LOCAL_SUBCOMMANDS:
+        if actions := load_local(name).actions:
+            commands[name] = Syntax(summary=commands[name].summary)  # flags follow the action
+            commands |= {f"{name} {action}": syntax for action, syntax in actions.items()}
+    return {
+        name: each if name == "help" else replace(each, switches=(*each.switches, HELP_SWITCH))
+        for name, each in commands.items()
+    }
+
+
+def _command_tree() -> dict[str, Syntax]:
     """Return the commands, their aliases, and the groups such as ``member``."""
-    commands = syntax.commands()
-    commands["help"] = replace(commands["help"], choices=syntax.help_topics())
+    commands = all_commands()
+    topics = dict.fromkeys((*manual.pages(), *(name.split()[0] for name in ALL_SUBCOMMANDS)))
+    commands["help"] = replace(commands["help"], choices=tuple(topics))
     commands |= {alias: commands[name] for alias, name in COMMAND_ALIASES.items()}
     for name in list(commands):
         while name := name.rpartition(" ")[0]:
-            commands.setdefault(name, Command(f"{name} subcommands", ()))
+            commands.setdefault(name, Syntax(summary=f"{name} subcommands"))
     return commands
 
 
-def _next_words(name: str, commands: Mapping[str, Command]) -> dict[str, str]:
+def _next_words(name: str, commands: Mapping[str, Syntax]) -> dict[str, str]:
     """Return the words that may follow a command, with summaries. No alias is a first word."""
     own = {*commands["help"].choices, "help"}
     words = dict.fromkeys(commands[name].choices, "")
@@ -169,34 +203,45 @@ def _next_words(name: str, commands: Mapping[str, Command]) -> dict[str, str]:
     return words
 
 
+def _value_flags(commands: Mapping[str, Syntax]) -> set[str]:
+    """Return the flags that take a value in every command that has them."""
+    options = [option for command in commands.values() for option in command.flags]
+    switches = {option.flag for option in options if option.is_switch}
+    return {word for option in options for word in (option.flag, option.short) if word} - switches
+
+
+def _choices(option: Option) -> str:
+    return " ".join(option.parse.choices) if isinstance(option.parse, OneOf) else ""
+
+
 def _short(summary: str) -> str:
     return re.split(r"; | \(|: |, such as", summary)[0]
 
 
-def _value_cases(shell: str, commands: Mapping[str, Command]) -> Iterable[str]:
+def _value_cases(shell: str, commands: Mapping[str, Syntax]) -> Iterable[str]:
     """Yield the cases that complete the value of a flag."""
     patterns: dict[str, dict[str, None]] = {}
-    everywhere = syntax.value_flags()
+    everywhere = _value_flags(commands)
     for name, command in commands.items():
-        for flag in command.flags:
-            if flag.takes_value:
-                is_common = flag.name in everywhere
-                for word in filter(None, (flag.name, flag.short)):
+        for option in command.flags:
+            if not option.is_switch:
+                is_common = option.flag in everywhere
+                for word in filter(None, (option.flag, option.short)):
                     pattern = f"*:{word}" if is_common else quote(f"{name}:{word}")
-                    patterns.setdefault(_value_action(shell, flag), {})[pattern] = None
+                    patterns.setdefault(_value_action(shell, option), {})[pattern] = None
     return (f"        {'|'.join(each)}) {action} ;;" for action, each in patterns.items())
 
 
-def _value_action(shell: str, flag: Flag) -> str:
-    if flag.takes_path:
+def _value_action(shell: str, option: Option) -> str:
+    if option.metavar in _PATHS:
         return "paths=1"
-    choices = " ".join(flag.choices)
+    choices = _choices(option)
     return f"words={quote(choices)}" if shell == "bash" else f"choices=({choices})"
 
 
-def _command_case(shell: str, name: str, commands: Mapping[str, Command]) -> str:
+def _command_case(shell: str, name: str, commands: Mapping[str, Syntax]) -> str:
     command, words = commands[name], _next_words(name, commands)
-    flags = {flag.name: flag.summary for flag in command.flags}
+    flags = {option.flag: option.help for option in command.flags}
     if shell == "bash":
         action = f"words={quote(' '.join(words))} flags={quote(' '.join(flags))}"
     else:
@@ -208,14 +253,36 @@ def _described(summaries: Mapping[str, str]) -> str:
     return " ".join(quote(f"{word}:{_short(text)}".rstrip(":")) for word, text in summaries.items())
 
 
-def _fish_rules(name: str, commands: Mapping[str, Command]) -> Iterable[str]:
+def _fish_rules(name: str, commands: Mapping[str, Syntax]) -> Iterable[str]:
     start = f"""    complete -c $program -n '__anchor_command_is "{name}"'"""
     if commands[name].takes_path:
         yield f"{start} -F"
     for word, summary in _next_words(name, commands).items():
         yield f"{start} -a {word} -d {quote(_short(summary))}"
-    for flag in commands[name].flags:
-        value = " -rF" if flag.takes_path else " -x" if flag.takes_value else ""
-        choices = f" -a {quote(' '.join(flag.choices))}" if flag.choices else ""
-        short = f" -s {flag.short[1:]}" if flag.short else ""
-        yield f"{start} -l {flag.name[2:]}{short}{value}{choices} -d {quote(_short(flag.summary))}"
+    for option in commands[name].flags:
+        value = " -rF" if option.metavar in _PATHS else "" if option.is_switch else " -x"
+        choices = f" -a {quote(_choices(option))}" if _choices(option) else ""
+        short = f" -s {option.short[1:]}" if option.short else ""
+        yield f"{start} -l {option.name}{short}{value}{choices} -d {quote(_short(option.help))}"
+
+
+def _parse(line: CommandLine) -> Plan:
+    shell = " ".join(line.operands)
+    if shell not in SHELLS:
+        problem = f"unknown shell {printable(shell, 60)}" if shell else "missing shell"
+        line.problems.append(f"completion: {problem}; use bash, zsh or fish")
+    return line.usage_errors() if line.problems else Show(script(shell, line.program))
+
+
+def _help(program: str) -> str:
+    return f"""\
+{program} completion bash|zsh|fish
+  print a script that completes subcommands, flags and their values
+
+Add the line for your shell to its start-up file:
+  ~/.bashrc                    eval "$({program} completion bash)"
+  ~/.zshrc, after compinit     eval "$({program} completion zsh)"
+  ~/.config/fish/config.fish   {program} completion fish | source"""
+
+
+SUBCOMMANDS = {"completion": LocalSubcommand(_parse, _help, Syntax(choices=SHELLS))}

@@ -1,20 +1,34 @@
-"""``uninstall``: removes the service and keeps its data."""
+"""The ``uninstall`` subcommand: removes the service and keeps its data."""
 
 from __future__ import annotations
 
 import os
 import shutil
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from anchor.cli.parse.service import CERTIFICATE_DIRECTORY, DATA_DIRECTORY, SETTINGS_FILE
+from anchor.cli.config.options import SETTINGS_FILE
+from anchor.cli.parse.actions import LocalPlan, Plan
+from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, inapplicable
 from anchor.cli.systemd import host, settings_file
-from anchor.cli.systemd.paths import AWS_FILE, CACHE, NAME, PROGRAM, STATE, UNIT, tree_without_links
+from anchor.cli.systemd.paths import (
+    AWS_FILE,
+    CACHE,
+    CERTIFICATE_DIRECTORY,
+    DATA_DIRECTORY,
+    NAME,
+    PROGRAM,
+    STATE,
+    UNIT,
+    tree_without_links,
+)
 from anchor.settings import S3_SCHEME
 
-if TYPE_CHECKING:
-    from anchor.cli.parse.actions import RunUninstall
+
+@dataclass(frozen=True, slots=True)
+class RunUninstall(LocalPlan):
+    """Remove the systemd service and keep its data."""
 
 
 def run(_plan: RunUninstall) -> int:
@@ -86,3 +100,17 @@ def _owner(path: Path) -> str | None:
         return "root"
     except KeyError:
         return None
+
+
+def _parse(line: CommandLine) -> Plan:
+    line.reject_operands()
+    return line.usage_errors() if line.problems else RunUninstall()
+
+
+def _help(program: str) -> str:
+    return f"""\
+sudo {program} uninstall
+  stop the service and remove what install created, except for the data"""
+
+
+SUBCOMMANDS = {"uninstall": LocalSubcommand(_parse, _help, misplaced=inapplicable("uninstall"))}

@@ -1,32 +1,25 @@
-"""The ``snapshot save``, ``info`` and ``restore`` subcommands.
+"""``snapshot save``, ``info`` and ``restore`` for one file.
 
 :mod:`anchor.storage.backup` defines the file format, verifies a backup and restores it.
-``etcd_snapshot.py`` handles etcd snapshots, and :mod:`anchor.cli.archive` whole locations.
+``etcd_snapshot.py`` handles etcd snapshots.
 """
 
 from __future__ import annotations
 
 import io
 import json
-import os
-import sys
 import uuid
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO
 
-from anchor.cli.archive.single_backup import open_backup
-from anchor.cli.commands.dispatch import connect
-from anchor.cli.commands.snapshot import etcd_snapshot
+from anchor.cli.archive import etcd_snapshot
 from anchor.cli.config.value_types import printable
-from anchor.cli.errors import endpoints_hint, fail, print_note
-from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, USAGE, describe_error, table
+from anchor.cli.errors import print_note
+from anchor.cli.output import table
 from anchor.cli.progress import Progress, format_size
 from anchor.cli.streams import file_size, is_standard_output, open_output
-from anchor.client import ClientError, NoLeader, Unreachable
 from anchor.client.connections import Request
 from anchor.client.download import open_download
 from anchor.etcd.snapshot.bbolt import HEAD_BYTES, is_bbolt
-from anchor.etcd.snapshot.errors import SnapshotError
-from anchor.storage import StorageError
 from anchor.storage.backup.file_format import MAGIC
 from anchor.storage.backup.reader import BackupReader
 from anchor.storage.backup.restore import InitialMember, restore
@@ -35,62 +28,16 @@ from anchor.system.plurals import counted
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
-    from typing import BinaryIO
 
-    from anchor.cli.parse.actions import RunSnapshot, RunSubcommand
+    from anchor.client import Client
     from anchor.client.sync_io import Download
     from anchor.settings import Settings
 
 
-def run(plan: RunSnapshot) -> int:
-    """Run the subcommand and return the exit code."""
-    if plan.source is not None and is_standard_output(str(plan.file)) and sys.stdout.isatty():
-        return fail("snapshot save", "a backup is binary; name a file or redirect it", USAGE)
-    return _run(plan)
-
-
-def _run(plan: RunSnapshot) -> int:
-    os.umask(0o077)  # a backup is as sensitive as a data directory
-    subject = f"snapshot {plan.action}"
-    try:
-        return _dispatch(plan)
-    except NoLeader as error:
-        hint = "--consistency stale works without a leader"
-        return fail(subject, f"no leader: {error}; {hint}", NO_LEADER)
-    except Unreachable as error:
-        hint = endpoints_hint(plan.source.endpoints, error) if plan.source is not None else ""
-        return fail(subject, f"unreachable: {error}{hint}", UNREACHABLE)
-    except ClientError as error:
-        return fail(subject, describe_error(error), ERROR)
-    except (SnapshotError, StorageError) as error:
-        prefix = f"{plan.file}: " if isinstance(error, SnapshotError) else ""
-        return fail(subject, f"{prefix}{error}", ERROR)
-    except OSError as error:
-        prefix = f"{error.filename}: " if error.filename else ""
-        return fail(subject, f"{prefix}{error.strerror or error}", ERROR)
-
-
-def _dispatch(plan: RunSnapshot) -> int:
-    if plan.source is not None:
-        _save(plan.file, plan.source)
-    elif plan.archive is not None:
-        from anchor.cli.archive import snapshot  # noqa: PLC0415 - only needed for an archive
-
-        return snapshot.run(plan, plan.archive)
-    else:
-        with open_backup(plan.file, plan.identity) as stream:
-            _read(stream, plan)
-    return OK
-
-
-def _save(file: Path | str, connection: RunSubcommand) -> None:
+def save(client: Client, file: Path | str, consistency: str) -> None:
     """Download a backup. The file appears only if the backup is complete and valid."""
-    request = Request("GET", "/snapshot", headers={"X-Consistency": connection.consistency})
-    with (
-        connect(connection) as client,
-        open_output(str(file)) as output,
-        open_download(client, request) as download,
-    ):
+    request = Request("GET", "/snapshot", headers={"X-Consistency": consistency})
+    with open_output(str(file)) as output, open_download(client, request) as download:
         backup = _receive(download, output)
     header = backup.header
     # Keep the summary out of a backup that is written to standard output.
@@ -117,28 +64,36 @@ def _receive(download: Download, output: BinaryIO) -> BackupReader:
     return backup
 
 
-def _read(stream: BinaryIO, plan: RunSnapshot) -> None:
-    """Describe or restore a backup or an etcd snapshot."""
+def describe_or_restore(
+    stream: BinaryIO,
+    file: Path | str,
+    settings: Settings | None,
+    *,
+    as_json: bool,
+    needs_hash: bool,
+) -> None:
+    """Restore a backup or an etcd snapshot for a node's ``settings``, or else describe it."""
     head = stream.read(HEAD_BYTES)
     is_etcd = not head.startswith(MAGIC) and is_bbolt(head)
     start = io.BytesIO(head)
-    embedded = etcd_snapshot.open_embedded_backup(stream, plan) if is_etcd else None
+    embedded = (
+        etcd_snapshot.open_embedded_backup(stream, needs_hash=needs_hash) if is_etcd else None
+    )
     is_etcd = is_etcd and embedded is None
     read = embedded or (lambda size: start.read(size) or stream.read(size))
-    settings = plan.settings
     if settings is None:
         if is_etcd:
-            etcd_snapshot.describe(stream, plan)
+            etcd_snapshot.describe(stream, as_json=as_json, needs_hash=needs_hash)
         else:
-            _describe(read, file_size(stream), plan.file, as_json=plan.as_json)
+            _describe(read, file_size(stream), file, as_json=as_json)
         return
     member = InitialMember(
         settings.node_id, settings.address, settings.http_address, uuid.uuid4().hex
     )
     if is_etcd:
-        etcd_snapshot.restore(stream, plan, settings, member)
+        etcd_snapshot.restore(stream, file, settings, member, needs_hash=needs_hash)
     else:
-        _restore(read, file_size(stream), plan.file, settings, member)
+        _restore(read, file_size(stream), file, settings, member)
 
 
 def _describe(

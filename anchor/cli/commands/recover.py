@@ -10,34 +10,73 @@ import os
 import sys
 import textwrap
 import uuid
+from dataclasses import dataclass
+from types import MappingProxyType
 from typing import TYPE_CHECKING
 
-from anchor.cli.commands.recover.witness_report import WitnessReport
+from anchor.cli.commands.snapshot import RESTORE_OPTIONS, SKIP_HASH_SWITCH
+from anchor.cli.config import value_types
+from anchor.cli.config.loader import read_environment, unknown_variables
+from anchor.cli.config.options import JSON_SWITCH, NODE_OPTIONS, OWN, YES_SWITCH, Option, switch
 from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail
-from anchor.cli.help import WIDTH
+from anchor.cli.help import EXIT_CODES, WIDTH, format_columns, format_options
 from anchor.cli.output import ERROR, OK, USAGE, table
-from anchor.node.backups.location_memory import read_remembered
-from anchor.storage import StorageError
-from anchor.storage.backup.recovery import examine, recover, validate_members
+from anchor.cli.parse.actions import LocalPlan, Plan
+from anchor.cli.parse.node import COMMON_SETTINGS
+from anchor.cli.parse.sources import Sources
+from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
+from anchor.security.witness_location import WitnessCredentials
+from anchor.settings import Settings
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
+    from pathlib import Path
 
-    from anchor.cli.parse.actions import RunRecover
+    from anchor.cli.commands.recover_witness import WitnessReport
     from anchor.storage.backup.recovery import Survivor
+
+# A flag only: an environment variable must not trigger a recovery.
+MEMBERS_OPTION = Option(
+    "members", "ID=HOST:PORT,...", value_types.members, OWN,
+    "the new set of voters, including this node; usually only this node", "list",
+)  # fmt: skip
+_SHOW_SWITCH = switch("show", "show the node's state without changing anything")
+_NO_FENCE_SWITCH = switch("no-fence", "leave the witness to the old cluster")
+
+# These find the data, and the credentials for its witness.
+_NODE_OPTIONS = tuple(
+    option for option in NODE_OPTIONS if option.name == "dir" or option.name.startswith("witness")
+)
+
+
+@dataclass(frozen=True, slots=True)
+class RunRecover(LocalPlan):
+    """Force a new membership on a stopped node's data directory, or only ``show`` its state."""
+
+    directory: Path
+    members: Mapping[str, str]
+    witness_credentials: WitnessCredentials
+    show: bool = False
+    as_json: bool = False
+    confirmed: bool = False
+    may_fence: bool = True
 
 
 def run(plan: RunRecover) -> int:
     """Run the subcommand and return the exit code."""
+    from anchor.cli.commands.recover_witness import WitnessReport  # noqa: PLC0415 - loads RocksDB
+    from anchor.storage import StorageError  # noqa: PLC0415 - the same
+    from anchor.storage.backup import recovery  # noqa: PLC0415 - the same
+
     os.umask(0o077)
     try:
-        state = examine(plan.directory)
+        state = recovery.examine(plan.directory)
         witness = WitnessReport.read(state, plan.witness_credentials)
         if plan.show:
             print((_as_json if plan.as_json else _describe)(state, witness), flush=True)
             return OK
-        if errors := validate_members(state, plan.members):
+        if errors := recovery.validate_members(state, plan.members):
             return _fail(USAGE, (f"--members: {message}" for message in errors))
         if not plan.confirmed and not sys.stdin.isatty():
             return _fail(USAGE, ["cannot ask for confirmation without a terminal; pass --yes"])
@@ -46,7 +85,7 @@ def run(plan: RunRecover) -> int:
             return _fail(ERROR, ["not confirmed; nothing was changed"])
         if witness is not None and plan.may_fence:
             witness.fence()  # first, because the recovered directory no longer knows the witness
-        recovered = recover(state, plan.members, uuid.uuid4().hex)
+        recovered = recovery.recover(state, plan.members, uuid.uuid4().hex)
     except StorageError as error:
         return _fail(ERROR, [str(error)])
     print("\n" + _next_steps(recovered), flush=True)
@@ -119,6 +158,8 @@ def _describe(state: Survivor, witness: WitnessReport | None) -> str:
 
 def _restore_advice(state: Survivor) -> str:
     """Offer the archive, which may have the writes that only the lost nodes had."""
+    from anchor.node.backups.location_memory import read_remembered  # noqa: PLC0415 - as in run
+
     remembered = read_remembered(state.path)
     if not any("@" in name for name in remembered.holdings.names):
         return ""
@@ -181,3 +222,88 @@ def _fail(code: int, lines: Iterable[str]) -> int:
     for line in lines:
         fail("recover", line, code)
     return code
+
+
+def _parse(line: CommandLine) -> Plan:
+    flags, problems = line.flags, line.problems
+    from_environment = read_environment(line.environ, _NODE_OPTIONS, problems, flags.options)
+    sources = Sources({**from_environment, **flags.options})
+    show, yes = "--show" in flags.switches, "--yes" in flags.switches
+    problems += [
+        f"{printable(argument, 60)}: unexpected argument; separate members with commas"
+        for argument in line.operands
+    ]
+    if "dir" not in sources.given:
+        problems.append("--dir: is required; specify the data directory of a stopped node")
+    if show and ("members" in sources.given or yes):
+        problems.append("--show: cannot be combined with --members or --yes")
+    if "--json" in flags.switches and not show:
+        problems.append("--json: requires --show")
+    if not show and "members" not in sources.given and not flags.unknown:
+        problems.append(
+            "--members: is required; usually only this node, such as --members node1=localhost:7001"
+        )
+    if problems:
+        return line.usage_errors()
+    return RunRecover(
+        sources.get("dir"),
+        MappingProxyType(sources.get("members", {})),
+        _witness_credentials(sources),
+        show,
+        "--json" in flags.switches,
+        yes,
+        "--no-fence" not in flags.switches,
+        warnings=tuple(unknown_variables(line.environ)),
+    )
+
+
+def _witness_credentials(sources: Sources) -> WitnessCredentials:
+    given = {
+        COMMON_SETTINGS[name]: sources.get(name) for name in sources.given if "witness" in name
+    }
+    return WitnessCredentials.from_settings(Settings("", 0, sources.get("dir"), **given))
+
+
+def _help(program: str) -> str:
+    directory = format_columns([("--dir PATH", "data directory of the stopped node")])
+    as_json = switch("json", "with --show: print JSON")
+    options = format_options((MEMBERS_OPTION, _SHOW_SWITCH, as_json, YES_SWITCH, _NO_FENCE_SWITCH))
+    return f"""\
+{program} recover --dir PATH --show [--json]
+  show the state of a stopped node
+{program} recover --dir PATH --members ID=HOST:PORT,... [--yes]
+  force a new membership on that node
+
+Use recover only if a majority of the voters have lost their data. Writes that
+they acknowledged without this node are lost. Run --show on every surviving node
+and choose the one whose last log entry has the highest term, then the highest
+index. recover shows what may be lost and asks for confirmation.
+
+If --members lists only this node, it starts a new cluster with a new cluster
+ID, which rejects members of the old one. Wipe the other nodes' data directories
+and join them again. If it lists several nodes, the others keep their data and
+follow this one; never start the omitted members again. Recover only one node.
+
+If the cluster has a witness, recover fences it, so that an omitted member
+cannot lead again. Pass the node's --witness flags and AWS_* variables.
+
+Step-by-step instructions: {program} help backups
+
+Options
+{directory}
+{options}
+
+{EXIT_CODES}"""
+
+
+SUBCOMMANDS = {
+    "recover": LocalSubcommand(
+        _parse,
+        _help,
+        Syntax(
+            (*_NODE_OPTIONS, MEMBERS_OPTION),
+            (JSON_SWITCH, _SHOW_SWITCH, YES_SWITCH, _NO_FENCE_SWITCH),
+        ),
+        inapplicable("recover", *RESTORE_OPTIONS, SKIP_HASH_SWITCH),
+    )
+}

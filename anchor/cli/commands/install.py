@@ -1,4 +1,9 @@
-"""``install``: writes the program, its settings and its unit file, and starts the service."""
+"""The ``install`` subcommand: writes the program, its settings and its unit, and starts it.
+
+It accepts node options and stores them in the service's configuration file. Options that are
+omitted keep their values from that file, or from the file named by ``--config``. A repeated
+``install`` changes only what differs.
+"""
 
 from __future__ import annotations
 
@@ -9,17 +14,26 @@ import sys
 import time
 import zipfile
 from contextlib import suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli import preflight
+from anchor.cli.config import value_types
+from anchor.cli.config.loader import OptionValue, read_environment, read_flags, unknown_variables
+from anchor.cli.config.options import NODE_OPTIONS, SETTINGS_FILE, Option
 from anchor.cli.errors import print_error
-from anchor.cli.parse.service import CERTIFICATE_DIRECTORY, DATA_DIRECTORY, SETTINGS_FILE
+from anchor.cli.parse.actions import LocalPlan, Plan
+from anchor.cli.parse.node import plan_node
+from anchor.cli.parse.sources import Sources, merge_sources
+from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
 from anchor.cli.preflight import StartError
 from anchor.cli.systemd import aws_file, host, settings_file
 from anchor.cli.systemd.paths import (
     AWS_FILE,
     CACHE,
+    CERTIFICATE_DIRECTORY,
+    DATA_DIRECTORY,
     NAME,
     PROGRAM,
     REPLACE_FILE,
@@ -31,16 +45,35 @@ from anchor.cli.systemd.paths import (
 from anchor.cli.systemd.unit import quoted_program, unit
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES
 from anchor.security.witness_location import WitnessCredentials
-from anchor.settings import LOCK_FILE, S3_SCHEME
+from anchor.settings import LOCK_FILE, S3_SCHEME, Settings
 from anchor.system.fsync import atomic_write
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterator
+    from collections.abc import Generator, Iterator, Mapping, Sequence
 
-    from anchor.cli.parse.actions import RunInstall
-    from anchor.settings import Settings
+    from anchor.cli.systemd.settings_file import Setting
+
+_UNSUPPORTED_FLAGS = {
+    "--cluster": "is for local testing; a service runs one node",
+    "--tui": "a service has no terminal; use the dashboard subcommand",
+}
+_OPTIONS = tuple(option for option in NODE_OPTIONS if option.flag not in _UNSUPPORTED_FLAGS)
 
 _REPLACE_VARIABLE = "ANCHOR_REPLACE"
+
+
+@dataclass(frozen=True, slots=True)
+class RunInstall(LocalPlan):
+    """Install a node as a systemd service.
+
+    The service's configuration is ``file``, if any, with ``changes`` applied. ``secure`` is the
+    directory to copy certificates from.
+    """
+
+    settings: Settings
+    file: Path | None
+    changes: Mapping[str, Setting]
+    secure: Path | None
 
 
 def run(plan: RunInstall) -> int:
@@ -321,3 +354,84 @@ def _next_steps(settings: Settings, *, is_new: bool) -> list[str]:
     if is_new and settings.bootstrap_expect:
         lines.append("Install the other nodes too: the cluster bootstraps once all are running")
     return lines
+
+
+def parse(line: CommandLine, file: Path = SETTINGS_FILE) -> Plan:
+    """Return the plan. ``file`` is the configuration of an already installed service, if any."""
+    flags, environ = line.flags, line.environ
+    line.reject_operands()
+    if not (flags.options.keys() & {"config"} or environ.get("ANCHOR_CONFIG")) and file.exists():
+        flags.options["config"] = OptionValue(file, f"--config {file}")
+    sources = merge_sources(flags, environ, _OPTIONS, line.problems, flags.options.keys())
+    sources.given.setdefault("dir", OptionValue(DATA_DIRECTORY, f"--dir {DATA_DIRECTORY}"))
+    node = plan_node(sources, (*unknown_variables(environ), *sources.warnings()))
+    if line.problems:
+        return line.usage_errors(node.warnings)
+    changes = _explicit_settings(line.arguments, environ, sources) | _absolute_paths(sources)
+    if "log-format" not in sources.given:
+        changes["log-format"] = "text"  # people read it with journalctl
+    changes.pop("replace", None)  # applies to one start only
+    if node.settings.witness:
+        changes["witness"] = node.settings.witness  # with an absolute path
+    secure = sources.get("secure")
+    if secure is not None:
+        changes["secure"] = str(CERTIFICATE_DIRECTORY)
+    return RunInstall(node.settings, sources.get("config"), changes, secure, warnings=node.warnings)
+
+
+def _explicit_settings(
+    arguments: Sequence[str], environ: Mapping[str, str], sources: Sources
+) -> dict[str, Setting]:
+    """Return the flags and variables as TOML values, keeping the user's spelling (``1.5s``)."""
+    unparsed = [
+        replace(option, parse=str, warning_for=value_types.no_warning) for option in _OPTIONS
+    ]
+    explicit = read_environment(environ, unparsed, [])
+    explicit |= read_flags(arguments, unparsed, (), []).options
+    return {
+        option.name: _toml_value(option, str(explicit[option.name].value), sources.get(option.name))
+        for option in _OPTIONS
+        if option.name in explicit and option.name != "config"
+    }
+
+
+def _toml_value(option: Option, text: str, value: object) -> Setting:
+    if option.is_switch:
+        return bool(value)
+    if option.accepts == "list":
+        return [part.strip() for part in text.split(",") if part.strip()]
+    return int(text) if option.accepts == "number" and text.isdecimal() else text
+
+
+def _absolute_paths(sources: Sources) -> dict[str, Setting]:
+    """Return the path options as absolute paths; the service has another working directory."""
+    return {
+        name: str(given.value.absolute())
+        for name, given in sources.given.items()
+        if isinstance(given.value, Path) and name not in {"config", "secure"}
+    }
+
+
+def _help(program: str) -> str:
+    return f"""\
+sudo {program} install --id NAME [node options]
+  install a node as a systemd service, and start it now and at boot
+
+Pass the options that you would start the node with. install does the following:
+- copies this file to /usr/local/bin
+- writes the options to /etc/anchor/anchor.toml
+- copies the certificates in --secure to /etc/anchor/secure
+- creates a system user and a systemd unit, both named anchor
+Data is stored in /var/lib/anchor/data unless you pass --dir.
+
+Run install again to change options, to upgrade to another version of this file,
+or to replace the certificates. Options that you omit keep their values.
+
+Details: {program} help systemd"""
+
+
+SUBCOMMANDS = {
+    "install": LocalSubcommand(
+        parse, _help, Syntax(_OPTIONS), inapplicable("install") | _UNSUPPORTED_FLAGS
+    )
+}

@@ -22,9 +22,9 @@ from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from pathlib import Path
     from typing import BinaryIO
 
-    from anchor.cli.parse.actions import RunSnapshot
     from anchor.etcd.snapshot.summary import Summary
     from anchor.settings import Settings
     from anchor.storage.backup.restore import InitialMember
@@ -33,12 +33,12 @@ if TYPE_CHECKING:
 _FIRST_PROTOCOL = 5  # for bcrypt passwords, remaining TTLs and large leases
 
 
-def open_embedded_backup(stream: BinaryIO, plan: RunSnapshot) -> Callable[[int], bytes] | None:
+def open_embedded_backup(stream: BinaryIO, *, needs_hash: bool) -> Callable[[int], bytes] | None:
     """Verify a snapshot that anchor wrote, and return a ``read`` function for its backup.
 
     Return None for a snapshot that etcd wrote.
     """
-    reader = _open(stream, plan)
+    reader = _open(stream, needs_hash=needs_hash)
     read = embedded.open_backup(Database(stream))
     if read is not None:
         with Progress("checking", reader.size_bytes) as progress:
@@ -47,9 +47,9 @@ def open_embedded_backup(stream: BinaryIO, plan: RunSnapshot) -> Callable[[int],
     return read
 
 
-def describe(stream: BinaryIO, plan: RunSnapshot) -> None:
+def describe(stream: BinaryIO, *, as_json: bool, needs_hash: bool) -> None:
     """Verify a snapshot, and print what it holds and what a restore would omit."""
-    reader = _open(stream, plan)
+    reader = _open(stream, needs_hash=needs_hash)
     summary = _verify(reader)
     with Progress("counting", reader.size_bytes * counting_passes(summary)) as progress:
         reader.on_read = progress.add
@@ -65,7 +65,7 @@ def describe(stream: BinaryIO, plan: RunSnapshot) -> None:
         "hash_verified": reader.has_hash,
         "bytes": reader.size_bytes,
     }
-    if plan.as_json:
+    if as_json:
         print(json.dumps({"format": "etcd", **fields, "omitted": omitted}, indent=2), flush=True)
         return
     rows = [(name.upper().replace("_", " "), json.dumps(value)) for name, value in fields.items()]
@@ -73,7 +73,14 @@ def describe(stream: BinaryIO, plan: RunSnapshot) -> None:
     print(table(("FORMAT", "etcd"), rows) + lines, end="", flush=True)
 
 
-def restore(stream: BinaryIO, plan: RunSnapshot, settings: Settings, member: InitialMember) -> None:
+def restore(
+    stream: BinaryIO,
+    file: Path | str,
+    settings: Settings,
+    member: InitialMember,
+    *,
+    needs_hash: bool,
+) -> None:
     """Verify a snapshot, create the data directory from it, and print a report."""
     if settings.stay_at_protocol < _FIRST_PROTOCOL:
         raise SnapshotError(
@@ -81,7 +88,7 @@ def restore(stream: BinaryIO, plan: RunSnapshot, settings: Settings, member: Ini
             f"{settings.stay_at_protocol}"
         )
     check_empty(settings.directory)  # before the slow verification
-    reader = _open(stream, plan)
+    reader = _open(stream, needs_hash=needs_hash)
     summary = _verify(reader)
     accounts = map_accounts(reader.users(), reader.roles())
     header = _header(member, min(settings.stay_at_protocol, NEWEST_PROTOCOL))
@@ -95,7 +102,7 @@ def restore(stream: BinaryIO, plan: RunSnapshot, settings: Settings, member: Ini
 
     with Progress("restoring", reader.size_bytes) as progress:
         reader.on_read = progress.add
-        restore_state(plan.file, header, write, settings.directory, member)
+        restore_state(file, header, write, settings.directory, member)
     report = (
         f"{printable(str(settings.directory))}: {member.node_id} is the only member of the new "
         f"cluster {member.cluster_id}, with all data as of etcd's revision {summary.revision}. "
@@ -113,11 +120,11 @@ def restore(stream: BinaryIO, plan: RunSnapshot, settings: Settings, member: Ini
     print("\n".join(lines), flush=True)
 
 
-def _open(stream: BinaryIO, plan: RunSnapshot) -> SnapshotReader:
+def _open(stream: BinaryIO, *, needs_hash: bool) -> SnapshotReader:
     if not stream.seekable():
         raise SnapshotError("cannot read an etcd snapshot from a pipe; save it to a file first")
     reader = SnapshotReader(stream)
-    if not reader.has_hash and not plan.skip_hash_check:
+    if needs_hash and not reader.has_hash:
         raise SnapshotError(
             "the file has no hash, so it is truncated or is a member's db file; use a file from "
             "etcdctl snapshot save, or --skip-hash-check for the db of a cleanly stopped member"

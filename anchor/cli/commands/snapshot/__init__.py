@@ -1,4 +1,0 @@
-"""The ``snapshot`` subcommands.
-
-``subcommand.py`` runs them, and passes snapshots of etcd to ``etcd_snapshot.py``.
-"""

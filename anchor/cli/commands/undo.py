@@ -1,0 +1,213 @@
+"""The ``undo`` and ``revert`` subcommands. :mod:`anchor.cli.undo` explains how they work."""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import TYPE_CHECKING
+
+from anchor.cli.config import value_types
+from anchor.cli.config.options import (
+    DRY_RUN_SWITCH,
+    MESSAGE_OPTION,
+    OWN,
+    YES_SWITCH,
+    Option,
+    switch,
+)
+from anchor.cli.config.value_types import printable
+from anchor.cli.errors import fail
+from anchor.cli.history.options import ARCHIVE_OPTIONS, archive_in, history_errors, point_option
+from anchor.cli.history.printer import show_key
+from anchor.cli.history.source import prefix_of
+from anchor.cli.output import ERROR
+from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.cli.progress import Progress
+from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
+from anchor.cli.undo.dialog import Wording, carry_out
+from anchor.cli.undo.plan import Plan, PlanFileError
+from anchor.cli.undo.report import show_origin, show_revisions
+from anchor.cli.undo.target import Target, differences
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from anchor.cli.parse.actions import RunSubcommand
+    from anchor.client import Client
+    from anchor.client.history.changes import Difference
+
+UNDO_OPTIONS = (
+    Option("prefix", "PREFIX", str, OWN, "undo only the changes to keys with this prefix"),
+    MESSAGE_OPTION,
+)
+REVERT_OPTIONS = (
+    point_option("to", "the state to return to (required)"),
+    MESSAGE_OPTION,
+    *ARCHIVE_OPTIONS,
+)
+ALL_SWITCH = switch("all", "all keys, instead of those with PREFIX")
+
+_MAX_PREFIX_LENGTH = 200  # keeps a default message within its limit
+_MAX_WORDS = 10  # the operands of undo may be the words that del printed
+
+# Also matches what ``del --prefix`` prints: "3 keys are deleted from revision 7 to revision 9".
+_REVISIONS = re.compile(
+    r"(?:[0-9]+ keys? (?:is|are) deleted )?(?:at |from )?(?:revisions? )?([0-9]+)"
+    r"(?:(?: ?(?:-|\.\.) ?| to (?:revision )?)([0-9]+))?\.?"
+)
+
+
+def undo(client: Client, request: RunSubcommand) -> int:
+    """Write the inverse of a revision or a range, unless one of its keys was changed since."""
+    first, last = parse_revisions(request.operands)
+    before = max(first - 1, 1)  # revision 1 is the empty store
+    prefix = os.fsencode(request.options.get("prefix", ""))
+    subject = " ".join(("undo", *request.operands))
+    client.revision_at(last)  # so that an error names this revision, not the one before it
+    changed = client.diff(prefix, from_=before, to=last, readable=True)
+    title = f"Undo {show_revisions(first, last)}"
+    title += f" in {_show_prefix(prefix)}" if prefix else ""
+    heading = title
+    if first == last:
+        change = next(client.log(prefix, since=before, until=last, readable=True), None)
+        heading += "" if change is None else show_origin(change)
+    if changed.restricted:
+        heading += "\nOnly the keys that you may read are included; others may have changed too."
+    wording = Wording(
+        subject,
+        heading,
+        request.options.get("message") or title,
+        conflict="later changes would be overwritten",
+        conflict_advice=f"to overwrite them, use 'revert PREFIX --to {before}'",
+        resume_advice="run the same command again to finish",
+    )
+    with Plan() as plan:
+        if problem := _fill(plan, changed):
+            return fail(subject, problem, ERROR)
+        if changed.restricted and not (plan or plan.skipped):
+            return fail(subject, "found no change to a key that you may read", ERROR)
+        checker = UndoChecker(client, plan, last, wording.message)
+        with Progress("checking") as progress:
+            checker.advance(on_progress=progress.add)
+        return carry_out(client, request, plan, checker, wording)
+
+
+def revert(client: Client, request: RunSubcommand) -> int:
+    """Return a prefix to an earlier state."""
+    if (archive := archive_in(request.options)) is None:
+        return revert_to(client, request, None)
+    from anchor.cli.archive.source import open_archive_source  # noqa: PLC0415 - loads RocksDB
+
+    own_cluster = str(client.administer("GET", "/members").get("cluster_id", ""))
+    with open_archive_source(archive, request.subcommand, own_cluster) as source:
+        revision, entries = source.items(prefix_of(request), request.options["to"])
+        return revert_to(client, request, Target(revision, entries))
+
+
+def revert_to(client: Client, request: RunSubcommand, target: Target | None) -> int:
+    """Return a prefix to ``target``, or else to the point ``--to`` in the cluster's history."""
+    prefix, subject = prefix_of(request), " ".join(("revert", *request.operands))
+    changed: Iterable[Difference]
+    if target is None:
+        revision = client.revision_at(request.options["to"])
+        changed = history = client.diff(prefix, from_=revision)
+        current = history.to_revision
+    else:
+        revision, items = target.revision, client.items(prefix)
+        changed, current = differences(target.entries, items), items.revision
+    title = f"Revert {_show_prefix(prefix) or 'all keys'} to revision {revision}"
+    title += "" if target is None else " of an archive"
+    wording = Wording(
+        subject,
+        title,
+        request.options.get("message") or title,
+        conflict="keys were changed after the preview",
+        conflict_advice=f"run it again with --to {revision} for a new preview",
+        resume_advice=f"run it again with --to {revision} to finish",
+    )
+    with Plan() as plan:
+        if problem := _fill(plan, changed):
+            return fail(subject, problem, ERROR)
+        checker = RevertChecker(client, plan, current, prefix)
+        return carry_out(client, request, plan, checker, wording)
+
+
+def _show_prefix(prefix: bytes) -> str:
+    return printable(show_key(prefix), _MAX_PREFIX_LENGTH)
+
+
+def _fill(plan: Plan, changed: Iterable[Difference]) -> str | None:
+    """Fill the plan, and return the reason if its file cannot be written."""
+    try:
+        with Progress("reading") as progress:
+            plan.fill(_with_progress(changed, progress))
+    except PlanFileError as error:
+        return f"{error}; nothing was changed"
+    return None
+
+
+def _with_progress(changed: Iterable[Difference], progress: Progress) -> Iterator[Difference]:
+    for each in changed:
+        progress.add(len(each.key) + (len(each.old.value) if each.old else 0))
+        yield each
+
+
+def parse_revisions(operands: Sequence[str]) -> tuple[int, int]:
+    """Return the first and the last revision to undo. Raises ValueError."""
+    text = " ".join(" ".join(operands).split())
+    subject = f"undo {printable(text, 80)}"
+    match = _REVISIONS.fullmatch(text)
+    if match is None:
+        raise ValueError(
+            f"{subject}: expected a revision such as 4711 or a range such as 4711-4720; 'log' "
+            "lists revisions, and 'revert PREFIX --to 10m' goes back to a time"
+        )
+    try:
+        first, last = (value_types.revision(each) for each in (match[1], match[2] or match[1]))
+    except ValueError as error:
+        raise ValueError(f"{subject}: {error}") from None
+    if first > last:
+        raise ValueError(f"{subject}: the older revision comes first, as in {last}-{first}")
+    return first, last
+
+
+def _check_undo(line: CommandLine) -> Iterator[str]:
+    if line.operands and not line.flags.unknown:
+        try:
+            parse_revisions(line.operands[:_MAX_WORDS])
+        except ValueError as error:
+            yield str(error)
+
+
+def _check_revert(line: CommandLine) -> Iterator[str]:
+    yield from history_errors(line)
+    flags, operands = line.flags, line.operands[:1]
+    if "--all" in flags.switches and operands:
+        yield "revert: give either a PREFIX or --all"
+    if "--all" not in flags.switches and not any(operands):  # as with an unset shell variable
+        yield "revert: give a PREFIX, or --all to revert all keys"
+    if "to" not in flags.options and not flags.unknown:
+        yield "revert: missing --to POINT, as in --to 10m"
+
+
+SUBCOMMANDS = {
+    "undo": Subcommand(
+        undo, (1, _MAX_WORDS),
+        "Shows a preview, asks, and writes the earlier values as a new change. If one of the keys "
+        "was changed again since, undo names it, changes nothing and exits with 4. Keys with a TTL "
+        "or lease are skipped. Up to 128 keys and 3 MiB are written atomically; after an "
+        "interruption of a larger undo, run it again (see 'help undo').",
+        options=UNDO_OPTIONS, switches=(DRY_RUN_SWITCH, YES_SWITCH),
+        check=_check_undo, what_to_check="with --dry-run",
+    ),
+    "revert": Subcommand(
+        revert, (0, 1),
+        "Shows a preview, asks, restores the keys that were changed or deleted since POINT, and "
+        "deletes those that were created. If the prefix changes after the preview, revert changes "
+        "nothing and exits with 4. Keys with a TTL or lease are skipped. Up to 128 keys and 3 MiB "
+        "are written atomically; after an interruption of a larger revert, run it again (see "
+        "'help undo').",
+        options=REVERT_OPTIONS, switches=(ALL_SWITCH, DRY_RUN_SWITCH, YES_SWITCH),
+        check=_check_revert, has_prefix=True, what_to_check="with --dry-run",
+    ),
+}  # fmt: skip

@@ -1,0 +1,257 @@
+"""The table of subcommands, and the classes with which a module declares its subcommands.
+
+The table has only what the top-level help shows. The options, checks and handler of a subcommand
+are in the ``SUBCOMMANDS`` of its module in :mod:`anchor.cli.commands`, which is imported on demand.
+A node therefore imports no such module, and a subcommand only its own.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field, replace
+from importlib import import_module
+from itertools import chain, takewhile
+from typing import TYPE_CHECKING, NamedTuple, cast
+
+from anchor.cli.config.loader import GLOBAL_SWITCHES, Flags
+from anchor.cli.config.options import (
+    DASHBOARD_OPTIONS,
+    JSON_SWITCH,
+    NODE_CONFIG_OPTION,
+    NODE_OPTIONS,
+    PREFIX_SWITCH,
+    SUBCOMMAND_OPTIONS,
+    Option,
+)
+from anchor.cli.config.value_types import printable
+from anchor.cli.parse.actions import Plan, RunSubcommand, UsageErrors
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping, Sequence
+
+    from anchor.client import Client
+
+
+class Entry(NamedTuple):
+    """A row of the table. The synopsis starts with the subcommand's name, of one or two words."""
+
+    module: str
+    synopsis: str
+    summary: str
+
+
+def _by_name(*entries: Entry) -> dict[str, Entry]:
+    return {
+        " ".join(takewhile(_NAME_WORD.fullmatch, entry.synopsis.split())): entry
+        for entry in entries
+    }
+
+
+_NAME_WORD = re.compile("[a-z]+")
+
+# Each of these sends requests to a cluster, and is declared with a ``Subcommand``.
+SUBCOMMANDS = _by_name(
+    Entry("keys", "get KEY", "print a key's value, or those of a prefix"),
+    Entry("keys", "put KEY [VALUE]", "set a key's value"),
+    Entry("edit", "edit KEY", "edit a key's value in $VISUAL or $EDITOR"),
+    Entry("keys", "del KEY", "delete a key, or all keys with a prefix"),
+    Entry("keys", "ls [PREFIX]", "list all keys, or the keys with a prefix"),
+    Entry("history", "log [PREFIX]", "show who changed which keys, and when"),
+    Entry("history", "diff [PREFIX] --from POINT", "compare keys at two points in history"),
+    Entry("undo", "undo REVISION|FIRST-LAST", "take back a change"),
+    Entry("undo", "revert PREFIX --to POINT", "return a prefix to an earlier state"),
+    Entry("watch", "watch KEY [-- COMMAND...]", "print changes, or run a command"),
+    Entry("lock", "lock NAME -- COMMAND...", "run a command while holding a lock"),
+    Entry("lock", "elect NAME -- COMMAND...", "run a command while elected"),
+    Entry("cron", "cron NAME SCHEDULE -- COMMAND...", "run a command on a schedule"),
+    Entry("txn", "txn [FILE]", "run an atomic, conditional transaction"),
+    Entry("import_export", "import FILE", "write many keys from a file"),
+    Entry("import_export", "export [FILE]", "write keys and values as JSON lines"),
+    Entry("status", "status", "show the status of each endpoint"),
+    Entry("status", "ready [--wait TIME]", "check that nodes are ready to serve"),
+    Entry("diagnostics", "du [PREFIX]", "show which prefixes and keys use the space"),
+    Entry("diagnostics", "top [PREFIX]", "show the busiest keys, prefixes and clients"),
+    Entry("diagnostics", "slow", "show recent slow requests and their stages"),
+    Entry("diagnostics", "doctor", "check the cluster and suggest fixes"),
+    Entry("diagnostics", "bench", "run a short load test"),
+    Entry("members", "members", "list the members as the leader sees them"),
+    Entry("members", "member add ID ADDR", "add a node to the cluster"),
+    Entry("members", "member remove ID", "remove a member from the cluster"),
+    Entry("members", "member promote ID", "promote a learner to voter"),
+    Entry("members", "leader", "print the current leader"),
+    Entry("members", "leader transfer [ID]", "transfer leadership to another node"),
+    Entry("witness", "witness status", "show each member's view of the witness"),
+    Entry("witness", "witness set LOCATION", "add or replace the witness"),
+    Entry("witness", "witness reset", "give the witness a new record"),
+    Entry("witness", "witness remove", "remove the witness"),
+    Entry("backup", "backup confirm", "accept an emptied or replaced backup location"),
+    Entry("users", "token new NAME", "create an authentication token for a user"),
+    Entry("users", "token list", "list tokens with their user and creation time"),
+    Entry("users", "token revoke ID", "revoke a token immediately on all nodes"),
+    Entry("users", "user list", "list users and their permissions"),
+    Entry("users", "user show NAME", "print a user's permissions, one per line"),
+    Entry("users", "user grant NAME", "grant permissions to a user"),
+    Entry("users", "user revoke NAME", "revoke permissions from a user"),
+    Entry("users", "user remove NAME", "delete a user and its tokens"),
+)
+
+# Each of these has its own plan, and is declared with a ``LocalSubcommand``.
+LOCAL_SUBCOMMANDS = _by_name(
+    Entry("dashboard", "dashboard", "monitor a cluster in this terminal"),
+    Entry("snapshot", "snapshot save|info|restore", "back up and restore all data"),
+    Entry("recover", "recover --dir PATH", "recover after permanent loss of quorum"),
+    Entry("secure", "secure new|add|renew|admin", "manage TLS certificates"),
+    Entry("install", "install --id NAME", "install a node as a systemd service"),
+    Entry("uninstall", "uninstall", "remove the service and keep its data"),
+    Entry("completion", "completion bash|zsh|fish", "print a shell completion script"),
+)
+
+ALL_SUBCOMMANDS = SUBCOMMANDS | LOCAL_SUBCOMMANDS
+
+# The client subcommands that take --json. Usage errors list them in this order.
+WITH_JSON = ("log", "diff", "du", "top", "slow", "doctor", "bench", "witness status", "status",
+             "members", "leader")  # fmt: skip
+JSON_SUBCOMMANDS = f"{', '.join(WITH_JSON[:-1])} and {WITH_JSON[-1]}"
+
+
+@dataclass(frozen=True, slots=True)
+class CommandLine:
+    """A subcommand's arguments after their flags were read, with the errors found so far."""
+
+    program: str
+    subcommand: str
+    arguments: Sequence[str]
+    environ: Mapping[str, str]
+    flags: Flags
+    problems: list[str]
+
+    @property
+    def operands(self) -> tuple[str, ...]:
+        """The positional arguments after the subcommand's name. There may be too few or many."""
+        return self.flags.positionals[len(self.subcommand.split()) :]
+
+    @property
+    def hint(self) -> str:
+        """The advice that follows the usage errors."""
+        return f"Try: {self.program} {self.subcommand} --help"
+
+    def reject_operands(self) -> None:
+        """Record an error for each operand."""
+        self.problems.extend(
+            f"{printable(argument, 60)}: unexpected argument for {self.subcommand}"
+            for argument in self.operands
+        )
+
+    def usage_errors(self, warnings: tuple[str, ...] = ()) -> UsageErrors:
+        """Return the plan that reports the problems."""
+        return UsageErrors(tuple(self.problems), self.hint, warnings)
+
+
+@dataclass(frozen=True, slots=True)
+class Subcommand:
+    """Declares a client subcommand. It also gets the connection options."""
+
+    run: Callable[[Client, RunSubcommand], int]
+    """Returns the exit code, and leaves client errors to :mod:`anchor.cli.commands.dispatch`."""
+    operands: tuple[int, int]
+    """The minimum and maximum count."""
+    details: str = ""
+    options: tuple[Option, ...] = ()
+    switches: tuple[Option, ...] = ()
+    check: Callable[[CommandLine], Iterable[str]] = lambda _: ()
+    """Yields the usage errors that the other fields cannot express."""
+    is_read: bool = False
+    """Whether it takes ``--consistency``."""
+    has_prefix: bool = False
+    """Whether its operand is a prefix, in which ``*`` deserves a warning."""
+    timeout_ms: int | None = None
+    """Its own default for ``--timeout``, if it needs one."""
+    uses_sessions: bool = False
+    what_to_check: str = "the members"
+    """Completes "check ... before retrying" if the outcome of a request is unknown."""
+    no_route_reason: str = ""
+    """Replaces the error of a node that lacks the subcommand's route."""
+    extra_operands_hint: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Syntax:
+    """The flags of a command. Its operands may be one of ``choices`` or paths."""
+
+    options: tuple[Option, ...] = ()
+    switches: tuple[Option, ...] = ()
+    summary: str = ""
+    choices: tuple[str, ...] = ()
+    takes_path: bool = False
+
+    @property
+    def flags(self) -> tuple[Option, ...]:
+        """The options and the switches."""
+        return (*self.options, *self.switches)
+
+
+@dataclass(frozen=True, slots=True)
+class LocalSubcommand:
+    """Declares a subcommand that works on this machine, with or without a running cluster."""
+
+    parse: Callable[[CommandLine], Plan]
+    help: Callable[[str], str]
+    """Returns the ``--help`` text, given the program's name."""
+    syntax: Syntax = field(default_factory=Syntax)
+    misplaced: Mapping[str, str] = field(default_factory=dict)
+    """The errors for flags that belong to other commands."""
+    actions: Mapping[str, Syntax] = field(default_factory=dict)
+    """The words that may follow its name, such as ``save``. ``syntax`` has the flags of all."""
+
+
+def load(name: str) -> Subcommand:
+    """Import the module of a client subcommand, and return its declaration."""
+    return cast("Subcommand", _declaration(name))
+
+
+def load_local(name: str) -> LocalSubcommand:
+    """Import the module of a local subcommand, and return its declaration."""
+    return cast("LocalSubcommand", _declaration(name))
+
+
+def _declaration(name: str) -> object:
+    return import_module(f"anchor.cli.commands.{ALL_SUBCOMMANDS[name].module}").SUBCOMMANDS[name]
+
+
+def connection_options(subcommand: Subcommand) -> list[Option]:
+    """Return the shared options that apply to a client subcommand."""
+    return [each for each in SUBCOMMAND_OPTIONS if each.name != "consistency" or subcommand.is_read]
+
+
+def syntax_of(name: str) -> Syntax:
+    """Return all flags of a subcommand, except ``--help``."""
+    entry = ALL_SUBCOMMANDS[name]
+    if name in LOCAL_SUBCOMMANDS:
+        return replace(load_local(name).syntax, summary=entry.summary)
+    subcommand = load(name)
+    return Syntax(
+        (*subcommand.options, *connection_options(subcommand), NODE_CONFIG_OPTION),
+        (*subcommand.switches, JSON_SWITCH) if name in WITH_JSON else subcommand.switches,
+        entry.summary,
+        takes_path="FILE" in entry.synopsis,
+    )
+
+
+def takes_value(flag: str, arguments: Sequence[str]) -> bool | None:
+    """Return whether a flag takes a value, before the subcommand is known; None if it is unknown.
+
+    The subcommands that ``arguments`` mention are searched first, so that a valid command line
+    does not import the others. ``--prefix`` counts as a switch, although it is an option of some.
+    """
+    if flag in GLOBAL_SWITCHES:
+        return False
+    shared = (*NODE_OPTIONS, *DASHBOARD_OPTIONS, *SUBCOMMAND_OPTIONS, JSON_SWITCH, PREFIX_SWITCH)
+    names = sorted(ALL_SUBCOMMANDS, key=lambda name: name.split()[0] not in arguments)
+    options = chain(shared, (option for name in names for option in syntax_of(name).flags))
+    return next((not each.is_switch for each in options if flag in {each.flag, each.short}), None)
+
+
+def inapplicable(name: str, *others: Option) -> dict[str, str]:
+    """Return the errors for the options of nodes and clients, and for ``others``."""
+    options = (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS, *others)
+    return {option.flag: f"does not apply to {name}" for option in options}
