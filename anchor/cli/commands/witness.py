@@ -91,7 +91,7 @@ def reset(client: Client, plan: RunSubcommand) -> int:
 def _check_location(line: CommandLine) -> Iterator[str]:
     try:
         for text in line.operands[:1]:
-            witness_types.absolute_location(text)
+            witness_types.absolute_witness_location(text)
     except ValueError as error:
         yield f"witness set: invalid location: {error}"
 

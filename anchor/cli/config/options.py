@@ -200,7 +200,7 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "number of backups to keep (default 28)", "number"),
     Option("backup-then", "COMMAND", value_types.command, _BACKUPS,
            "command to run after each backup, with its path or URL as the last argument"),
-    Option("witness", "LOCATION", witness_types.location, _WITNESS,
+    Option("witness", "LOCATION", witness_types.witness_location, _WITNESS,
            "give a new cluster a tiebreaker, so that two nodes tolerate a failure: a shared "
            "directory, s3://BUCKET/KEY, or https://HOST:PORT/KEY in another cluster"),
     Option("witness-ca", "FILE", value_types.directory, _WITNESS,
