@@ -7,8 +7,8 @@ import os
 import sys
 from collections.abc import Iterable, Sequence
 
-from anchor.cli.config.value_types import printable
 from anchor.client import ClientError, Refused
+from anchor.system.escaping import printable
 
 OK, ERROR, USAGE, NOT_FOUND, PRECONDITION_FAILED, NO_LEADER, LOCKED = 0, 1, 2, 3, 4, 5, 6
 UNREACHABLE = 7

@@ -13,9 +13,9 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli.config.value_types import printable
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE, S3_SCHEME, join_address
 from anchor.system import listening
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

@@ -7,13 +7,14 @@ import sys
 import time
 from typing import TYPE_CHECKING, Self
 
+from anchor.system.units import format_size
+
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import TextIO
 
 REDRAW_SECONDS = 0.1
 BAR_CELLS = 24
-_UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 
 
 class StatusLine:
@@ -82,11 +83,3 @@ class Progress(StatusLine):
 def progress_bar(fraction: float) -> str:
     """Return a bar and a percentage."""
     return f"[{('#' * int(fraction * BAR_CELLS)).ljust(BAR_CELLS, '.')}] {fraction:4.0%}"
-
-
-def format_size(size_bytes: int) -> str:
-    """Format a size, such as ``512 B`` or ``1.5 MiB``."""
-    size, unit = float(size_bytes), 0
-    while size >= 1024 and unit < len(_UNITS) - 1:
-        size, unit = size / 1024, unit + 1
-    return f"{size:.0f} B" if unit == 0 else f"{size:.1f} {_UNITS[unit]}"

@@ -17,7 +17,7 @@ import sys
 from contextlib import contextmanager, redirect_stdout, suppress
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.config.value_types import printable_lines
+from anchor.system.escaping import printable_lines
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

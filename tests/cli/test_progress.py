@@ -6,7 +6,8 @@ import io
 
 import pytest
 
-from anchor.cli.progress import Progress, format_size
+from anchor.cli.progress import Progress
+from anchor.system.units import format_size
 
 
 class Terminal(io.StringIO):

@@ -12,10 +12,9 @@ import uuid
 from typing import TYPE_CHECKING, BinaryIO
 
 from anchor.cli.archive import etcd_snapshot
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import print_note
 from anchor.cli.output import table
-from anchor.cli.progress import Progress, format_size
+from anchor.cli.progress import Progress
 from anchor.cli.streams import file_size, is_standard_output, open_output
 from anchor.client.connections import Request
 from anchor.client.download import open_download
@@ -23,7 +22,9 @@ from anchor.etcd.snapshot.bbolt import HEAD_BYTES, is_bbolt
 from anchor.storage.backup.file_format import MAGIC
 from anchor.storage.backup.reader import BackupReader
 from anchor.storage.backup.restore import InitialMember, restore
+from anchor.system.escaping import printable
 from anchor.system.plurals import counted
+from anchor.system.units import format_size
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
-from anchor.cli.config.value_types import printable
 from anchor.cli.output import table
 from anchor.cli.progress import Progress
 from anchor.etcd.snapshot import embedded, state
@@ -18,6 +17,7 @@ from anchor.raft import Configuration, Member
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage.backup.file_format import BackupHeader
 from anchor.storage.backup.restore import check_empty, restore_state
+from anchor.system.escaping import printable
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:

@@ -7,7 +7,6 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 from anchor.cli.archive.opening import open_archive, target_of
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail
 from anchor.cli.output import ERROR, OK, table, write_json
 from anchor.cli.progress import Progress
@@ -16,6 +15,7 @@ from anchor.storage.backup.restore import InitialMember
 from anchor.storage.replay import restore_archive
 from anchor.storage.replay.catalog import format_ms
 from anchor.storage.replay.verify import verify
+from anchor.system.escaping import printable
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:

@@ -10,11 +10,12 @@ import zlib
 from contextlib import ExitStack, contextmanager
 from typing import IO, TYPE_CHECKING, cast
 
-from anchor.cli.progress import Progress, format_size
+from anchor.cli.progress import Progress
 from anchor.etcd.snapshot.bbolt import is_bbolt
 from anchor.storage.backup.file_format import MAGIC
 from anchor.storage.errors import StorageError
 from anchor.storage.locations import age
+from anchor.system.units import format_size
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

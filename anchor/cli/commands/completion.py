@@ -19,7 +19,7 @@ from anchor.cli.config.options import (
     VERSION_SWITCH,
     Option,
 )
-from anchor.cli.config.value_types import OneOf, printable
+from anchor.cli.config.value_types import OneOf
 from anchor.cli.parse.actions import Plan, Show
 from anchor.cli.parse.aliases import COMMAND_ALIASES
 from anchor.cli.parse.subcommands import (
@@ -31,6 +31,7 @@ from anchor.cli.parse.subcommands import (
     load_local,
     syntax_of,
 )
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -21,7 +21,6 @@ from anchor.cli import journal
 from anchor.cli.commands.lock import check_name
 from anchor.cli.config import value_types
 from anchor.cli.config.options import OWN, TICK_PREVIOUS, TICK_TIME, Option
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
 from anchor.cli.output import ERROR, USAGE
 from anchor.cli.parse.subcommands import Subcommand
@@ -29,6 +28,7 @@ from anchor.cli.process.children import describe_exit, signal_group
 from anchor.cli.process.event_queue import EventQueue
 from anchor.cli.process.reaper import Reaper
 from anchor.client.ticks.protocol import GRACE_SECONDS, LOGGER
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Self
 
 from anchor.cli.config.loader import unknown_variables
 from anchor.cli.config.options import CLIENT_OPTIONS, DASHBOARD_OPTIONS, NODE_CONFIG_OPTION
-from anchor.cli.config.value_types import printable
 from anchor.cli.help import WIDTH, format_options
 from anchor.cli.local_cluster import self_command
 from anchor.cli.output import OK
@@ -30,6 +29,7 @@ from anchor.cli.parse.subcommands import LOCAL_SUBCOMMANDS, CommandLine, LocalSu
 from anchor.cli.preflight import StartError
 from anchor.cli.process.children import Child, describe_exit
 from anchor.client import Client, ClientError
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from anchor.cli.archive.selection import open_source
 from anchor.cli.config.options import MESSAGE_OPTION, OWN, Option, switch
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
 from anchor.cli.history.options import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
 from anchor.cli.importers import ImportFormatError, ImportSource, read_source
@@ -39,6 +38,7 @@ from anchor.cli.streams import (
 )
 from anchor.client import Client, ClientError, PreconditionFailed, Refused
 from anchor.client.history.points import Point
+from anchor.system.escaping import printable
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.config import value_types
 from anchor.cli.config.options import DRY_RUN_SWITCH, MESSAGE_OPTION, OWN, PREFIX_SWITCH, Option
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_note
 from anchor.cli.help import program_name
 from anchor.cli.history.options import AT_OPTION, REVISION_OPTION, history_errors
@@ -21,6 +20,7 @@ from anchor.cli.output import ERROR, NOT_FOUND, OK, USAGE, print_ok, write, writ
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS, RunSubcommand
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
+from anchor.system.escaping import printable
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:

@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.config import value_types
 from anchor.cli.config.options import LOCK_TOKEN_VARIABLE, OWN, Option
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
 from anchor.cli.output import ERROR, LOCKED
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
@@ -31,6 +30,7 @@ from anchor.cli.process.reaper import EXITED, Reaper
 from anchor.client import Client, ClientError, Lock, Locked
 from anchor.client.core.lock_protocol import TTL_SECONDS
 from anchor.client.core.responses import is_transient
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     import subprocess

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Any
 from anchor.cli.commands.status import PROBE_TIMEOUT_SECONDS, fetch_statuses, warn_about_witness
 from anchor.cli.config import value_types
 from anchor.cli.config.options import switch
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail
 from anchor.cli.output import NO_LEADER, OK, print_ok, table, write, write_json
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.client import Client, ClientError
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

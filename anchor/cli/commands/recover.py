@@ -18,7 +18,6 @@ from anchor.cli.commands.snapshot import RESTORE_OPTIONS, SKIP_HASH_SWITCH
 from anchor.cli.config import value_types
 from anchor.cli.config.loader import read_environment, unknown_variables
 from anchor.cli.config.options import JSON_SWITCH, NODE_OPTIONS, OWN, YES_SWITCH, Option, switch
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail
 from anchor.cli.help import EXIT_CODES, WIDTH, format_columns, format_options
 from anchor.cli.output import ERROR, OK, USAGE, table
@@ -28,6 +27,7 @@ from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
 from anchor.security.witness_location import WitnessCredentials
 from anchor.settings import Settings
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

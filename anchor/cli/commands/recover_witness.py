@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.cli.config.value_types import printable
 from anchor.node.witness import fencing
 from anchor.node.witness.status import name_nodes
 from anchor.node.witness.stores import WitnessError
 from anchor.storage import StorageError
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 from anchor.cli.config import value_types
 from anchor.cli.config.loader import unknown_variables
 from anchor.cli.config.options import OWN, Option
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_note
 from anchor.cli.help import format_options
 from anchor.cli.output import ERROR, OK
@@ -20,6 +19,7 @@ from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax
 from anchor.security.default_directory import linked_directory, set_default_directory
 from anchor.security.names import ADMIN_HASH_FILE, ADMIN_TOKEN_FILE, ANY_NODE, CA_FILE, CA_KEY_FILE
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -24,7 +24,6 @@ from anchor.cli.config.options import (
     Option,
     switch,
 )
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import endpoints_hint, fail, print_note
 from anchor.cli.help import EXIT_CODES, POINT_HELP, format_options
 from anchor.cli.history.options import INFO_OPTIONS, ArchiveOptions, unquoted_times
@@ -38,6 +37,7 @@ from anchor.cli.streams import is_standard_output, looks_like_prefix
 from anchor.client import ClientError, NoLeader, Unreachable
 from anchor.etcd.snapshot.errors import SnapshotError
 from anchor.settings import S3_SCHEME, Settings
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

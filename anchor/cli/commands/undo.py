@@ -15,10 +15,8 @@ from anchor.cli.config.options import (
     Option,
     switch,
 )
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail
 from anchor.cli.history.options import ARCHIVE_OPTIONS, archive_in, history_errors, point_option
-from anchor.cli.history.printer import show_key
 from anchor.cli.history.source import prefix_of
 from anchor.cli.output import ERROR
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
@@ -28,6 +26,8 @@ from anchor.cli.undo.dialog import Wording, carry_out
 from anchor.cli.undo.plan import Plan, PlanFileError
 from anchor.cli.undo.report import show_origin, show_revisions
 from anchor.cli.undo.target import Target, differences
+from anchor.reports.lines import show_key
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

@@ -10,12 +10,12 @@ from urllib.parse import quote
 
 from anchor.cli.config import value_types
 from anchor.cli.config.options import OWN, Option, switch
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
 from anchor.cli.output import ERROR, OK, USAGE, print_ok, table, write
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.stdout import OutputError
 from anchor.client import Client, Refused
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

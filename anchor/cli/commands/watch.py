@@ -33,7 +33,6 @@ from anchor.cli.config.options import (
     WATCH_REVISION,
     Option,
 )
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import fail, print_error
 from anchor.cli.output import ERROR, OK, write
 from anchor.cli.parse.subcommands import Subcommand
@@ -41,6 +40,7 @@ from anchor.cli.process.children import describe_exit, signal_group
 from anchor.cli.process.event_queue import EventQueue
 from anchor.cli.process.reaper import Reaper
 from anchor.client import Change, Client, ClientError, Compacted, Watch
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     import subprocess

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 from anchor.cli.commands.members import MEMBERSHIP_TIMEOUT_MS
 from anchor.cli.config import witness_types
 from anchor.cli.config.options import switch
-from anchor.cli.config.value_types import printable
 from anchor.cli.diagnostics.routes import fetch, reading
 from anchor.cli.output import ERROR, NOT_FOUND, OK, print_ok, table, write, write_json
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.system.escaping import printable
 from anchor.system.quorum import WITNESS_ADVICE, WitnessStatus, parse_witness
 
 if TYPE_CHECKING:

@@ -22,8 +22,8 @@ from anchor.cli.config.options import (
     NODE_OPTIONS,
     SUBCOMMAND_OPTIONS,
 )
-from anchor.cli.config.value_types import printable
 from anchor.system import failpoints
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Mapping, Sequence

@@ -14,15 +14,11 @@ from typing import TYPE_CHECKING
 
 from anchor.security.names import canonical_host
 from anchor.settings import is_wildcard, join_address, parse_host, parse_port, split_address
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-# Characters that could forge or hide a log line, or fail to encode: control characters, line and
-# paragraph separators, bidirectional controls and lone surrogates.
-_CONTROLS = r"\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff"
-_UNPRINTABLE = re.compile(rf"[\t\n{_CONTROLS}]")
-_ESCAPES = {"\n": r"\n", "\r": r"\r", "\t": r"\t"}
 
 _BYTE_UNITS = {"": 1, "b": 1, "kb": 10**3, "kib": 1 << 10, "mb": 10**6, "mib": 1 << 20}
 _BYTE_UNITS |= {"gb": 10**9, "gib": 1 << 30}
@@ -56,28 +52,6 @@ def quoted_path_warning(text: str) -> str:
     if text == text.strip() and text[0] not in "\"'":
         return ""
     return "the surrounding spaces or quotes are part of the path; remove them if unintended"
-
-
-def printable(text: str, limit: int | None = None) -> str:
-    """Escape control characters, and truncate the text to ``limit`` characters."""
-    if limit is not None and len(text) > limit:
-        text = text[: limit - 1] + "…"
-    return _UNPRINTABLE.sub(_escaped, text)
-
-
-def printable_lines(text: str) -> str:
-    """Escape control characters, except for newlines and tabs."""
-    return re.sub(f"[{_CONTROLS}]", _escaped, text)
-
-
-def _escaped(match: re.Match[str]) -> str:
-    character = match[0]
-    code = ord(character)
-    if character in _ESCAPES:
-        return _ESCAPES[character]
-    if 0xDC80 <= code <= 0xDCFF:  # a byte that was not UTF-8 (PEP 383)
-        return f"\\x{code - 0xDC00:02x}"
-    return f"\\x{code:02x}" if code < 0x100 else f"\\u{code:04x}"
 
 
 def node_id(text: str) -> str:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.cli.diagnostics.printing import write_lines
 from anchor.cli.diagnostics.routes import fetch, reading
 from anchor.cli.errors import print_note
+from anchor.cli.history.printer import write_lines
 from anchor.cli.output import OK, write_json
 from anchor.reports.du import is_flat, usage_lines
 

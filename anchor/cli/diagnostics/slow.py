@@ -7,8 +7,8 @@ from datetime import datetime
 from typing import TYPE_CHECKING
 
 from anchor.cli import output
-from anchor.cli.diagnostics.printing import write_lines
 from anchor.cli.diagnostics.routes import fetch, reading
+from anchor.cli.history.printer import write_lines
 from anchor.reports.slow import describe_missing, summary_lines, table_lines
 
 if TYPE_CHECKING:

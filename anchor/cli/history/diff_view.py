@@ -6,15 +6,16 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from anchor.cli.history.line_diff import CONTEXT_LINES, hunks
-from anchor.cli.history.printer import Style, show_key, write_lines
+from anchor.cli.history.printer import write_lines
+from anchor.reports.lines import Style, show_key
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
     from anchor.cli.history.line_diff import Edit
-    from anchor.cli.history.printer import Line
     from anchor.client import Difference, Entry
+    from anchor.reports.lines import Line
 
 _MAX_HEX_BYTES = 24
 

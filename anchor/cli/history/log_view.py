@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.cli.config.value_types import printable
 from anchor.cli.history.diff_view import value_lines
-from anchor.cli.history.printer import Style, show_key, write_lines
+from anchor.cli.history.printer import write_lines
+from anchor.reports.lines import Style, show_key
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from anchor.cli.history.printer import Line
     from anchor.client import HistoryChange
+    from anchor.reports.lines import Line
 
 _BATCH_CHANGES, _BATCH_BYTES = 1000, 1 << 20
 """Columns are aligned within a batch, and only grow from one batch to the next."""

@@ -2,40 +2,18 @@
 
 from __future__ import annotations
 
-import enum
 import os
 import sys
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
-from anchor.cli.config.value_types import printable, printable_lines
 from anchor.cli.stdout import write_unescaped
+from anchor.reports.lines import Line
+from anchor.system.escaping import printable_lines
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
 _CHUNK_CHARACTERS = 1 << 16
-
-
-class Style(enum.Enum):
-    """The parameters of ECMA-48's "select graphic rendition"."""
-
-    PLAIN = ""
-    HEADING = "1"
-    FAINT = "2"
-    REMOVED = "31"
-    ADDED = "32"
-    REVISION = "33"
-    POSITION = "36"
-    REMOVED_PART = "31;7"
-    ADDED_PART = "32;7"
-
-
-Line: TypeAlias = list[tuple[str, Style]]
-
-
-def show_key(key: bytes) -> str:
-    """Return a key as text that stays on one line."""
-    return printable(key.decode(errors="surrogateescape"))
 
 
 def write_lines(lines: Iterable[Line]) -> None:

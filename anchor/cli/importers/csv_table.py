@@ -11,10 +11,10 @@ import re
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.cli.config.value_types import printable
 from anchor.cli.importers.findings import ImportFormatError
 from anchor.cli.importers.text import decode_line, json_line, split_lines
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

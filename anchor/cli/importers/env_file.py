@@ -9,11 +9,11 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from anchor.cli.config.value_types import printable
 from anchor.cli.importers.findings import ImportFormatError
 from anchor.cli.importers.other_formats import SECTION, sections_error
 from anchor.cli.importers.text import decode_line, json_line, split_lines
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from anchor.cli.config.value_types import printable
 from anchor.cli.importers.findings import ImportFormatError
 from anchor.cli.importers.json_reader import JsonReader
 from anchor.cli.importers.text import split_blocks
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

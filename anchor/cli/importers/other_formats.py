@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from anchor.cli.config.value_types import printable
 from anchor.cli.importers.findings import ImportFormatError
+from anchor.system.escaping import printable
 
 SECTION = re.compile(r"""\[\[?[ \t]*(?!(?:true|false|null)\b)([^\W\d][^\]\n]*)\]""")
 

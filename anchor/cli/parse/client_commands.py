@@ -14,7 +14,6 @@ from anchor.cli.config.options import (
     NODE_OPTIONS,
     SUBCOMMAND_OPTIONS,
 )
-from anchor.cli.config.value_types import printable
 from anchor.cli.help import EXIT_CODES, POINT_HELP, WIDTH, format_options
 from anchor.cli.parse.actions import Plan, RunSubcommand, Show, UsageErrors
 from anchor.cli.parse.sources import Sources, client_sources, credential_variables
@@ -28,6 +27,7 @@ from anchor.cli.parse.subcommands import (
     load,
     syntax_of,
 )
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 from anchor.cli import manual
 from anchor.cli.config.loader import did_you_mean, read_flags, unknown_variables
 from anchor.cli.config.options import DASHBOARD_OPTIONS, NODE_OPTIONS, SUBCOMMAND_OPTIONS
-from anchor.cli.config.value_types import printable
 from anchor.cli.help import overview, usage_hint
 from anchor.cli.parse import aliases, client_commands, dashboard
 from anchor.cli.parse.actions import Plan, Show, UsageErrors
@@ -23,6 +22,7 @@ from anchor.cli.parse.subcommands import (
     takes_value,
 )
 from anchor.settings import VERSION
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -23,8 +23,8 @@ from anchor.cli.config.options import (
     SUBCOMMAND_OPTIONS,
     Option,
 )
-from anchor.cli.config.value_types import printable
 from anchor.cli.parse.actions import Plan, RunSubcommand, UsageErrors
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from os.path import commonprefix
 
-from anchor.cli.config.value_types import printable
-from anchor.cli.progress import format_size
+from anchor.system.escaping import printable
+from anchor.system.units import format_size
 
 _MAX_LENGTH = 32
 _CONTEXT_LENGTH = 12

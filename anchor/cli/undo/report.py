@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.cli.config.value_types import printable
 from anchor.cli.errors import print_note
-from anchor.cli.history.printer import show_key
 from anchor.cli.undo.batches import batches
 from anchor.cli.undo.plan import State
+from anchor.reports.lines import show_key
+from anchor.system.escaping import printable
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:

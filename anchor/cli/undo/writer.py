@@ -6,10 +6,10 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from anchor.cli.errors import print_error
-from anchor.cli.history.printer import show_key
 from anchor.cli.undo import batches
 from anchor.cli.undo.plan import State
 from anchor.client import Compacted, PreconditionFailed, Refused
+from anchor.reports.lines import show_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

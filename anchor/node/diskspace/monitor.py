@@ -31,6 +31,7 @@ from gevent.event import Event
 from anchor.fsm import takes_space
 from anchor.raft import FreeSpace
 from anchor.replica.errors import DiskFull, NodeError, QuotaExceeded
+from anchor.system.units import format_size
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -126,16 +127,16 @@ class DiskSpaceMonitor:
             return self._disk_full()
         if self.is_over_quota and takes_space(command):
             return QuotaExceeded(
-                f"the data uses {_mib(self.used_bytes)}, and the quota is "
-                f"{_mib(self.quota_bytes)}; delete some keys; nothing was done"
+                f"the data uses {format_size(self.used_bytes)}, and the quota is "
+                f"{format_size(self.quota_bytes)}; delete some keys; nothing was done"
             )
         return None
 
     def _disk_full(self) -> DiskFull:
         hint = "delete keys or free disk space" if self.accepts_deletions else "free disk space"
         return DiskFull(
-            f"the disk of this node is full: {_mib(self.free_bytes)} are free, and "
-            f"{_mib(self.reserve_bytes)} must stay free; {hint}; nothing was done"
+            f"the disk of this node is full: {format_size(self.free_bytes)} are free, and "
+            f"{format_size(self.reserve_bytes)} must stay free; {hint}; nothing was done"
         )
 
     def poll(self) -> None:
@@ -183,15 +184,15 @@ class DiskSpaceMonitor:
         previous, self.level = self.level, self._compute_level()
         if self.level is previous:
             return
-        free = f"{_mib(self.free_bytes)} are free"
+        free = f"{format_size(self.free_bytes)} are free"
         if self.level is FreeSpace.PLENTY:
             self._record_event(f"the disk has enough free space again: {free}")
         elif self.level is FreeSpace.LOW:
-            needed = _mib(self._required_bytes(FreeSpace.PLENTY))
+            needed = format_size(self._required_bytes(FreeSpace.PLENTY))
             message = f"the disk is full: {free}; accepting only deletions until {needed} are free"
             self._record_event(message, logging.WARNING)
         elif self.level is FreeSpace.VOTES_ONLY:
-            needed = _mib(self._required_bytes(FreeSpace.LOW))
+            needed = format_size(self._required_bytes(FreeSpace.LOW))
             message = (
                 f"the disk is critically full: {free}; rejecting writes until {needed} are free"
             )
@@ -251,14 +252,14 @@ class DiskSpaceMonitor:
         limit = int(self.quota_bytes * QUOTA_RESUME_SHARE) if was_over else self.quota_bytes
         self.is_over_quota = self.used_bytes >= limit
         if self.is_over_quota and not was_over:
-            resume_at = _mib(int(self.quota_bytes * QUOTA_RESUME_SHARE))
+            resume_at = format_size(int(self.quota_bytes * QUOTA_RESUME_SHARE))
             self._record_event(
-                f"the data uses {_mib(self.used_bytes)}: over quota; "
+                f"the data uses {format_size(self.used_bytes)}: over quota; "
                 f"accepting only deletions until it is below {resume_at}",
                 logging.WARNING,
             )
         elif was_over and not self.is_over_quota:
-            self._record_event(f"the data uses {_mib(self.used_bytes)}: within quota again")
+            self._record_event(f"the data uses {format_size(self.used_bytes)}: within quota again")
 
     def _record_event(self, message: str, log_level: int = logging.INFO) -> None:
         self._events.emit(
@@ -275,7 +276,3 @@ class DiskSpaceMonitor:
             "full": self.is_full,
             "over_quota": self.is_over_quota,
         }
-
-
-def _mib(size_bytes: int) -> str:
-    return f"{size_bytes / (1 << 20):.1f} MiB"

@@ -43,6 +43,7 @@ from anchor.node.membership.promotion import is_caught_up
 from anchor.raft import Configuration, Role
 from anchor.replica.errors import NodeError
 from anchor.system import aligned_timers
+from anchor.system.units import format_duration
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -215,9 +216,3 @@ def no_member_ever_left(directory: DataDirectory) -> bool:
         Configuration.decode(each.payload).members for each in log.configuration_entries()
     ]
     return all(before.keys() <= after.keys() for before, after in pairwise(member_sets))
-
-
-def format_duration(seconds: float) -> str:
-    """Format a duration, such as ``24 h``."""
-    size, unit = next(each for each in ((3600, "h"), (60, "min"), (0, "s")) if seconds >= each[0])
-    return f"{seconds / (size or 1):.3g} {unit}"

@@ -16,6 +16,8 @@ import logging
 import time
 from typing import TYPE_CHECKING
 
+from anchor.system.units import format_flag_duration
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
 
@@ -77,7 +79,7 @@ class TimeoutAdvisor:
         return self._warn_once(
             advised,
             f"{slowest} takes {round_trips_ms[slowest]:.0f}ms to respond, too long for an "
-            f"--election-timeout of {format_duration(self._own_ms)}: set it to {advised} on all "
+            f"--election-timeout of {format_flag_duration(self._own_ms)}: set it to {advised} on all "
             "members",
         )
 
@@ -86,11 +88,11 @@ class TimeoutAdvisor:
         if not different:
             return ""
         peer_timeouts = ", ".join(
-            f"{format_duration(ms)} on {voter}" for voter, ms in different.items()
+            f"{format_flag_duration(ms)} on {voter}" for voter, ms in different.items()
         )
         return self._warn_once(
             peer_timeouts,
-            f"the --election-timeout is {peer_timeouts} and {format_duration(self._own_ms)} "
+            f"the --election-timeout is {peer_timeouts} and {format_flag_duration(self._own_ms)} "
             "here: set the same value on all members",
         )
 
@@ -104,9 +106,4 @@ class TimeoutAdvisor:
 
 def advised_timeout(needed_ms: float) -> str:
     """Return a round election timeout of at least this length, as a command-line value."""
-    return format_duration(next((ms for ms in ADVISED_MS if ms >= needed_ms), ADVISED_MS[-1]))
-
-
-def format_duration(milliseconds: int) -> str:
-    """Format a duration as a command-line value."""
-    return f"{milliseconds / 1000:g}s" if milliseconds >= 1000 else f"{milliseconds}ms"
+    return format_flag_duration(next((ms for ms in ADVISED_MS if ms >= needed_ms), ADVISED_MS[-1]))

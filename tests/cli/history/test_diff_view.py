@@ -6,8 +6,8 @@ import pytest
 
 from anchor.cli.history.diff_view import value_lines
 from anchor.cli.history.line_diff import hunks
-from anchor.cli.history.printer import Style
 from anchor.client import Entry
+from anchor.reports.lines import Style
 
 
 def lines_of(old, new):

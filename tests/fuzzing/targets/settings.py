@@ -19,12 +19,12 @@ from anchor.cli.config.options import (
     NODE_OPTIONS,
     SUBCOMMAND_OPTIONS,
 )
-from anchor.cli.config.value_types import printable
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.cli.parse.subcommands import SUBCOMMANDS
 from anchor.cli.systemd import settings_file
 from anchor.settings import split_address
+from anchor.system.escaping import printable
 from tests.fuzzing.target import Target, kind_of, require
 
 if TYPE_CHECKING:

@@ -5,7 +5,6 @@ import shutil
 import pytest
 
 from anchor.node.archive.continuity import FINGERPRINT_ENTRIES
-from anchor.node.snapshots.compaction import Thresholds
 from tests.node.archive.harness import Cluster
 
 LARGE = b"x" * 100_000

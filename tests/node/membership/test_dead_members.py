@@ -14,10 +14,10 @@ from anchor.node.membership.dead_members import (
     MIN_STABLE_SECONDS,
     DeadMemberRemover,
     SilenceTracker,
-    format_duration,
     no_member_ever_left,
 )
 from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
+from anchor.system.units import format_duration
 from anchor.transport import Identification, Unreachable
 from tests.node.membership.harness import membership_of, run_during
 from tests.replica.replicas import IDS, World

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 from anchor.bench.engine import Benchmark
 from anchor.bench.plan import PROGRESS_SECONDS, Plan, unused_prefix
 from anchor.cli.diagnostics.bench.target import NetworkTarget
-from anchor.cli.diagnostics.printing import write_lines
 from anchor.cli.diagnostics.routes import reading
 from anchor.cli.errors import fail
+from anchor.cli.history.printer import write_lines
 from anchor.cli.output import ERROR, OK, write_json
 from anchor.cli.progress import StatusLine, progress_bar
 from anchor.client import Refused

@@ -7,9 +7,9 @@ import sys
 from typing import TYPE_CHECKING
 
 from anchor.cli.diagnostics.doctor.consultation import consult
-from anchor.cli.diagnostics.printing import write_lines
 from anchor.cli.diagnostics.routes import reading
 from anchor.cli.errors import fail, print_note
+from anchor.cli.history.printer import write_lines
 from anchor.cli.output import ERROR, OK, write_json
 from anchor.cli.streams import is_standard_output
 from anchor.reports.doctor import finding_lines, summary_line

@@ -8,9 +8,9 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.diagnostics.printing import write_lines
 from anchor.cli.diagnostics.routes import fetch, reading
 from anchor.cli.diagnostics.top.screen import Screen
+from anchor.cli.history.printer import write_lines
 from anchor.cli.output import OK, describe_error, write_json
 from anchor.client import ClientError
 from anchor.reports.lines import Style

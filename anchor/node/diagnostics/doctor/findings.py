@@ -1,4 +1,4 @@
-"""The output of the checks, and the formats of the quantities in their messages."""
+"""The output of the checks."""
 
 from __future__ import annotations
 
@@ -59,17 +59,3 @@ def passed(message: str) -> list[Finding]:
 def listed(names: Iterable[str]) -> str:
     """Return ``a``, ``a and b`` or ``a, b and c``. There must be at least one name."""
     return joined(sorted(names))
-
-
-def format_seconds(seconds: float) -> str:
-    """Format a duration for a message, such as ``0.4 ms`` or ``3.5 h``."""
-    units = (("days", 86_400), ("h", 3600), ("min", 60), ("s", 0.5), ("ms", 0))
-    unit, size = next(each for each in units if max(seconds, 0) >= 2 * each[1])
-    number = max(seconds, 0) / (max(size, 1) if size else 0.001)
-    return f"{number:.{0 if number >= 10 else 1}f} {unit}"
-
-
-def format_bytes(size_bytes: int) -> str:
-    """Format a size for a message."""
-    unit, shift = ("GiB", 30) if size_bytes >= 1 << 30 else ("MiB", 20)
-    return f"{size_bytes / (1 << shift):.1f} {unit}"

@@ -6,8 +6,9 @@ from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from anchor.node.diagnostics.doctor.deployments import Variable, client_command, deployment_of, word
-from anchor.node.diagnostics.doctor.findings import Finding, Fix, Result, format_seconds, passed
+from anchor.node.diagnostics.doctor.findings import Finding, Fix, Result, passed
 from anchor.settings import S3_SCHEME
+from anchor.system.units import format_duration
 
 if TYPE_CHECKING:
     from anchor.node.diagnostics.doctor.cluster import Cluster
@@ -44,15 +45,15 @@ def check_backups(cluster: Cluster) -> list[Finding]:
     ages = [each["age_seconds"] for each in backups.values() if each["age_seconds"] is not None]
     if ages:
         interval = max(backup["interval_seconds"] for backup in backups.values())
-        message = f"the newest backup is {format_seconds(min(ages))} old"
+        message = f"the newest backup is {format_duration(min(ages))} old"
         if min(ages) <= interval + max(interval, GRACE_SECONDS):
             return passed(message)
-        message += f", although one is due every {format_seconds(interval)}"
+        message += f", although one is due every {format_duration(interval)}"
     else:
         uptime = max(cluster.documents[i]["status"]["uptime_seconds"] for i in backups)
         if uptime <= GRACE_SECONDS:
             return passed("the first backup is due")
-        message = f"there is no backup after {format_seconds(uptime)}"
+        message = f"there is no backup after {format_duration(uptime)}"
     member_id = min(backups)  # it is the first in line
     deployment = deployment_of(cluster, member_id)
     advice = f"If /events shows no backup in progress, one may hang. {deployment.restart_advice}"
@@ -91,7 +92,7 @@ def check_archive(cluster: Cluster) -> list[Finding]:
     freshest = min(archives, key=lambda i: archives[i]["lag_seconds"])
     lag_seconds = archives[freshest]["lag_seconds"]
     is_late = lag_seconds > MAX_ARCHIVE_LAG_SECONDS
-    message = f"the archive is {format_seconds(lag_seconds)} behind"
+    message = f"the archive is {format_duration(lag_seconds)} behind"
     if failing := [i for i, archive in archives.items() if archive["failure"]]:
         fix = _repair(cluster, failing[0], "archive", "")
         message = f"on {failing[0]}, {archives[failing[0]]['failure']}"
@@ -123,11 +124,11 @@ def check_restore(cluster: Cluster) -> list[Finding]:
     if done := [check for check in checks.values() if check["age_seconds"] is not None]:
         newest = min(done, key=itemgetter("age_seconds"))
         seconds, limit = newest["age_seconds"], newest["interval_seconds"] + CHECK_GRACE_SECONDS
-        ago = f"{format_seconds(seconds)} ago"
+        ago = f"{format_duration(seconds)} ago"
         message = f"{ago}, {newest['note']}" if newest["note"] else f"a restore succeeded {ago}"
     else:
         seconds, limit = max(statuses[i]["uptime_seconds"] for i in checks), CHECK_GRACE_SECONDS
-        message = f"no restore check has finished in the first {format_seconds(seconds)}"
+        message = f"no restore check has finished in the first {format_duration(seconds)}"
     if seconds <= limit:
         return passed(message)
     deployment = deployment_of(cluster, min(checks))

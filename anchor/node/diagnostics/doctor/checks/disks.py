@@ -5,15 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.node.diagnostics.doctor.deployments import deployment_of
-from anchor.node.diagnostics.doctor.findings import (
-    Finding,
-    Fix,
-    Result,
-    format_bytes,
-    format_seconds,
-    passed,
-)
+from anchor.node.diagnostics.doctor.findings import Finding, Fix, Result, passed
 from anchor.storage.disk_space import UNLIMITED_BYTES
+from anchor.system.units import format_duration, format_size
 
 if TYPE_CHECKING:
     from anchor.node.diagnostics.doctor.cluster import Cluster
@@ -32,7 +26,7 @@ def check_latency(cluster: Cluster) -> list[Finding]:
         if document["disk_stalls"] or (seconds or 0) * 1000 >= document["election_timeout_ms"]:
             result, state = Result.FAIL, "does not sync within an election timeout"
         elif (seconds or 0) >= SLOW_SYNC_SECONDS:
-            result, state = Result.WARN, f"is slow: a sync takes {format_seconds(seconds)}"
+            result, state = Result.WARN, f"is slow: a sync takes {format_duration(seconds)}"
         else:
             continue
         advice = f"Stop other programs that use this disk, or {_move_to(member_id, 'faster')}"
@@ -41,7 +35,7 @@ def check_latency(cluster: Cluster) -> list[Finding]:
         problems.append(Finding(result, message, [member_id], fix, is_provisional=True))
     if not problems and not measured:
         return passed("not checked, because no disk has space for the test")
-    slowest = format_seconds(max([*measured, 0.0001]))
+    slowest = format_duration(max([*measured, 0.0001]))
     return problems or passed(f"a sync takes {slowest} on the slowest disk")
 
 
@@ -54,9 +48,9 @@ def check_space(cluster: Cluster) -> list[Finding]:
         if not disk["full"] and disk["free_bytes"] >= wanted_bytes:
             continue
         state = "is full, so it rejects writes" if disk["full"] else "is nearly full"
-        message = f"the disk of {member_id} {state}: {format_bytes(disk['free_bytes'])} are free"
+        message = f"the disk of {member_id} {state}: {format_size(disk['free_bytes'])} are free"
         advice = (
-            f"Free {format_bytes(wanted_bytes - disk['free_bytes'])} on the disk of "
+            f"Free {format_size(wanted_bytes - disk['free_bytes'])} on the disk of "
             f"{document['directory']}, or {_move_to(member_id, 'larger')}"
         )
         fix = Fix(advice, deployment_of(cluster, member_id).move_data())
@@ -66,7 +60,7 @@ def check_space(cluster: Cluster) -> list[Finding]:
     least = min(each["status"]["disk"]["free_bytes"] for each in cluster.documents.values())
     if not problems and least >= UNLIMITED_BYTES:
         return passed("the file systems report no limit")
-    return problems or passed(f"{format_bytes(least)} are free on the fullest disk")
+    return problems or passed(f"{format_size(least)} are free on the fullest disk")
 
 
 def _move_to(member_id: str, quality: str) -> str:
@@ -87,7 +81,7 @@ def check_quota(cluster: Cluster) -> list[Finding]:
     disk, deployment = disks[member_id], deployment_of(cluster, member_id)
     message = (
         f"the data of {member_id} uses {shares[member_id]:.0%} of its quota of "
-        f"{format_bytes(disk['quota_bytes'])}{', so it rejects writes' if over else ''}"
+        f"{format_size(disk['quota_bytes'])}{', so it rejects writes' if over else ''}"
     )
     # A power of two, so that members whose estimates differ a little get the same value.
     quota_mib = 1 << (max(each["used_bytes"] for each in disks.values()) * 3 >> 21).bit_length()

@@ -5,16 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.node.diagnostics.doctor.deployments import deployment_of
-from anchor.node.diagnostics.doctor.findings import (
-    Finding,
-    Fix,
-    Result,
-    format_seconds,
-    listed,
-    passed,
-)
+from anchor.node.diagnostics.doctor.findings import Finding, Fix, Result, listed, passed
 from anchor.settings import split_address
 from anchor.system.loopback import is_loopback
+from anchor.system.units import format_duration
 
 if TYPE_CHECKING:
     from anchor.node.diagnostics.doctor.cluster import Cluster
@@ -65,7 +59,7 @@ def check_certificates(cluster: Cluster) -> list[Finding]:
     for member_id, certificate in certificates.items():
         if (days := certificate["days_left"]) > WARNING_DAYS:
             continue
-        time = format_seconds(abs(days) * _DAY_SECONDS)
+        time = format_duration(abs(days) * _DAY_SECONDS)
         message = (
             f"the {'CA ' if certificate['is_ca'] else ''}certificate of {member_id} in "
             f"{certificate['file']} {f'expires in {time}' if days > 0 else f'expired {time} ago'}"

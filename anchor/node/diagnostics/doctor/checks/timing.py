@@ -6,13 +6,13 @@ import itertools
 from typing import TYPE_CHECKING
 
 from anchor.node.diagnostics.doctor.deployments import deployment_of
-from anchor.node.diagnostics.doctor.findings import Finding, Fix, Result, format_seconds, passed
+from anchor.node.diagnostics.doctor.findings import Finding, Fix, Result, passed
 from anchor.node.monitoring.timeout_advice import (
     ADVISED_ROUND_TRIPS,
     MIN_ROUND_TRIPS,
     advised_timeout,
-    format_duration,
 )
+from anchor.system.units import format_flag_duration
 
 if TYPE_CHECKING:
     from anchor.node.diagnostics.doctor.cluster import Cluster
@@ -42,7 +42,9 @@ def longer_timeout(cluster: Cluster, advice: str, needed_ms: float = 0) -> Fix:
     needed_ms = needed_ms or 2 * timeouts[member_id]
     # If the others have a sufficient timeout already, this member gets the same one.
     longest_ms = max(timeouts.values())
-    timeout = format_duration(longest_ms) if longest_ms >= needed_ms else advised_timeout(needed_ms)
+    timeout = (
+        format_flag_duration(longest_ms) if longest_ms >= needed_ms else advised_timeout(needed_ms)
+    )
     deployment = deployment_of(cluster, member_id)
     return Fix(
         f"{advice} --election-timeout {timeout}. {deployment.restart_advice}",
@@ -56,7 +58,7 @@ def check_round_trips(cluster: Cluster) -> list[Finding]:
     if not link:
         return passed("not measured yet" if len(cluster.voters) > 1 else "there is no other voter")
     timeout_ms = min(document["election_timeout_ms"] for document in cluster.documents.values())
-    duration, timeout = format_seconds(round_trip_ms / 1000), format_duration(timeout_ms)
+    duration, timeout = format_flag_duration(round_trip_ms / 1000), format_flag_duration(timeout_ms)
     if timeout_ms >= ADVISED_ROUND_TRIPS * round_trip_ms:
         return passed(f"the slowest takes {duration}, and the election timeout is {timeout}")
     result = Result.WARN if timeout_ms >= MIN_ROUND_TRIPS * round_trip_ms else Result.FAIL
@@ -93,7 +95,7 @@ def check_clocks(cluster: Cluster) -> list[Finding]:
     for member_id in outliers(reference):
         seconds = offset(member_id, reference)
         message = (
-            f"the clock of {member_id} is {format_seconds(abs(seconds))} "
+            f"the clock of {member_id} is {format_flag_duration(abs(seconds))} "
             f"{'ahead of' if seconds > 0 else 'behind'} that of {reference}"
         )
         fix = Fix(
