@@ -25,9 +25,9 @@ VERSION = "0.3.0"
 # 3. Sessions and the features built on them.
 # 4. Revisions, transactions and MVCC history.
 # 5. Data directory format 2, which older releases reject (anchor.storage.formats). An election
-#    gives leases a limited grace period (anchor.fsm.apply.lease_grace), and the leader reports the
+#    gives leases a limited grace period (anchor.fsm.apply.context), and the leader reports the
 #    result of renewals (anchor.node.requests.renewals). Users can have the compaction permission.
-#    The digest of the state uses SHA-256 (anchor.fsm.apply.digest).
+#    The digest of the state uses SHA-256 (anchor.fsm.apply.batch).
 OLDEST_PROTOCOL = 1
 HISTORY_PROTOCOL = 4
 COMPACTION_PERMISSION_PROTOCOL = 5

@@ -45,12 +45,11 @@ The files
 ``sessions.py``      ``/sessions``
 ``store.py``         the node's store, with or without authorization
 ``limits.py``        the limits on what a client may use
-``admin/``           membership, users, health, metrics, events and backups
+``admin/``           membership, users, health and ``/doctor``, metrics, events and backups
 ``auth/``            authentication, authorization and the audit log
-``diagnostics/``     ``/cluster``, ``/doctor``, ``/du``, ``/top``, ``/slow`` and ``/bench``
-``history/``         the log, the diff and the revision of a point
+``diagnostics/``     ``/du``, ``/top``, ``/slow`` and ``/bench``
 ``http/``            request parsing and response encoding
-``kv/``              keys, listings, transactions, locks and watches
+``kv/``              keys, listings, transactions, locks, watches and the history
 ``net/``             connections, deadlines, TLS and memory budgets
 ``openapi/``         the OpenAPI document, which must describe every route
 ``server/``          the Gunicorn application, its worker and the per-connection dispatcher

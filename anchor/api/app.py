@@ -12,9 +12,9 @@ import falcon
 from anchor.api.auth.audit import AuditLog
 from anchor.api.console import BrowserRedirect
 from anchor.api.etcd_gateway import auth_error_for
-from anchor.api.http.key_path import HOST, KEY_ROUTE
 from anchor.api.http.origin_policy import FOREIGN_PAGE, OriginPolicy
 from anchor.api.http.responses import Problem, bad_request, method_not_allowed, send
+from anchor.api.http.target import HOST, KEY_ROUTE
 from anchor.api.http.wsgi import CERT_USER, JSON_BODY
 from anchor.api.kv.message import MessageHeader
 from anchor.api.kv.single_key import METHODS, SingleKeyHandler

@@ -20,9 +20,8 @@ from gevent.event import Event
 from anchor.api.auth.authorizer import denial_to_etcd_error
 from anchor.api.http.responses import Problem, Response, StreamedResponse, send
 from anchor.api.http.wsgi import CONNECTION, read_request_body
-from anchor.api.net.disconnects import run_while_connected
 from anchor.api.net.http_load import MeasuredStream
-from anchor.api.net.streaming import StreamHandoff
+from anchor.api.net.streaming import StreamHandoff, run_while_connected
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.gateway import (
@@ -42,9 +41,9 @@ from anchor.etcd.load import EtcdLoad
 from anchor.etcd.methods import WAITING_METHODS
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse
-from anchor.node.diagnostics.load.accesses import ETCD_JSON
+from anchor.node.recorders.load_meter import ETCD_JSON
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
-from anchor.system.request_context import spawn_with_context
+from anchor.system.request_trace import spawn_with_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -55,7 +54,7 @@ if TYPE_CHECKING:
     from anchor.api.net.watch_limit import WatchLimit
     from anchor.etcd.gateway import AnyMessage
     from anchor.etcd.methods import Service
-    from anchor.node.diagnostics.load.meter import LoadMeter
+    from anchor.node.recorders.load_meter import LoadMeter
 
 _log = logging.getLogger("anchor.api")
 

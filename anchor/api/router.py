@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import unquote_to_bytes
 
-from anchor.api.http.key_path import KEY_PREFIX, KEY_ROUTE, origin_form
 from anchor.api.http.responses import method_not_allowed, not_found
+from anchor.api.http.target import KEY_PREFIX, KEY_ROUTE, origin_form
 from anchor.api.net.response_budget import within_budget
 
 if TYPE_CHECKING:

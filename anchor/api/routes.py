@@ -19,10 +19,11 @@ from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from anchor.api.admin.backup import confirm_location, download_backup
-from anchor.api.admin.compaction import compact
 from anchor.api.admin.events import get_events
 from anchor.api.admin.health import (
     etcd_health,
+    get_cluster,
+    get_findings,
     get_status,
     get_version,
     liveness_checks,
@@ -32,10 +33,14 @@ from anchor.api.admin.index import describe_api
 from anchor.api.admin.membership import (
     add_member,
     get_leader,
+    get_witness,
     list_members,
     promote,
     remove_member,
+    remove_witness,
     replace_members,
+    reset_witness,
+    set_witness,
     transfer_leadership,
 )
 from anchor.api.admin.metrics import MetricsHandler
@@ -43,27 +48,23 @@ from anchor.api.admin.users import (
     change_user,
     create_token,
     delete_user,
+    describe_caller,
     get_user,
     list_users,
     revoke_token,
 )
-from anchor.api.admin.whoami import describe_caller
-from anchor.api.admin.witness import get_witness, remove_witness, reset_witness, set_witness
 from anchor.api.console import get_file, redirect_to_console
 from anchor.api.diagnostics.bench import BenchHandler
-from anchor.api.diagnostics.cluster import get_cluster
-from anchor.api.diagnostics.doctor import get_findings
 from anchor.api.diagnostics.du import get_usage
 from anchor.api.diagnostics.sessions import list_sessions
 from anchor.api.diagnostics.slow import list_slow_requests
 from anchor.api.diagnostics.top import get_top
 from anchor.api.etcd_gateway import GatewayHandler, UnaryGateway, reject_v2
-from anchor.api.history.routes import list_changes, list_differences, resolve_point
 from anchor.api.kv.bulk_import import BulkImporter
 from anchor.api.kv.collection import delete_keys, get_keys, import_keys
-from anchor.api.kv.key_route import KeyHandler
+from anchor.api.kv.history import compact, list_changes, list_differences, resolve_point
 from anchor.api.kv.locks import list_locks
-from anchor.api.kv.queries import KeyQueries
+from anchor.api.kv.queries import KeyHandler, KeyQueries
 from anchor.api.kv.transactions import apply_transaction
 from anchor.api.kv.watch import WatchHandler
 from anchor.api.net.subscribers import Subscribers

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from anchor.api.auth.authorized_admin import authorized_admin
 from anchor.api.auth.authorized_reads import AuthorizedReads
-from anchor.api.auth.authorized_store import AuthorizedRequests
+from anchor.api.auth.authorized_requests import AuthorizedRequests
 from anchor.api.auth.authorized_watches import AuthorizedWatches
 from anchor.api.auth.authorizer import Authorizer
 from anchor.api.auth.ownership import SessionOwnership

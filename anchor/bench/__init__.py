@@ -5,5 +5,5 @@
    over the network in the command line, and within the process on a node.
 3. Call ``start``, then ``wait`` and ``progress`` until it has finished, and then ``result``.
 
-``latencies.py`` has the percentiles and the histogram. :mod:`anchor.reports.bench` formats them.
+:mod:`anchor.reports.bench` formats the result.
 """

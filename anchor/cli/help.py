@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli import manual
-from anchor.cli.config.options import DASHBOARD_OPTIONS, NODE_OPTIONS, SUBCOMMAND_OPTIONS, Option
+from anchor.cli.options.options import DASHBOARD_OPTIONS, NODE_OPTIONS, SUBCOMMAND_OPTIONS, Option
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -15,7 +15,7 @@ import sys
 from typing import TYPE_CHECKING, TextIO
 
 from anchor.cli import journal
-from anchor.cli.config.options import SUPERVISED_VARIABLE
+from anchor.cli.options.options import SUPERVISED_VARIABLE
 from anchor.system.escaping import printable
 
 if TYPE_CHECKING:

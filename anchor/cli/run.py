@@ -15,7 +15,7 @@ from anchor.cli import manual
 from anchor.cli.errors import print_error, print_note
 from anchor.cli.parse import actions
 from anchor.cli.preflight import StartError
-from anchor.cli.stdout import OutputError, guarded_stdout
+from anchor.cli.streams import OutputError, guarded_stdout
 
 OK, ERROR, USAGE, INTERRUPTED = 0, 1, 2, 130
 

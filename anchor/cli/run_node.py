@@ -15,10 +15,11 @@ import os
 import signal
 import sys
 import time
+from functools import partial
 from typing import TYPE_CHECKING, NoReturn
 
 from anchor.cli import logs, preflight
-from anchor.cli.config import address_checks
+from anchor.cli.options import address_checks
 from anchor.cli.parse.launch import describe_launch
 from anchor.cli.preflight import StartError
 from anchor.cli.process import sanitize
@@ -146,11 +147,13 @@ def _node_starter(
 
     def start_node() -> ApiStore:
         from anchor.api.store import without_authorization
+        from anchor.diagnostics.topics import register_topics
         from anchor.node import open_node
         from anchor.storage import DiskFullError
 
+        prepare = partial(register_topics, settings, credentials, launch)
         try:
-            node = open_node(settings, fatal, VERSION, credentials, launch)
+            node = open_node(settings, fatal, VERSION, credentials, prepare)
         except DiskFullError as error:
             fatal(str(error), DISK_FULL_EXIT_CODE)
             raise
@@ -167,7 +170,7 @@ def _report_to_systemd(node: Node, manager: ServiceManager) -> None:
     """Report the node's status to systemd in the background."""
     import gevent
 
-    from anchor.node.monitoring import sd_notify
+    from anchor.node import sd_notify
 
     gevent.spawn(sd_notify.notify_until_stopped, node, manager)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
-from anchor.http2.grpc_status import Status
+from anchor.http2.grpc_framing import Status
 
 Code: TypeAlias = Status
 

@@ -9,14 +9,14 @@ from google.protobuf.message import DecodeError
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from anchor.etcd.methods import METHODS
-from anchor.node.diagnostics.load.accesses import Access, current_client, once_per_key, range_access
+from anchor.node.recorders.load_meter import Access, current_client, once_per_key, range_access
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from google.protobuf.message import Message
 
-    from anchor.node.diagnostics.load.meter import LoadMeter
+    from anchor.node.recorders.load_meter import LoadMeter
 
 _KEY_CALLS = {"range", "put", "delete_range", "txn"}
 _PARSERS = {method.name: method.parse for method in METHODS.values() if method.name in _KEY_CALLS}

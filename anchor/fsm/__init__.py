@@ -59,7 +59,7 @@ Expiry
 A key is permanent unless its write has a :class:`Lifetime`: a TTL from the last write, or a session
 (etcd's lease) to which it is attached (``apply/expiry.py``). Keys, sessions and idempotency keys
 expire by the state machine's clock, which only log entries advance and which never goes back. An
-election gives sessions and keys a grace period (``apply/lease_grace.py``). ``has_expired`` is true
+election gives sessions and keys a grace period (``apply/context.py``). ``has_expired`` is true
 for a change's previous record only if that change was an expiry.
 
 A session ID whose token is 0 refers to the session by number alone, as etcd clients do. That is
@@ -210,17 +210,23 @@ from anchor.fsm.encoding.records import (
 )
 from anchor.fsm.encoding.session_records import MAX_CACHED_RESULTS, SessionInfo
 from anchor.fsm.errors import FsmError, MalformedPayloadError, MalformedStateError, OutOfOrderError
-from anchor.fsm.listing import CommonPrefix, ListedKey, ListQuery, export_entries, list_keys
-from anchor.fsm.locks import Lock, LockQueueEntry, list_locks
+from anchor.fsm.listing import (
+    CommonPrefix,
+    ListedKey,
+    ListQuery,
+    Lock,
+    LockQueueEntry,
+    export_entries,
+    list_keys,
+    list_locks,
+)
 from anchor.fsm.machine import StateMachine, read_position
 from anchor.fsm.mvcc.changed_keys import ChangedKeys
-from anchor.fsm.mvcc.reader import HistoryReader, KeysAtRevision
+from anchor.fsm.mvcc.reader import HistoryReader, KeysAtRevision, RevokedChanges
 from anchor.fsm.mvcc.records import Change
 from anchor.fsm.mvcc.revision_bump import revision_by_clock
 from anchor.fsm.mvcc.revocations import LiveKeys, PurgeNeededError, attached_keys, load_revocations
-from anchor.fsm.mvcc.revoked_changes import RevokedChanges
 from anchor.fsm.mvcc.timeline import Timeline
-from anchor.fsm.overlay import iterate_with_overlay
 from anchor.fsm.store import StateStore
 from anchor.fsm.transaction import (
     FROM_KEY,
@@ -243,6 +249,7 @@ from anchor.fsm.transaction import (
     prefix_end,
     written_keys,
 )
+from anchor.fsm.write_buffer import iterate_with_overlay
 from anchor.fsm.write_options import Condition, IdempotencyKey, Lifetime, SessionSequence
 
 __all__ = [

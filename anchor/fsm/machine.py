@@ -13,13 +13,18 @@ from operator import attrgetter
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from anchor.fsm.apply.auth_records import access_records, read_access_version
-from anchor.fsm.apply.batch import EXPIRY_INTERVAL_MS, AppliedEntry, BatchOutcome, StagedEntries
-from anchor.fsm.apply.context import NEVER_MS
+from anchor.fsm.apply.batch import (
+    EXPIRY_INTERVAL_MS,
+    AppliedEntry,
+    BatchOutcome,
+    StagedEntries,
+    access_records,
+    read_access_version,
+)
+from anchor.fsm.apply.context import NEVER_MS, Grace
 from anchor.fsm.apply.expiry_index import TtlQueueHead
 from anchor.fsm.apply.history import history_bytes, resolve_limits, trimmed_key_range, would_compact
 from anchor.fsm.apply.idempotency import IdempotencySummary
-from anchor.fsm.apply.lease_grace import Grace
 from anchor.fsm.apply.purge import next_purge_step
 from anchor.fsm.apply.sessions import Sessions
 from anchor.fsm.commands import NUMBER_BYTES
@@ -240,7 +245,7 @@ class StateMachine(KeyReader):
 
     @property
     def limits_grace(self) -> bool:
-        """Whether elections give only a limited grace period (``apply/lease_grace.py``)."""
+        """Whether elections give only a limited grace period (``apply/context.py``)."""
         return self._applied.elected_ms > 0
 
     def expires_at_ms(self, expiry: Expiry) -> int | None:

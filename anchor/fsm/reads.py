@@ -8,18 +8,17 @@ from anchor.fsm.batches import Batched, record_bytes, stored_batches
 from anchor.fsm.encoding import records
 from anchor.fsm.mvcc.key_counts import END_OF_KEYS
 from anchor.fsm.mvcc.revocations import LiveKeys, PurgeNeededError, SkipLimit, without_revoked
-from anchor.fsm.overlay import iterate_with_overlay
+from anchor.fsm.write_buffer import iterate_with_overlay
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from anchor.fsm.batches import Batch
     from anchor.fsm.encoding.records import KeyValue
-    from anchor.fsm.mvcc.reader import HistoryReader
+    from anchor.fsm.mvcc.reader import HistoryReader, RevokedChanges
     from anchor.fsm.mvcc.recent_changes import RecentChanges
     from anchor.fsm.mvcc.records import Change
     from anchor.fsm.mvcc.revocations import Revocation
-    from anchor.fsm.mvcc.revoked_changes import RevokedChanges
     from anchor.fsm.store import Items
     from anchor.fsm.transaction import KeyRange
     from anchor.fsm.write_buffer import WriteBuffer

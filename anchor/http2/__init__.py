@@ -9,7 +9,6 @@ which streams to admit, when to open receive windows, and in which order to send
 ``frames.py``        protocol constants, and the encoding of single frames
 ``headers.py``       header compression (HPACK)
 ``grpc_framing.py``  gRPC's length-prefixed messages, request headers and trailers
-``grpc_status.py``   gRPC's status codes
 ===================  ===========================================================================
 
 The ``h2`` library is too slow for the most common operation, a small DATA frame on an open stream.

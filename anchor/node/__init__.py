@@ -20,23 +20,21 @@ The files
 ``node.py``          wires the components together and runs their background tasks
 ``store.py``         the parts that the APIs use; ``state.py`` is the read-only one
 ``work_loop.py``     drives the replica, and knows whether the node is serving
-``read_guard.py``    stops the node when a read finds the state unreadable
 ``peer_handler.py``  dispatches the messages of other nodes
 ``log_sync.py``      syncs the log without blocking the event loop
 ``consistency.py``   the consistency levels of a read
+``inspection.py``    collects a report from every member
 ``events.py``        the node's event log
 ``sync.py``          synchronization between greenlets
-``requests/``        the request pipeline, and forwarding to the leader
-``batching/``        group commit: when the next round of writes or reads starts
+``requests/``        the request pipeline, group commit, and forwarding to the leader
 ``reads/``           ranges, listings and exports, within node-wide memory budgets
 ``watch/``           watch fan-out
-``bootstrap/``       creating or joining a cluster
-``membership/``      adding, removing and promoting members; leadership transfer
+``membership/``      bootstrapping and joining; changes of members; leadership transfer
 ``witness/``         the tiebreaker for an even number of voters
 ``snapshots/``       taking, sending and receiving snapshots
-``backups/``         scheduled backups
 ``diskspace/``       the free-space reserve, the quota and space reclamation
 ``monitoring/``      status, health and metrics
+``recorders/``       the measurements that the request path records
 ===================  ===============================================================================
 
 :mod:`anchor.replica`, which has no greenlets, carries out the decisions of the Raft core.

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from anchor.backup.scheduled.host import BackupOptions, Host
 from anchor.fsm import Compact
-from anchor.node.backups.host import BackupOptions, Host
 from anchor.node.sync import Signal
 from anchor.security.witness_location import WitnessCredentials
 from anchor.settings import NEWEST_PROTOCOL
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.node.events import Events
-    from anchor.node.monitoring.timing import TimedMachine
+    from anchor.node.recorders.timing import TimedMachine
     from anchor.node.snapshots.compaction import Thresholds
     from anchor.node.snapshots.receiving import SnapshotInbox
     from anchor.raft import Member, Raft

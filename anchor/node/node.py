@@ -31,25 +31,17 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import gevent
 
-from anchor.node.archive.archiver import Archiver
-from anchor.node.archive.timeline import Peers
-from anchor.node.backups.scheduler import BackupScheduler
-from anchor.node.batching.idle_flush import IdleFlushPolicy
-from anchor.node.batching.policy import QUIET_SECONDS, GroupCommitPolicy
-from anchor.node.batching.shared_rounds import SharedRounds
-from anchor.node.batching.wan_pipelining import IntervalPolicy, WanPipelining
-from anchor.node.bootstrap.stale_directory import StaleDirectoryMonitor
-from anchor.node.diagnostics.bench import room
-from anchor.node.diagnostics.du.meter import UsageMeter
-from anchor.node.diagnostics.inspection import Inspection
-from anchor.node.diagnostics.load.report import create_meter
+from anchor.backup.continuous.archiver import Archiver
+from anchor.backup.continuous.timeline import Peers
+from anchor.backup.scheduled.scheduler import BackupScheduler
 from anchor.node.diskspace.manager import DiskSpaceManager
 from anchor.node.diskspace.storage_load import DirectoryLoad
-from anchor.node.follower_probe import FollowerProbe
-from anchor.node.leader_probe import LeaderProbe
+from anchor.node.failure_detection import FollowerProbe, LeaderProbe
+from anchor.node.inspection import Inspection
 from anchor.node.log_sync import LogSyncer
 from anchor.node.membership.membership import Membership
 from anchor.node.membership.protocol_version import unsupported_protocol_message
+from anchor.node.membership.stale_directory import StaleDirectoryMonitor
 from anchor.node.monitoring.apply_stall import ApplyStall
 from anchor.node.monitoring.health import (
     Check,
@@ -58,15 +50,20 @@ from anchor.node.monitoring.health import (
     members_out_of_space,
     run_checks,
 )
+from anchor.node.monitoring.load_report import create_meter
 from anchor.node.monitoring.metrics import Family, collect_metrics
 from anchor.node.monitoring.stats import NodeStats
 from anchor.node.monitoring.status import build_status
 from anchor.node.monitoring.timeout_advice import TimeoutAdvisor
 from anchor.node.monitoring.view import NodeView
 from anchor.node.reads.queries import Reads
+from anchor.node.reads.usage import UsageMeter
 from anchor.node.requests.blocking import BlockingCalls
 from anchor.node.requests.forwarding import Forwarding
+from anchor.node.requests.group_commit import QUIET_SECONDS, GroupCommitPolicy, IdleFlushPolicy
 from anchor.node.requests.pipeline import RequestPipeline
+from anchor.node.requests.shared_rounds import SharedRounds
+from anchor.node.requests.wan_pipelining import IntervalPolicy, WanPipelining
 from anchor.node.snapshots.sending import SnapshotSender
 from anchor.node.snapshots.snapshots import SnapshotManager
 from anchor.node.state import NodeState
@@ -89,7 +86,7 @@ if TYPE_CHECKING:
     from anchor.node.witness.service import WitnessService
     from anchor.raft import Configuration, Entry, Message, Ready, WitnessRequest
     from anchor.replica.writes import Batch
-    from anchor.transport.admin_requests import WitnessAction
+    from anchor.transport.requests import WitnessAction
 
 _log = logging.getLogger("anchor.node")
 
@@ -111,7 +108,7 @@ class Fatal(Protocol):
 class Node:
     """One running member of a cluster. The APIs use it through its ``store``."""
 
-    def __init__(self, deps: NodeDependencies, fatal: Fatal) -> None:  # noqa: PLR0915 - only wiring
+    def __init__(self, deps: NodeDependencies, fatal: Fatal) -> None:
         self._deps, self._fatal = deps, fatal
         self._transport = deps.transport
         self.raft = deps.raft
@@ -184,7 +181,6 @@ class Node:
             partial(gevent.spawn, loop.guard),
         )
         self.space = self._disk_space.space
-        self.inspection.register("bench", lambda _: room(self.space, self.store, deps.history))
         deps.receptions.run_exclusive = self.snapshots.run_exclusive
         self._snapshot_sender = SnapshotSender(
             deps.transport, self.snapshots, self, deps.snapshot_rate
@@ -306,7 +302,7 @@ class Node:
             self._witness.write_check.refresh()
 
     def witness_status(self) -> dict[str, object] | None:
-        """The ``witness`` field of the status, or None: see :mod:`anchor.node.witness.status`."""
+        """The ``witness`` field of the status, or None: see :mod:`anchor.node.witness_status`."""
         return None if self._witness is None else self._witness.status()
 
     def change_witness(

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.transport.admin_requests import ChangeWitness
+from anchor.transport.requests import ChangeWitness
 
 if TYPE_CHECKING:
     from collections.abc import Callable

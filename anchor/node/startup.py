@@ -11,29 +11,28 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.backup.files.recovery import latest_configuration
+from anchor.backup.scheduled.host import BackupOptions
 from anchor.fsm import Compact
-from anchor.node.backups.host import BackupOptions
-from anchor.node.bootstrap import stale_directory
-from anchor.node.bootstrap.expect import cluster_id_of
 from anchor.node.dependencies import JoinOptions, NodeDependencies
-from anchor.node.diagnostics.doctor import report as doctor
 from anchor.node.events import Events
+from anchor.node.membership import stale_directory
+from anchor.node.membership.bootstrap_expect import cluster_id_of
 from anchor.node.membership.protocol_version import unsupported_protocol_message
-from anchor.node.monitoring.timing import TimedMachine
 from anchor.node.node import TICKS_PER_HEARTBEAT, Fatal, Node
 from anchor.node.peer_handler import PeerHandler
+from anchor.node.recorders.timing import TimedMachine
 from anchor.node.snapshots.compaction import Thresholds
 from anchor.node.snapshots.receiving import SnapshotInbox
 from anchor.raft import Member, Options, Raft
 from anchor.replica.auto_compaction import MIN_REVISIONS_KEPT
 from anchor.security.witness_location import WitnessCredentials
 from anchor.storage import DataDirectory, StorageError
-from anchor.storage.backup.recovery import latest_configuration
 from anchor.system import allocator
 from anchor.transport import LocalMember, Transport, TransportOptions
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable
 
     from anchor.security.credentials import Credentials
     from anchor.settings import Settings
@@ -55,12 +54,12 @@ def open_node(
     fatal: Fatal,
     version: str,
     credentials: Credentials | None = None,
-    launch: Mapping[str, object] = doctor.UNKNOWN_LAUNCH,
+    prepare: Callable[[Node, NodeDependencies], None] = lambda _node, _dependencies: None,
 ) -> Node:
     """Open the data directory, bind the peer port and start a node.
 
     ``fatal`` is called with a message, from any greenlet, if the node must stop. ``credentials``
-    enables mutual TLS between peers. ``launch`` tells ``doctor`` how the node was started. Raises
+    enables mutual TLS between peers. ``prepare`` is called before peers can reach the node. Raises
     StorageError or TransportError, and then leaves nothing open.
     """
     allocator.configure()
@@ -72,9 +71,7 @@ def open_node(
     try:
         tls = _peer_tls(settings, credentials)
         identifications = _identify_peers(directory, settings, tls)
-        return _build(
-            settings, directory, identifications, tls, fatal, version, credentials, launch
-        )
+        return _build(settings, directory, identifications, tls, fatal, version, prepare)
     except BaseException:
         directory.close()
         raise
@@ -108,8 +105,7 @@ def _build(  # noqa: PLR0913, PLR0917 - has a single caller
     tls: PeerTls | None,
     fatal: Fatal,
     version: str,
-    credentials: Credentials | None,
-    launch: Mapping[str, object],
+    prepare: Callable[[Node, NodeDependencies], None],
 ) -> Node:
     events = Events()
     if tls is not None:
@@ -170,8 +166,7 @@ def _build(  # noqa: PLR0913, PLR0917 - has a single caller
         witness_credentials=WitnessCredentials.from_settings(settings),
     )
     node = Node(dependencies, fatal)
-    reporter = doctor.Reporter(node, transport, settings, credentials, launch)
-    node.inspection.register(doctor.TOPIC, reporter)
+    prepare(node, dependencies)
     node.membership.single_node.check_peers(identifications)
     if raft.configuration.witness is not None:
         node.witness.learn_from(identifications)
@@ -193,7 +188,7 @@ def _join_options(settings: Settings) -> JoinOptions:
 
 
 def _resume_bootstrap(directory: DataDirectory, events: Events) -> None:
-    """Complete a bootstrap that was interrupted: see :mod:`anchor.node.bootstrap.expect`."""
+    """Complete an interrupted bootstrap: see :mod:`anchor.node.membership.bootstrap_expect`."""
     cluster_id = cluster_id_of(latest_configuration(directory.log)[0])
     directory.set_cluster_id(cluster_id)
     events.emit("membership", f"resumed the interrupted bootstrap of cluster {cluster_id}")

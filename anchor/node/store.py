@@ -23,17 +23,17 @@ from anchor.node.requests.blocking import BlockingCalls
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from anchor.node.diagnostics.du.meter import Usage, UsageQuery
-    from anchor.node.diagnostics.inspection import Inspection
-    from anchor.node.diagnostics.load.meter import LoadMeter
     from anchor.node.events import Events
+    from anchor.node.inspection import Inspection
     from anchor.node.membership.membership import Membership
     from anchor.node.monitoring.health import Check
     from anchor.node.monitoring.metrics import Family
     from anchor.node.reads.queries import Reads
+    from anchor.node.reads.usage import Usage, UsageQuery
+    from anchor.node.recorders.load_meter import LoadMeter
     from anchor.node.state import NodeState
     from anchor.node.watch.fan_out import WatchHub
-    from anchor.transport.admin_requests import WitnessAction
+    from anchor.transport.requests import WitnessAction
 
 
 class ChangeWitness(Protocol):

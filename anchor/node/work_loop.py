@@ -16,12 +16,12 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.node.diagnostics.slow.timeline import Timeline
-from anchor.node.read_guard import ReadGuard
+from anchor.fsm import FsmError
+from anchor.node.recorders.timeline import Timeline
 from anchor.raft import Role
 from anchor.replica.errors import NodeError, Removed, Stopping
 from anchor.settings import DISK_FULL_EXIT_CODE
-from anchor.storage import DiskFullError
+from anchor.storage import DiskFullError, StorageError
 from anchor.system import aligned_timers
 from anchor.system.yielding import contention, yield_to_loop
 
@@ -169,3 +169,31 @@ class WorkLoop:
             if not isinstance(error, NodeError):
                 _log.debug("fatal", exc_info=True)
             self.stop_on_error(error)
+
+
+# --------------------------------------------------------------------- read guard
+# Stops the node when a client's read finds the state unreadable.
+
+
+class ReadGuard:
+    """A reusable block that reads the state. A failed disk or a corrupt record calls ``stop``.
+
+    The block then raises Stopping, which tells the client to try another node.
+    """
+
+    def __init__(self, stop: Callable[[Exception], None]) -> None:
+        self._stop = stop
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        if error is not None and (failure := self.convert(error)) is not None:
+            raise failure from None
+
+    def convert(self, error: BaseException) -> Stopping | None:
+        """If the error means an unreadable state, stop the node and return the client's error."""
+        if not isinstance(error, StorageError | FsmError):
+            return None
+        self._stop(error)
+        return Stopping("the node is stopping; nothing was read")

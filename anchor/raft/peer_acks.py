@@ -7,7 +7,7 @@ Raft assumes that a durable term, vote or acknowledged entry is never lost. A da
 restored from an older copy breaks that assumption, and only its peers can tell. Each member
 therefore records, in memory, the latest state acknowledged by each incarnation (data directory). A
 starting member requests the records for its own incarnation before it participates
-(:mod:`anchor.node.bootstrap.stale_directory`).
+(:mod:`anchor.node.membership.stale_directory`).
 
 A directory is stale if, when the response arrives,
 

@@ -11,7 +11,7 @@ from typing import Protocol
 
 
 class BatchPolicy(Protocol):
-    """Decides when a round starts. :mod:`anchor.node.batching.policy` implements it."""
+    """Decides when a round starts. :mod:`anchor.node.requests.group_commit` implements it."""
 
     def round_ended(self, completed: int, waiting: int) -> None:
         """Record how many requests a round has completed, and how many are already waiting."""

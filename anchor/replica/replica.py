@@ -30,13 +30,11 @@ from anchor.replica.auth_revision import (
     stamp_auth_revision,
 )
 from anchor.replica.auto_compaction import AutoCompactor
-from anchor.replica.back_pressure import BackPressure
+from anchor.replica.back_pressure import BackPressure, give_up_leadership, is_outpaced
 from anchor.replica.batch_policy import IMMEDIATE
 from anchor.replica.errors import DiskFull, PermissionsChanged
-from anchor.replica.leader_clock import LeaderClock
+from anchor.replica.leader_clock import LeaderClock, WallClock
 from anchor.replica.reads import ReadQueue
-from anchor.replica.step_down import give_up_leadership, is_outpaced
-from anchor.replica.wall_clock import WallClock
 from anchor.replica.writes import Batch, Pending, WriteQueue
 from anchor.system.failpoints import point
 

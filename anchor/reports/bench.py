@@ -5,8 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any
 
-from anchor.bench.engine import SESSION_TTL_SECONDS
-from anchor.bench.latencies import LABELS
+from anchor.bench.engine import LABELS, SESSION_TTL_SECONDS
 from anchor.reports.lines import Style, show_key
 from anchor.system.plurals import counted
 from anchor.system.units import format_latency

@@ -97,8 +97,7 @@ from anchor.storage.snapshots.manifest import (
     SnapshotManifest,
     checked_file,
 )
-from anchor.storage.snapshots.staging import SnapshotStaging
-from anchor.storage.snapshots.store import Snapshot, SnapshotStore
+from anchor.storage.snapshots.store import Snapshot, SnapshotStaging, SnapshotStore
 from anchor.storage.state.database import RocksState
 
 __all__ = [

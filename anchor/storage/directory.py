@@ -14,7 +14,7 @@ from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE
 from anchor.storage import formats, inspection
-from anchor.storage.directory_lock import DirectoryLock
+from anchor.storage.directory_lock import HOLDER_FILE, DirectoryLock
 from anchor.storage.disk_space import BALLAST_FILE, DiskSpace
 from anchor.storage.errors import (
     CorruptionError,
@@ -28,7 +28,6 @@ from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, WriteCount
 from anchor.storage.log.rocks_log import RocksLog
 from anchor.storage.log.stable import Identity
 from anchor.storage.log.sync_mark import SyncMark
-from anchor.storage.network_volume import HOLDER_FILE
 from anchor.storage.ownership import (
     FILE_SYSTEM_ENTRIES,
     make_private,
@@ -53,8 +52,8 @@ RAFT_DATABASE = "raft.db"
 STATE = "state"
 SNAPSHOTS = "snapshots"
 WITNESS_FILE = "witness-seen"  # see anchor.node.witness.memory
-BACKUP_LOCATION_FILE = "backup-location"  # see anchor.node.backups.location_memory
-RESTORE_CHECK_DIRECTORY = "restore-check"  # see anchor.node.archive.restore_check
+BACKUP_LOCATION_FILE = "backup-location"  # see anchor.backup.scheduled.location_memory
+RESTORE_CHECK_DIRECTORY = "restore-check"  # see anchor.backup.continuous.restore_check
 
 _OWN_FILES = {LOCK_FILE, MARK_FILE, RAFT_DATABASE, STATE, SNAPSHOTS, BALLAST_FILE, HOLDER_FILE}
 
@@ -151,7 +150,7 @@ class DataDirectory:
     ) -> None:
         """Atomically and durably set the cluster id and append the entries. Blocking.
 
-        Only :mod:`anchor.storage.backup.recovery` may call this; it explains when that is safe.
+        Only :mod:`anchor.backup.files.recovery` may call this; it explains when that is safe.
         """
         before = self.identity
         succeeds = before.succeeds if before.cluster_id == cluster_id else before.cluster_id

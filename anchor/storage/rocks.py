@@ -4,7 +4,7 @@ The binding holds the GIL in ``write``, ``get`` and ``create_checkpoint``, and r
 ``flush_wal``, ``flush``, ``compact_range`` and ``close``. A write is therefore never synchronous.
 It goes to the page cache (a few µs, non-blocking), and is made durable by ``flush_wal`` in a native
 thread or by the kernel (:mod:`anchor.storage.log.kernel_sync`). Checkpoints bypass the binding
-(:mod:`anchor.storage.state.checkpoint`).
+(:mod:`anchor.storage.state.database`).
 
 For the same reason RocksDB must never stall a write until a flush or compaction has finished: that
 would freeze the whole process. Its stall thresholds are out of reach, and the caller keeps the
@@ -236,7 +236,7 @@ def open_state(path: Path, cache: Cache, *, create: bool = False, read_only: boo
     """Open a generation of the state. Blocking."""
     options, sizes = _database_options(), sizes_on(path.parent)
     options.create_if_missing(create)
-    # Each snapshot parses it in Python, in at most 30 ms (anchor.storage.state.checkpoint).
+    # Each snapshot parses it in Python, in at most 30 ms (anchor.storage.state.database).
     options.set_max_manifest_file_size(_MEBIBYTE // 8)
     _configure_memtables(options, size_bytes=sizes.state_buffer_bytes)
     _configure_levels(options, sizes)

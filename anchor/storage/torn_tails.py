@@ -9,7 +9,7 @@ record on, provided that record was never synced. It discards a tail only if bot
 1. The damage has the shape of unwritten sectors (:mod:`~anchor.storage.rocksdb_files.unwritten`).
 2. Without the tail, the directory still has every write that is known to have been synced. The
    evidence is the sync mark, the receipts in the write-ahead logs, including those behind the hole
-   (:mod:`~anchor.storage.log.sync_receipt`), and the applied index of the state.
+   (:mod:`~anchor.storage.log.raft_database`), and the applied index of the state.
 
 One case cannot be decided without a second fsync for every write: the disk zeroes sectors of the
 last completed syncs, no later receipt survives, and the power fails before the kernel has written

@@ -1,4 +1,4 @@
-"""Accounts for the time of one client request: see :mod:`anchor.node.diagnostics.slow`.
+"""Accounts for the time of one client request: see :mod:`anchor.node.recorders.slow_requests`.
 
 Code that blocks a request's greenlet says what it waits for, with :class:`Queueing` or
 :class:`Sending`. The time that remains is the request's own work, which counts as ``apply``.
@@ -7,9 +7,11 @@ Code that blocks a request's greenlet says what it waits for, with :class:`Queue
 from __future__ import annotations
 
 import math
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from time import monotonic
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, cast
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, TypeVar, cast
+
+import gevent
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -193,3 +195,37 @@ class _NoRecorder:
 
 
 NO_RECORDER: Recorder = cast("Recorder", _NoRecorder())
+
+
+# --------------------------------------------------------------------- request context
+# The context of the current request: its client, and greenlets that inherit the context.
+
+_T = TypeVar("_T")
+
+
+class Requester(Protocol):
+    """The gRPC call or the HTTP connection that a request came from."""
+
+    @property
+    def connection_id(self) -> int:
+        """A number that is the same for all requests of one connection."""
+
+    def has_cancelled(self, *, others_wait: bool) -> bool:
+        """Return whether the client gave up. An uncertain sign counts only if ``others_wait``."""
+
+
+current_requester: ContextVar[Requester | None] = ContextVar("requester", default=None)
+
+client_address: ContextVar[str] = ContextVar("client_address", default="")
+"""The IP address of the client whose request is being served."""
+
+current_message: ContextVar[str] = ContextVar("message", default="")
+"""The message that the client has attached to this request, for the history."""
+
+
+def spawn_with_context(function: Callable[..., _T], *arguments: object) -> gevent.Greenlet[..., _T]:
+    """Spawn a greenlet with a copy of the context variables, such as the authenticated user.
+
+    ``gevent.spawn`` starts with an empty context.
+    """
+    return gevent.spawn(copy_context().run, function, *arguments)

@@ -83,7 +83,7 @@ sender and recipient. An incarnation identifies one data directory. A message is
 Otherwise the sender gets a gRPC error, the core sees nothing, and the rejection is logged at most
 once per peer and reason in 10 seconds. ``claim`` is the last message that was rejected for its
 cluster ID but addressed to this node. It suggests that this node has lost its data directory and
-that its old cluster still exists (:mod:`anchor.node.bootstrap.single_node`).
+that its old cluster still exists (:mod:`anchor.node.membership.single_node`).
 
 Failure detection
 =================
@@ -114,7 +114,6 @@ move. Transfers complete at any speed and never restart because they are slow:
 
 from __future__ import annotations
 
-from anchor.transport.admin_requests import AdminRequest, AdminResponse, TargetMember
 from anchor.transport.errors import (
     BindFailed,
     CallRejected,
@@ -131,6 +130,8 @@ from anchor.transport.outgoing.forwarding import ForwardStream
 from anchor.transport.outgoing.probe import ProbeResult
 from anchor.transport.peer_auth import Claim
 from anchor.transport.requests import (
+    AdminRequest,
+    AdminResponse,
     CompareDigest,
     ForwardRequest,
     ForwardResponse,
@@ -141,6 +142,7 @@ from anchor.transport.requests import (
     JoinResponse,
     RemoveRequest,
     RemoveResponse,
+    TargetMember,
 )
 from anchor.transport.snapshots import (
     SnapshotFile,

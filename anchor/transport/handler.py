@@ -8,8 +8,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.raft.messages import Message
-    from anchor.transport.admin_requests import AdminRequest, AdminResponse
     from anchor.transport.requests import (
+        AdminRequest,
+        AdminResponse,
         CompareDigest,
         ForwardRequest,
         ForwardResponse,

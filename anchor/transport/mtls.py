@@ -21,13 +21,12 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.http2.frames import PREFACE
-from anchor.http2.grpc_status import TIMED_OUT, CallFailed, Status
+from anchor.http2.grpc_framing import TIMED_OUT, CallFailed, Status
 from anchor.security.handshakes import HANDSHAKE_PREFIX, HANDSHAKE_TIMEOUT_SECONDS, run_handshake
 from anchor.security.identity import NotANode
 from anchor.security.names import covers_node
 from anchor.security.tls import RECORD_BYTES
-from anchor.transport.rpc.connection import Handshake
-from anchor.transport.rpc.socket_errors import PEER_WITHOUT_TLS, describe_error
+from anchor.transport.rpc.connection import PEER_WITHOUT_TLS, Handshake, describe_error
 
 if TYPE_CHECKING:
     import socket

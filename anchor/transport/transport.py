@@ -43,10 +43,11 @@ if TYPE_CHECKING:
 
     from anchor.raft.configuration import Member
     from anchor.raft.messages import InstallSnapshot
-    from anchor.transport.admin_requests import AdminRequest, AdminResponse
     from anchor.transport.handler import TransportHandler
     from anchor.transport.peer_auth import Claim
     from anchor.transport.requests import (
+        AdminRequest,
+        AdminResponse,
         Identification,
         InspectRequest,
         InspectResponse,

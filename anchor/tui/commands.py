@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.client import Client, CommitUnknown
 from anchor.system.plurals import counted
-from anchor.tui.widgets.canvas import Style
+from anchor.tui.widgets.canvas import Style, format_count
 from anchor.tui.widgets.confirm import ConfirmDialog
-from anchor.tui.widgets.text import format_count
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.tui.commands import CommandRunner
-from anchor.tui.views.diagnostics.screen import DiagnosticsView
+from anchor.tui.views.diagnostics import DiagnosticsView
 from anchor.tui.views.events import EventsView
 from anchor.tui.views.health_banner import HEALTH_STYLES, summary_line
 from anchor.tui.views.help import HelpView
@@ -15,9 +15,8 @@ from anchor.tui.views.keys import KeysView
 from anchor.tui.views.locks import LocksView
 from anchor.tui.views.nodes import ClusterView, NodeView
 from anchor.tui.views.prompt import Prompt
-from anchor.tui.widgets.canvas import Canvas, Style
+from anchor.tui.widgets.canvas import Canvas, Style, clip, width_of
 from anchor.tui.widgets.confirm import ConfirmDialog
-from anchor.tui.widgets.text import clip, width_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.backup.files.file_format import BackupHeader
 from anchor.fsm import (
     KEY_PREFIX,
     ChangedKeys,
@@ -26,19 +27,18 @@ from anchor.fsm import (
     revisions_suffix,
 )
 from anchor.fsm.queries import HistorySource
-from anchor.node.diagnostics.du.meter import Usage
-from anchor.node.diagnostics.du.tally import Tally
-from anchor.node.diagnostics.inspection import Inspection
-from anchor.node.diagnostics.load.meter import LoadMeter
 from anchor.node.events import Events
+from anchor.node.inspection import Inspection
 from anchor.node.monitoring.health import Check
-from anchor.node.monitoring.histograms import Histogram
 from anchor.node.monitoring.metrics import Family, family
 from anchor.node.reads.caches import ReadCaches
 from anchor.node.reads.history import HistoryView
 from anchor.node.reads.listing import ReadPosition, page_of_locks, select_page
 from anchor.node.reads.sessions import sessions_from
 from anchor.node.reads.snapshot import read_at_once
+from anchor.node.reads.usage import Tally, Usage
+from anchor.node.recorders.load_meter import LoadMeter
+from anchor.node.recorders.timing import Histogram
 from anchor.node.requests.request import Read, Txn, Write
 from anchor.node.watch.fan_out import WatchHub
 from anchor.raft import Configuration
@@ -46,7 +46,6 @@ from anchor.raft.entry import Entry
 from anchor.raft.entry import EntryKind as LogEntryKind
 from anchor.replica.errors import Compacted, FutureRevision, Overloaded, PartialBatchError
 from anchor.storage import StorageError
-from anchor.storage.backup.file_format import BackupHeader
 from anchor.system.budget import ReclaimingBudget
 from tests.diagnostics.doctor.reports import healthy_report
 from tests.fsm.counting import counter_of, finish

@@ -15,9 +15,9 @@ import time
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
+from anchor.backup.archive.segments import SEGMENT_BYTES
 from anchor.fsm import Write
 from anchor.fsm.replay import ReplayMachine
-from anchor.storage.archive.segments import SEGMENT_BYTES
 from tests.storage.replay.archives import Archived
 
 VALUE_BYTES = 100

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from anchor.node.diagnostics.cluster import describe_cluster
-from anchor.node.diagnostics.inspection import Report
+from anchor.diagnostics.cluster import describe_cluster
+from anchor.node.inspection import Report
 from tests.cluster.harness.secure import running_secure_cluster
 from tests.diagnostics.doctor.reports import witness_field
 from tests.security.pki import create_pki

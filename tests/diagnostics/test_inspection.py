@@ -9,7 +9,7 @@ import pytest
 from gevent.event import Event
 from gevent.queue import Queue
 
-from anchor.node.diagnostics.inspection import (
+from anchor.node.inspection import (
     MAX_CALLS_PER_TOPIC,
     MAX_DOCUMENT_BYTES,
     Inspection,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from anchor.api.admin.etcd_metrics import ETCD_METRICS
 from anchor.cli import manual
-from anchor.node.monitoring.catalog import SECTIONS, Metric
+from anchor.node.monitoring.metrics import SECTIONS, Metric
 
 PAGE = manual.DIRECTORY / "metrics.md"
 COMMAND = "python -m tests.docs.metrics_page"

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.cli import manual
-from anchor.cli.config.options import NODE_OPTIONS, SUBCOMMAND_OPTIONS
+from anchor.cli.options.options import NODE_OPTIONS, SUBCOMMAND_OPTIONS
 from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS
 from tests.docs.pages import PAGES, README, ROOT
 

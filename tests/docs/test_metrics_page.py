@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from anchor.node.monitoring.catalog import SECTIONS
+from anchor.node.monitoring.metrics import SECTIONS
 from anchor.testing import plugin
 from tests.docs import metrics_page
 from tests.docs.pages import PAGES

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.api.kv.transaction_gets import get_result
+from anchor.api.kv.transactions import get_result
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.gateway import encode_large_response, encode_response
@@ -22,7 +22,7 @@ from anchor.node.reads.context import CACHE_BYTES, SCAN_SLOTS, SPARE_BYTES
 from anchor.node.reads.stream import CHUNK_BYTES
 from anchor.storage import rocks
 from anchor.system import yielding
-from anchor.system.request_context import current_requester
+from anchor.system.request_trace import current_requester
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, materialize, running_node
 from tests.waiting import eventually
 

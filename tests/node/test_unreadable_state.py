@@ -7,9 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from anchor.fsm.errors import MalformedStateError
-from anchor.node.read_guard import ReadGuard
 from anchor.node.sync import Signal
-from anchor.node.work_loop import WorkLoop
+from anchor.node.work_loop import ReadGuard, WorkLoop
 from anchor.raft import Options
 from anchor.replica.errors import Stopping
 from anchor.storage import StorageError

@@ -14,7 +14,7 @@ from anchor.fsm import (
 )
 from anchor.fsm.attribution import decode_authors
 from anchor.replica.errors import Overloaded
-from anchor.replica.wall_clock import WallClock
+from anchor.replica.leader_clock import WallClock
 from anchor.replica.writes import WriteQueue
 from tests.fsm.stores import stamp_of
 from tests.replica.replicas import TICK_MS, WALL_CLOCK_SECONDS, Client, World

@@ -7,7 +7,7 @@ from itertools import count
 import pytest
 
 from anchor.fsm import KeepAlive, OpenSession, SessionResult, Status, decode_batch, encode_command
-from anchor.fsm.apply.lease_grace import GRACE_MS
+from anchor.fsm.apply.context import GRACE_MS
 from anchor.raft import EntryKind, Role
 from anchor.replica.back_pressure import FULL_BACKLOG
 from tests.replica.replicas import ELECTION_TICKS, IDS, TICK_MS, Client, World, submit

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from anchor.security.certificates import CertificateAuthority
-from anchor.security.x509.cert_chain import preload_chain
+from anchor.security.pki_directory import CertificateAuthority
+from anchor.security.x509.validation import preload_chain
 from tests.security.pki import intermediate_ca
 from tests.tiers import UNSUPPORTED
 

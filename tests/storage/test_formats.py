@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from anchor.backup.files.recovery import examine, recover
+from anchor.backup.files.restore import restore
 from anchor.fsm.encoding.records import APPLIED_KEY
 from anchor.raft import HardState
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import CorruptionError, DataDirectory, UnsupportedFormatError
-from anchor.storage.backup.recovery import examine, recover
-from anchor.storage.backup.restore import restore
 from anchor.storage.formats import FORMAT_OF_PROTOCOL
 from anchor.storage.log.stable import DIRECTORY_FORMAT
 from tests.storage.backup.samples import INITIAL, backup_of, drained, reader

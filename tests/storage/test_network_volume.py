@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.storage import DataDirectory, LockedError, directory_lock, network_volume
-from anchor.storage.network_volume import (
+from anchor.storage import DataDirectory, LockedError, directory_lock
+from anchor.storage.directory_lock import (
     HOLDER_FILE,
     VolumeHeartbeat,
     file_systems_of,
@@ -28,9 +28,9 @@ def volume(monkeypatch: pytest.MonkeyPatch) -> None:
     """Simulate a shared volume without working locks, with short intervals."""
     monkeypatch.setattr(fcntl, "flock", lambda *_: None)
     monkeypatch.setattr(directory_lock, "is_on_network", lambda _: True)
-    monkeypatch.setattr(network_volume, "HEARTBEAT_SECONDS", 0.02)
-    monkeypatch.setattr(network_volume, "POLL_SECONDS", 0.05)
-    monkeypatch.setattr(network_volume, "WATCH_SECONDS", 0.5)
+    monkeypatch.setattr(directory_lock, "HEARTBEAT_SECONDS", 0.02)
+    monkeypatch.setattr(directory_lock, "POLL_SECONDS", 0.05)
+    monkeypatch.setattr(directory_lock, "WATCH_SECONDS", 0.5)
 
 
 def test_directory_in_use_on_another_host_is_locked_until_a_clean_stop(tmp_path: Path) -> None:
@@ -45,7 +45,7 @@ def test_directory_in_use_on_another_host_is_locked_until_a_clean_stop(tmp_path:
 
 @pytest.mark.system
 def test_killed_holder_is_taken_over_after_its_heartbeats_stop(tmp_path: Path) -> None:
-    script = "import sys, os, pathlib; from anchor.storage.network_volume import VolumeHeartbeat;"
+    script = "import sys, os, pathlib; from anchor.storage.directory_lock import VolumeHeartbeat;"
     script += "VolumeHeartbeat(pathlib.Path(sys.argv[1])); os._exit(1)"
     subprocess.run([sys.executable, "-c", script, str(tmp_path)], check=False)
     assert (tmp_path / HOLDER_FILE).read_bytes()

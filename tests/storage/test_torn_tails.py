@@ -13,13 +13,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from anchor.backup.files.recovery import examine, recover
+from anchor.backup.files.restore import check_empty
 from anchor.fsm import StateMachine
 from anchor.storage import CorruptionError, DataDirectory, ForeignDirectoryError
-from anchor.storage.backup.recovery import examine, recover
-from anchor.storage.backup.restore import check_empty
-from anchor.storage.log.raft_database import RaftDatabase, WriteCounts
+from anchor.storage.log.raft_database import RaftDatabase, WriteCounts, encode_receipt
 from anchor.storage.log.sync_mark import SyncMark
-from anchor.storage.log.sync_receipt import encode_receipt
 from anchor.storage.rocksdb_files.manifest import current_manifest
 from anchor.storage.rocksdb_files.record_file import BLOCK_BYTES, HEADER
 from anchor.storage.rocksdb_files.unwritten import SECTOR_BYTES, Tail, find_tails

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from anchor.cli.config.loader import unknown_variables
+from anchor.cli.options.loader import unknown_variables
 from anchor.system import failpoints
 
 SOURCES = Path(failpoints.__file__).parents[1]

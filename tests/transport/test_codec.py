@@ -17,7 +17,7 @@ from anchor.raft.messages import (
     RequestVoteResponse,
     TimeoutNow,
 )
-from anchor.transport import AdminRequest, TargetMember, admin_requests, codec, raft_pb2
+from anchor.transport import AdminRequest, TargetMember, codec, raft_pb2, requests
 from anchor.transport.codec import Malformed
 
 if TYPE_CHECKING:
@@ -190,11 +190,11 @@ def test_empty_forward_request_is_malformed() -> None:
         codec.decode_forward(b"")
 
 
-OPERATIONS: list[admin_requests.AdminOperation] = [
-    admin_requests.Promote("n1"),
-    admin_requests.Transfer(),
-    admin_requests.Replace((TargetMember("n1", "a:1", "h:1", voter=False),), force=True),
-    admin_requests.Replace(()),
+OPERATIONS: list[requests.AdminOperation] = [
+    requests.Promote("n1"),
+    requests.Transfer(),
+    requests.Replace((TargetMember("n1", "a:1", "h:1", voter=False),), force=True),
+    requests.Replace(()),
 ]
 
 
@@ -202,15 +202,13 @@ OPERATIONS: list[admin_requests.AdminOperation] = [
     "order",
     [
         *OPERATIONS,
-        admin_requests.Move("n1", INCARNATION, "a:1", "h:1"),
-        admin_requests.PlanMove("n1", "a:2"),
-        admin_requests.ChangeWitness(admin_requests.WitnessAction.SET, "/mnt/w", force=True),
+        requests.Move("n1", INCARNATION, "a:1", "h:1"),
+        requests.PlanMove("n1", "a:2"),
+        requests.ChangeWitness(requests.WitnessAction.SET, "/mnt/w", force=True),
     ],
 )
 @pytest.mark.parametrize("forwarded", [False, True])
-def test_admin_requests_round_trip(
-    order: admin_requests.AdminOperation, *, forwarded: bool
-) -> None:
+def test_admin_requests_round_trip(order: requests.AdminOperation, *, forwarded: bool) -> None:
     request = AdminRequest(order, forwarded)
     assert codec.decode_admin_request(codec.encode_admin_request(HEADER, request)) == (
         HEADER,
@@ -220,7 +218,7 @@ def test_admin_requests_round_trip(
 
 @pytest.mark.parametrize("order", OPERATIONS)
 def test_legacy_admin_request_in_a_join_is_decoded(
-    order: admin_requests.AdminOperation,
+    order: requests.AdminOperation,
 ) -> None:
     request = AdminRequest(order, forwarded=True)
     assert codec.decode_join(codec.encode_admin_request_as_join(HEADER, request)) == (

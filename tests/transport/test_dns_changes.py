@@ -14,7 +14,7 @@ from gevent.event import Event
 from anchor.raft.configuration import Member
 from anchor.raft.messages import AppendEntriesResponse
 from anchor.transport import LocalMember, Transport
-from anchor.transport.rpc import dialing
+from anchor.transport.rpc import client
 from tests.ports import free_ports
 from tests.transport.harness import CLUSTER, OPTIONS, FakeNode, append
 
@@ -76,7 +76,7 @@ class DnsCluster:
 def town(monkeypatch: pytest.MonkeyPatch) -> Iterator[DnsCluster]:
     """Yield three connected members."""
     town = DnsCluster()
-    monkeypatch.setattr(dialing, "getaddrinfo", town.resolve)
+    monkeypatch.setattr(client, "getaddrinfo", town.resolve)
     for number, member_id in enumerate(IDS, 1):
         town.start(member_id, f"127.0.1.{number}")
         town.hosts[f"{member_id}.example"] = f"127.0.1.{number}"
@@ -118,7 +118,7 @@ def test_member_is_reached_while_dns_hangs(
         responses.wait()
         return town.resolve(host, port)
 
-    monkeypatch.setattr(dialing, "getaddrinfo", resolve)
+    monkeypatch.setattr(client, "getaddrinfo", resolve)
     town.nodes["a"].transport.forward("b").read_index(1)
     town.nodes["b"].wait_until(lambda: town.nodes["b"].forwarded)
     responses.set()

@@ -23,7 +23,7 @@ from anchor.transport import (
     RemoveRequest,
     TransportOptions,
     Unreachable,
-    admin_requests,
+    requests,
 )
 from anchor.transport.outgoing import channel as channels
 from tests.transport.harness import CLUSTER, FakeNode, append, incarnation_of, running_network
@@ -252,7 +252,7 @@ def test_admin_request_works_and_falls_back_to_the_legacy_format(
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         monkeypatch.setattr(channels, "ADMIN", path)
-        request = AdminRequest(admin_requests.Promote("z"), forwarded=True)
+        request = AdminRequest(requests.Promote("z"), forwarded=True)
         rejection = a.transport.admin_request(net.members["b"].address, request, 5)
         assert b.admin_requests == [request]
         assert rejection == AdminResponse("not_a_member", "no such member")

@@ -15,10 +15,10 @@ from anchor.raft.configuration import Member
 from anchor.raft.messages import AppendEntriesResponse, RequestVote, TimeoutNow
 from anchor.security.credentials import Credentials
 from anchor.transport import InspectRequest, JoinRequest, RemoveRequest, codec
-from anchor.transport.admin_requests import AdminRequest, Promote
 from anchor.transport.mtls import PeerTls
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
+from anchor.transport.requests import AdminRequest, Promote
 from anchor.transport.rpc import CallFailed, Status
 from tests.security.pki import create_pki, files_in
 from tests.transport.harness import CLUSTER, FakeNode, Network, append, incarnation_of

@@ -15,16 +15,15 @@ from anchor.client import (
     PreconditionFailed,
     Refused,
 )
-from anchor.tui.model.client import KeyState
+from anchor.tui.model.client import KeyState, LockEntry, LockPage
 from anchor.tui.model.key_history import KeyVersion, version_of
-from anchor.tui.model.locks import LockEntry, LockPage
 from tests.tui.clusters import CLOCK
 from tests.tui.diagnostics import DOCUMENTS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.tui.model.ttl import KeyExpiry
+    from anchor.tui.model.client import KeyExpiry
 
 
 class FakeClient:

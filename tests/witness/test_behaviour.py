@@ -7,10 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from anchor.backup.files.recovery import examine
 from anchor.client import Client
 from anchor.node.witness.stores.directory import RECORD_DIRECTORY
 from anchor.raft import WitnessRecord
-from anchor.storage.backup.recovery import examine
 from tests.cluster.backups.support import run_cli
 from tests.cluster.harness.network import unavailable_reason
 from tests.cluster.processes import children_of, is_running

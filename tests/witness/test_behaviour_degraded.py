@@ -6,8 +6,8 @@ import time
 
 import pytest
 
+from anchor.backup.scheduled.directory import list_backups
 from anchor.etcd import etcd_pb2 as pb
-from anchor.node.backups.directory import list_backups
 from tests.cluster.backups.support import await_archived
 from tests.etcd.servers import Stubs
 from tests.waiting import eventually

@@ -4,10 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from anchor.node.follower_probe import FollowerProbe
+from anchor.node.failure_detection import FollowerProbe
 from anchor.node.monitoring.health import members_out_of_space
 from anchor.raft import FreeSpace
-from anchor.replica.step_down import give_up_leadership
+from anchor.replica.back_pressure import give_up_leadership
 from anchor.transport import ProbeResult
 from tests.raft.witness.harness import TIMEOUT, WitnessCluster
 

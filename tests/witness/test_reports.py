@@ -5,15 +5,15 @@ from types import SimpleNamespace
 import gevent
 import pytest
 
+from anchor.backup.scheduled.host import BackupOptions
 from anchor.cli.commands import witness as witness_command
-from anchor.node.backups.host import BackupOptions
 from anchor.node.events import Events
 from anchor.node.witness import memory
 from anchor.node.witness.memory import Seen, WitnessMemory
 from anchor.node.witness.reporter import WitnessReporter
-from anchor.node.witness.status import holders_of, lost_survivor_advice
 from anchor.node.witness.stores import UnsafeStorageError
 from anchor.node.witness.vetting import Vetting
+from anchor.node.witness_status import holders_of, lost_survivor_advice
 from anchor.raft import Configuration, Witness, WitnessRecord, WitnessState
 from tests.diagnostics.doctor.reports import witness_field
 from tests.waiting import run_until

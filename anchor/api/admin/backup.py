@@ -5,7 +5,7 @@
 The backup reflects the log entry named by ``X-Applied-Index``, at the consistency level given in
 ``X-Consistency``. By default it contains every write acknowledged before the request. Its length is
 not known in advance, so the response is chunked. A truncated response lacks the final chunk, and
-the file lacks its end marker (:mod:`anchor.storage.backup.file_format`).
+the file lacks its end marker (:mod:`anchor.backup.files.file_format`).
 
 The node retains the backup's state while it is read. A client therefore gets
 ``Limits.send_timeout`` for each chunk, and only a few backups may run at once.
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from anchor.api.http.responses import json_response, send
 from anchor.api.kv.collection import request_consistency
-from anchor.node.diagnostics.inspection import missing_members
+from anchor.node.inspection import missing_members
 
 if TYPE_CHECKING:
     import falcon

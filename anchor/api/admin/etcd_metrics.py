@@ -10,8 +10,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, cast
 
 from anchor.etcd.errors import Code
-from anchor.node.monitoring.catalog import METRICS, PREFIX, Metric
-from anchor.node.monitoring.metrics import Family
+from anchor.node.monitoring.metrics import METRICS, PREFIX, Family, Metric
 from anchor.system.numeric_id import numeric_id
 
 if TYPE_CHECKING:

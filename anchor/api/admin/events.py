@@ -12,8 +12,8 @@ import re
 from contextlib import closing
 from typing import TYPE_CHECKING
 
-from anchor.api.http.query import parse_duration
 from anchor.api.http.responses import bad_request, json_response, send
+from anchor.api.http.target import parse_duration
 from anchor.api.net.subscribers import Subscriber, Subscribers
 
 if TYPE_CHECKING:

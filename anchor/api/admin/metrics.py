@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.api.admin.etcd_metrics import aliased_families, grpc_families
-from anchor.node.monitoring.histograms import Histogram
 from anchor.node.monitoring.metrics import family
+from anchor.node.recorders.timing import Histogram
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

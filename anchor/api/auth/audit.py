@@ -17,7 +17,7 @@ import gevent
 
 from anchor.security.access_policy import current_caller
 from anchor.security.tokens import TOKEN_PREFIX
-from anchor.system.request_context import client_address
+from anchor.system.request_trace import client_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable

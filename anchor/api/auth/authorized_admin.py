@@ -13,9 +13,9 @@ if TYPE_CHECKING:
     from anchor.api.auth.authorizer import Authorizer
     from anchor.api.auth.certificate_monitor import CertificateMonitor
     from anchor.node.consistency import Consistency
-    from anchor.node.diagnostics.du.meter import Usage, UsageQuery
     from anchor.node.monitoring.health import Check
     from anchor.node.monitoring.metrics import Family
+    from anchor.node.reads.usage import Usage, UsageQuery
 
 
 def authorized_admin(

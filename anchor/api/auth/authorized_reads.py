@@ -8,10 +8,21 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeVar
 
-from anchor.api.auth.authorized_history import read_history, read_keys
 from anchor.api.auth.authorized_watches import delegate
 from anchor.fsm import accessed_ranges
-from anchor.security.permissions import contains_key, prefix_range, single_key_range
+from anchor.security.permissions import (
+    contains_key,
+    intersect_ranges,
+    prefix_range,
+    single_key_range,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from anchor.api.auth.authorizer import Authorizer
+    from anchor.fsm import KeyRange, ListQuery
+    from anchor.node.reads.history import HistoryPage, HistoryRequest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -23,12 +34,12 @@ if TYPE_CHECKING:
     from anchor.node.consistency import Consistency
     from anchor.node.reads.caches import ReadCaches
     from anchor.node.reads.context import ReadContext
+    from anchor.node.reads.downloads import BackupStream
     from anchor.node.reads.history import HistoryPage, HistoryRequest
     from anchor.node.reads.listing import EntryStream, KeyPage, LockPage
     from anchor.node.reads.pinned_state import PinnedState
     from anchor.node.reads.queries import Reads
     from anchor.node.reads.sessions import ListedSession
-    from anchor.node.snapshots.backups import BackupStream
 else:
     Reads = object  # Nothing is inherited, so a method without a wrapper cannot be called.
 
@@ -204,3 +215,56 @@ class AuthorizedReads(Reads):
             if not is_owner:
                 self._authorizer.check_reads(single_key_range(key))
             yield key
+
+
+# --------------------------------------------------------------------- authorized history
+# Limits a listing or a query of the history to the keys that the caller may read.
+#
+# The key ranges are checked or narrowed before the query runs, so its results, their number and its
+# cursor cannot depend on any other key. The caller's current permissions apply to all revisions.
+
+if TYPE_CHECKING:
+    _Ranges = tuple[KeyRange, ...]
+
+
+def read_history(
+    authorizer: Authorizer,
+    request: HistoryRequest,
+    read: Callable[[HistoryRequest], HistoryPage[_T]],
+) -> HistoryPage[_T]:
+    """Call ``read``, and again if permissions have changed meanwhile; raises NodeError."""
+    page, allowed = _read_allowed(
+        lambda: _allowed_ranges(authorizer, request.key_ranges, narrow=request.readable_only),
+        lambda ranges: read(request._replace(key_ranges=ranges)),
+    )
+    return page._replace(restricted=allowed != request.key_ranges)
+
+
+def read_keys(authorizer: Authorizer, query: ListQuery, read: Callable[[ListQuery], _T]) -> _T:
+    """Call ``read``, and again if permissions have changed meanwhile; raises NodeError."""
+    narrow = query.within is not None
+    requested = (prefix_range(query.prefix),) if query.within is None else query.within
+    return _read_allowed(
+        lambda: _allowed_ranges(authorizer, requested, narrow=narrow),
+        lambda ranges: read(query._replace(within=ranges) if narrow else query),
+    )[0]
+
+
+def _read_allowed(
+    find_allowed: Callable[[], _Ranges], read: Callable[[_Ranges], _T]
+) -> tuple[_T, _Ranges]:
+    allowed = find_allowed()
+    while True:
+        page = read(allowed)
+        used, allowed = allowed, find_allowed()
+        if used == allowed:
+            return page, allowed
+
+
+def _allowed_ranges(authorizer: Authorizer, requested: _Ranges, *, narrow: bool) -> _Ranges:
+    if not narrow:
+        authorizer.check_reads(*requested)
+        return requested
+    while (permissions := authorizer.permissions()) is None:
+        authorizer.check_authenticated()
+    return intersect_ranges(permissions.reads, requested)

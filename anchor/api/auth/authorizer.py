@@ -24,7 +24,7 @@ from anchor.security.access_policy import (
     meets_requirement,
 )
 from anchor.security.permissions import Permissions, contains_key, is_single_key, prefix_range
-from anchor.system.request_context import client_address
+from anchor.system.request_trace import client_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

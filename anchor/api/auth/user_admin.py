@@ -9,24 +9,23 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
-from anchor.api.auth.permissions_json import describe_permissions
+from anchor.api.http.key_json import bytes_field
 from anchor.api.http.revision_header import require_revisions
 from anchor.fsm import SetAccess, Status, encode_command
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Forbidden, PermissionsChanged, Unauthenticated, UpgradeInProgress
 from anchor.security.access_policy import Requirement, current_caller, meets_requirement
-from anchor.security.users import (
-    ROLE,
-    USER,
-    User,
-)
+from anchor.security.permissions import is_single_key
+from anchor.security.users import ROLE, USER, User
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.auth.audit import AuditLog
+    from anchor.fsm import KeyRange
     from anchor.node.store import Store
     from anchor.security.access_policy import AccessPolicy
+    from anchor.security.permissions import Permissions
     from anchor.security.users import Accounts
 
 
@@ -150,3 +149,22 @@ def member_ids(store: Store) -> frozenset[str]:
     members = store.admin.membership.members()["members"]
     assert isinstance(members, list)  # noqa: S101 - narrows the type
     return frozenset(str(member["id"]) for member in members)
+
+
+# --------------------------------------------------------------------- permissions json
+# Renders permissions as JSON for responses and the audit log.
+
+
+def describe_permissions(permissions: Permissions) -> dict[str, object]:
+    """Return permissions in the format that :mod:`anchor.api.admin.users` reads."""
+    return {
+        "read": [_describe_range(key_range) for key_range in permissions.reads],
+        "write": [_describe_range(key_range) for key_range in permissions.writes],
+        "state": permissions.sees_state,
+        "compact": permissions.compacts,
+        "admin": permissions.administers,
+    }
+
+
+def _describe_range(key_range: KeyRange) -> dict[str, str]:
+    return bytes_field("key" if is_single_key(key_range) else "prefix", "encoding", key_range[0])

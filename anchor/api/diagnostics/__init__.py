@@ -1,1 +1,1 @@
-"""The routes of the diagnostics. :mod:`anchor.node.diagnostics` collects their data."""
+"""The routes of the diagnostics. :mod:`anchor.diagnostics` collects their data."""

@@ -6,13 +6,13 @@ import json
 from typing import TYPE_CHECKING, Self
 from urllib.parse import unquote_to_bytes
 
-from anchor.api.http.key_path import KEY_PREFIX
 from anchor.api.http.request_headers import RequestHeaders
 from anchor.api.http.responses import Problem
+from anchor.api.http.target import KEY_PREFIX
 from anchor.api.kv.single_key import SingleKeyHandler, to_problem
 from anchor.api.sessions import Sessions
 from anchor.bench.engine import RequestError
-from anchor.node.diagnostics.load.accesses import HTTP, Access, current_client
+from anchor.node.recorders.load_meter import HTTP, Access, current_client
 from anchor.replica.errors import NodeError
 
 if TYPE_CHECKING:

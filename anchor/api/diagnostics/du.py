@@ -6,18 +6,17 @@ from itertools import accumulate
 from typing import TYPE_CHECKING
 
 from anchor.api.http.key_json import bytes_field
-from anchor.api.http.query import parse_query
 from anchor.api.http.responses import Problem, bad_request, json_response, send
+from anchor.api.http.target import parse_query
 from anchor.api.kv.collection import raw_query, request_consistency
-from anchor.node.diagnostics.du.meter import UsageQuery
+from anchor.node.reads.usage import UsageQuery
 from anchor.security.permissions import prefix_range
 
 if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
-    from anchor.node.diagnostics.du.meter import Usage
-    from anchor.node.diagnostics.du.tally import Child
+    from anchor.node.reads.usage import Child, Usage
     from anchor.node.store import Store
 
 DEFAULT_LIMIT, MAX_LIMIT = 20, 1000

@@ -10,8 +10,8 @@ import re
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from anchor.api.http.query import parse_query
 from anchor.api.http.responses import bad_request, json_response, send
+from anchor.api.http.target import parse_query
 from anchor.api.kv.collection import raw_query, request_consistency
 from anchor.api.kv.listing import parse_limit
 from anchor.fsm import Expiry

@@ -6,21 +6,21 @@ from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from anchor.api.http.key_json import bytes_field
-from anchor.api.http.query import parse_query
 from anchor.api.http.responses import json_response, send
+from anchor.api.http.target import parse_query
 from anchor.api.kv.collection import raw_query
 from anchor.api.kv.listing import parse_limit
 from anchor.api.store import caller_permissions
 from anchor.fsm import key_range_of, prefix_end
-from anchor.node.diagnostics.inspection import missing_members
-from anchor.node.diagnostics.slow.log import TOPIC
+from anchor.node.inspection import missing_members
+from anchor.node.recorders.slow_requests import TOPIC
 from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     import falcon
 
     from anchor.api.store import ApiStore
-    from anchor.node.diagnostics.inspection import Document
+    from anchor.node.inspection import Document
     from anchor.security.permissions import Permissions
 
 DEFAULT_LIMIT = b"100"

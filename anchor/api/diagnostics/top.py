@@ -6,15 +6,17 @@ import heapq
 from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.key_json import bytes_field
-from anchor.api.http.query import parse_query
 from anchor.api.http.responses import bad_request, json_response, send
+from anchor.api.http.target import parse_query
 from anchor.api.store import caller_permissions
-from anchor.node.diagnostics.inspection import missing_members
-from anchor.node.diagnostics.load.report import TOPIC, Load, Selection
-from anchor.node.diagnostics.load.window import (
+from anchor.node.inspection import missing_members
+from anchor.node.monitoring.load_report import (
     SHOWN_KEY_BYTES,
     SLOT_SECONDS,
+    TOPIC,
     WINDOW_SECONDS,
+    Load,
+    Selection,
     bytes_of,
     prefixes_of,
     requests_of,
@@ -27,9 +29,8 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.store import ApiStore
-    from anchor.node.diagnostics.load.accesses import Client
-    from anchor.node.diagnostics.load.report import LaggingWatcher
-    from anchor.node.diagnostics.load.window import Counts, Table
+    from anchor.node.monitoring.load_report import Counts, LaggingWatcher, Table
+    from anchor.node.recorders.load_meter import Client
 
 DEFAULT_LIMIT, MAX_LIMIT = 10, 100
 # One sample of a rare key has the weight of many requests, so such estimates are not listed.

@@ -15,7 +15,6 @@ from binascii import unhexlify
 from typing import TypeAlias
 
 from anchor.api.http.key_json import wants_json
-from anchor.api.http.key_path import HOST
 from anchor.api.http.request_headers import (
     CONDITION_HEADER_NAMES,
     ConditionHeaders,
@@ -23,6 +22,7 @@ from anchor.api.http.request_headers import (
     WriteConditions,
     make_named_tuple,
 )
+from anchor.api.http.target import HOST
 from anchor.security.tokens import parse_authorization
 from anchor.settings import decode_message
 

@@ -23,7 +23,7 @@ from anchor.api.kv.ttl import attach_error
 from anchor.api.net.http_load import record_import
 from anchor.fsm import lifetime_of_write
 from anchor.replica.errors import CommitUnknown, PartialBatchError
-from anchor.system.request_context import spawn_with_context
+from anchor.system.request_trace import spawn_with_context
 from anchor.system.yielding import Slots, Yielder
 
 if TYPE_CHECKING:

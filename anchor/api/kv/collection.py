@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.http.query import parse_query
 from anchor.api.http.request_headers import CONDITION_HEADER_NAMES
 from anchor.api.http.responses import Problem, bad_request, send
+from anchor.api.http.target import parse_query
 from anchor.api.http.wsgi import request_headers
 from anchor.api.kv.listing import list_keys
 from anchor.api.kv.ndjson import CHUNK_CHARACTERS, write_line, write_lines

@@ -6,8 +6,8 @@ import json
 from typing import TYPE_CHECKING
 
 from anchor.api.http.key_json import bytes_to_text
-from anchor.api.http.query import parse_choice, parse_query
 from anchor.api.http.responses import Response, send
+from anchor.api.http.target import parse_choice, parse_query
 from anchor.api.kv.collection import raw_query, request_consistency
 from anchor.api.kv.listing import page_response, parse_limit
 from anchor.api.kv.ttl import describe_current_expiry

@@ -9,7 +9,7 @@ from anchor.api.http.responses import Problem
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.gateway import encode_error
 from anchor.settings import decode_message
-from anchor.system.request_context import current_message
+from anchor.system.request_trace import current_message
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

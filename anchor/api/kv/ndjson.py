@@ -24,8 +24,8 @@ from typing import TYPE_CHECKING, TypeAlias, cast
 
 from anchor.api.http.body import MAX_JSON_DEPTH, MAX_JSON_VALUES
 from anchor.api.http.key_json import bytes_field
-from anchor.api.http.key_path import key_length_error
 from anchor.api.http.responses import Problem, bad_request
+from anchor.api.http.target import key_length_error
 from anchor.api.kv.format_hints import hint_for_fields, hint_for_text
 from anchor.api.kv.single_key import value_too_large
 from anchor.api.kv.ttl import EXPIRY_PARAMETERS as ENDING_NAMES

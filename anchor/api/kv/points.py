@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from anchor.api.http.query import parse_revision
 from anchor.api.http.responses import bad_request
 from anchor.api.http.revision_header import require_revisions
+from anchor.api.http.target import parse_revision
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -8,13 +8,12 @@ from typing import TYPE_CHECKING, Any
 from gevent.event import Event
 
 from anchor.api.http.etags import parse_read_conditions
-from anchor.api.http.key_path import parse_key
-from anchor.api.http.query import parse_duration, parse_query, parse_revision
-from anchor.api.http.responses import Problem, bad_request, not_found
+from anchor.api.http.responses import Problem, bad_request, not_found, send
 from anchor.api.http.revision_header import require_revisions
-from anchor.api.http.wsgi import RERUN
+from anchor.api.http.target import parse_duration, parse_key, parse_query, parse_revision
+from anchor.api.http.wsgi import RERUN, read_request_body, request_headers
 from anchor.api.kv.points import Points
-from anchor.api.kv.single_key import parse_consistency
+from anchor.api.kv.single_key import parse_consistency, value_too_large
 from anchor.api.net.subscribers import DISCONNECT_POLL_SECONDS, has_hung_up
 from anchor.fsm import KEY_PREFIX
 from anchor.node.consistency import Consistency
@@ -24,6 +23,8 @@ from anchor.node.watch.fan_out import WatchScope
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
+
+    import falcon
 
     from anchor.api.http.etags import ReadConditions
     from anchor.api.http.request_headers import RequestHeaders
@@ -207,3 +208,36 @@ class _ChangeWaiter:
     def cancel(self, error: NodeError) -> None:
         self._error = error
         self._changed.set()
+
+
+# --------------------------------------------------------------------- key route
+# ``/kv/{key}`` for the requests that the fast parser leaves to Falcon.
+
+
+class KeyHandler:
+    """Delegates to :class:`SingleKeyHandler`, as the fast path does, unless a read has a query."""
+
+    def __init__(self, key_values: SingleKeyHandler, queries: KeyQueries, limits: Limits) -> None:
+        self._key_values = key_values
+        self._queries = queries
+        self._limit = limits.max_value_bytes
+
+    def serve(self, req: falcon.Request, resp: falcon.Response, target: bytes) -> None:
+        if req.method not in {"GET", "HEAD"}:
+            _reject_partial_write(req)
+        elif b"?" in target:
+            send(self._queries(target, request_headers(req.env), req.env), resp)
+            return
+        response = self._key_values.handle(
+            req.method.encode(),
+            target,
+            request_headers(req.env),
+            lambda: read_request_body(req, value_too_large(self._limit), self._limit),
+        )
+        send(response, resp)
+
+
+def _reject_partial_write(req: falcon.Request) -> None:
+    """Reject a partial write, which would replace the whole value (RFC 9110 §14.5)."""
+    if req.get_header("Content-Range") is not None:
+        raise bad_request("a part of a value cannot be written: Content-Range")

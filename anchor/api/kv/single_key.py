@@ -9,11 +9,10 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.api.http.etags import parse_read_conditions
 from anchor.api.http.key_json import encode_key_json
-from anchor.api.http.key_path import parse_key
-from anchor.api.http.query import parse_query
 from anchor.api.http.request_headers import make_named_tuple
 from anchor.api.http.responses import Problem, Response, bad_request, method_not_allowed, not_found
 from anchor.api.http.revision_header import require_revisions, revision_header
+from anchor.api.http.target import parse_key, parse_query
 from anchor.api.kv.preconditions import (
     REPLAYED_HEADER,
     parse_write_conditions,
@@ -30,12 +29,11 @@ from anchor.api.kv.ttl import (
 from anchor.api.sessions import require_sessions
 from anchor.fsm import Status, encode_delete, encode_lifetime, encode_put
 from anchor.node.consistency import Consistency
-from anchor.node.requests.authors import author_tag, current_author
-from anchor.node.requests.blocking import wait_for
+from anchor.node.requests.blocking import author_tag, current_author, wait_for
 from anchor.node.requests.request import Read, Write
 from anchor.replica.errors import NodeError, Unauthenticated
 from anchor.system.plurals import counted
-from anchor.system.request_context import current_message
+from anchor.system.request_trace import current_message
 
 if TYPE_CHECKING:
     from collections.abc import Callable

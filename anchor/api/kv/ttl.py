@@ -10,8 +10,8 @@ from __future__ import annotations
 from binascii import hexlify
 from typing import TYPE_CHECKING
 
-from anchor.api.http.query import parse_duration
 from anchor.api.http.responses import Problem, bad_request
+from anchor.api.http.target import parse_duration
 from anchor.api.sessions import missing_session_error, parse_session_id
 from anchor.fsm import MAX_ATTACHED, AbortReason, Lifetime, session_id
 

@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from gevent import get_hub
 
-from anchor.api.http.query import parse_query, parse_revision
 from anchor.api.http.responses import bad_request
 from anchor.api.http.revision_header import require_revisions
+from anchor.api.http.target import parse_query, parse_revision
 from anchor.api.kv.watch_format import ChangeFormat
 from anchor.api.net.streaming import StreamHandoff
 from anchor.fsm import KEY_PREFIX
 from anchor.node.consistency import Consistency
-from anchor.node.diagnostics.load.accesses import HTTP
-from anchor.node.diagnostics.load.watchers import Position
+from anchor.node.recorders.load_meter import HTTP
+from anchor.node.recorders.watchers import Position
 from anchor.node.watch.fan_out import PROGRESS_SECONDS, WatchScope
 from anchor.node.watch.unsynced import ChunkCache, HistoryChunk
 from anchor.replica.errors import Compacted, NodeError

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Protocol
 from gunicorn.http import errors as parser_errors
 
 from anchor.api.http.body import check_length
-from anchor.api.http.key_path import KEY_PREFIX
 from anchor.api.http.responses import Problem, bad_idempotency_key, bad_request
+from anchor.api.http.target import KEY_PREFIX
 from anchor.api.net.chunked import ChunkedBody
 from anchor.api.net.connection import NEVER
 from anchor.system.yielding import yield_to_loop

@@ -6,11 +6,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
-from anchor.api.http.key_path import KEY_PREFIX, KEY_ROUTE, origin_form
+from anchor.api.http.target import KEY_PREFIX, KEY_ROUTE, origin_form
 from anchor.api.http.wsgi import BODY_BYTES
 from anchor.api.net.streaming import StreamHandoff
 from anchor.fsm import Write, decode_command
-from anchor.node.diagnostics.load.accesses import (
+from anchor.node.recorders.load_meter import (
     HTTP,
     Access,
     current_client,
@@ -26,8 +26,7 @@ if TYPE_CHECKING:
     from anchor.api.http.fast_parser import RequestHead
     from anchor.api.http.responses import Response
     from anchor.fsm import Transaction
-    from anchor.node.diagnostics.load.accesses import Client
-    from anchor.node.diagnostics.load.meter import LoadMeter
+    from anchor.node.recorders.load_meter import Client, LoadMeter
 
 TRANSACTION = "anchor.transaction"
 """Environ key for the parsed body of ``POST /txn``."""

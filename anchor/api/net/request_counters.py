@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from anchor.api.http.key_path import KEY_ROUTE
+from anchor.api.http.target import KEY_ROUTE
 from anchor.etcd.errors import Code
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""Reports slow HTTP requests: see :mod:`anchor.node.diagnostics.slow`.
+"""Reports slow HTTP requests: see :mod:`anchor.node.recorders.slow_requests`.
 
 Only the routes that are expected to respond promptly are timed. An operation is named after its
 route, never after its target, which may contain a session id.
@@ -11,7 +11,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
-from anchor.api.http.key_path import KEY_PREFIX, KEY_ROUTE, origin_form
+from anchor.api.http.target import KEY_PREFIX, KEY_ROUTE, origin_form
 
 if TYPE_CHECKING:
     from anchor.system.request_trace import Recorder, Trace

@@ -22,7 +22,7 @@ from anchor.api.openapi.builders import (
     timestamp,
 )
 from anchor.api.openapi.common import ENCODING, KEY, MISSING
-from anchor.node.diagnostics.load.window import SLOT_SECONDS, WINDOW_SECONDS
+from anchor.node.monitoring.load_report import SLOT_SECONDS, WINDOW_SECONDS
 
 
 def _limit(description: str, default: int, maximum: int) -> Json:

@@ -31,7 +31,6 @@ from anchor.api.http.fast_parser import (
     RequestHead,
     parse_head,
 )
-from anchor.api.http.key_path import KEY_PREFIX
 from anchor.api.http.responses import (
     Problem,
     Response,
@@ -39,6 +38,7 @@ from anchor.api.http.responses import (
     chunked_head,
     serialize_response,
 )
+from anchor.api.http.target import KEY_PREFIX
 from anchor.api.net import slow_requests
 from anchor.api.net.chunked import ChunkedBody
 from anchor.api.net.connection import NEVER, RECEIVE_BYTES, SMALL_BYTES, Connection
@@ -47,8 +47,13 @@ from anchor.api.net.request_counters import NO_ROUTE
 from anchor.api.net.response_budget import try_reserve
 from anchor.api.net.slow_requests import DISCONNECTED
 from anchor.api.server.fallback import GunicornFallback, GunicornWorker
-from anchor.system.request_context import client_address, current_message, current_requester
-from anchor.system.request_trace import Trace, current_trace
+from anchor.system.request_trace import (
+    Trace,
+    client_address,
+    current_message,
+    current_requester,
+    current_trace,
+)
 from anchor.system.yielding import yield_fairly, yield_to_loop
 
 if TYPE_CHECKING:

@@ -75,7 +75,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         from anchor.etcd.grpc import GrpcServer  # noqa: PLC0415
         from anchor.etcd.load import EtcdLoad  # noqa: PLC0415
         from anchor.etcd.services.fast_path import FastPathService  # noqa: PLC0415
-        from anchor.node.diagnostics.load.accesses import GRPC  # noqa: PLC0415
+        from anchor.node.recorders.load_meter import GRPC  # noqa: PLC0415
 
         application = self.app.wsgi()
         context, limits = self.app.context, self.app.limits

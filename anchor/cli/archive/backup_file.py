@@ -1,6 +1,6 @@
 """``snapshot save``, ``info`` and ``restore`` for one file.
 
-:mod:`anchor.storage.backup` defines the file format, verifies a backup and restores it.
+:mod:`anchor.backup.files` defines the file format, verifies a backup and restores it.
 ``etcd_snapshot.py`` handles etcd snapshots.
 """
 
@@ -11,6 +11,8 @@ import json
 import uuid
 from typing import TYPE_CHECKING, BinaryIO
 
+from anchor.backup.files.file_format import MAGIC, BackupReader
+from anchor.backup.files.restore import InitialMember, restore
 from anchor.cli.archive import etcd_snapshot
 from anchor.cli.errors import print_note
 from anchor.cli.output import table
@@ -19,9 +21,6 @@ from anchor.cli.streams import file_size, is_standard_output, open_output
 from anchor.client.connections import Request
 from anchor.client.download import open_download
 from anchor.etcd.snapshot.bbolt import HEAD_BYTES, is_bbolt
-from anchor.storage.backup.file_format import MAGIC
-from anchor.storage.backup.reader import BackupReader
-from anchor.storage.backup.restore import InitialMember, restore
 from anchor.system.escaping import printable
 from anchor.system.plurals import counted
 from anchor.system.units import format_size

@@ -5,18 +5,17 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
+from anchor.backup.files.file_format import BackupHeader
+from anchor.backup.files.restore import check_empty, restore_state
 from anchor.cli.output import table
 from anchor.cli.progress import Progress
 from anchor.etcd.snapshot import embedded, state
 from anchor.etcd.snapshot.bbolt import Database
 from anchor.etcd.snapshot.errors import SnapshotError
-from anchor.etcd.snapshot.reader import SnapshotReader
-from anchor.etcd.snapshot.summary import count_keys, counting_passes, summarize
+from anchor.etcd.snapshot.reader import SnapshotReader, count_keys, counting_passes, summarize
 from anchor.etcd.snapshot.users_in import map_accounts
 from anchor.raft import Configuration, Member
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.storage.backup.file_format import BackupHeader
-from anchor.storage.backup.restore import check_empty, restore_state
 from anchor.system.escaping import printable
 from anchor.system.plurals import counted
 
@@ -25,9 +24,9 @@ if TYPE_CHECKING:
     from pathlib import Path
     from typing import BinaryIO
 
-    from anchor.etcd.snapshot.summary import Summary
+    from anchor.backup.files.restore import InitialMember
+    from anchor.etcd.snapshot.reader import Summary
     from anchor.settings import Settings
-    from anchor.storage.backup.restore import InitialMember
     from anchor.storage.state.database import RocksState
 
 _FIRST_PROTOCOL = 5  # for bcrypt passwords, remaining TTLs and large leases

@@ -5,8 +5,7 @@ from __future__ import annotations
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING
 
-from anchor.cli.history.options import archive_in
-from anchor.cli.history.source import ClusterSource
+from anchor.cli.history.source import ClusterSource, archive_in
 
 if TYPE_CHECKING:
     from anchor.cli.history.source import Source

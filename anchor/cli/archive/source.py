@@ -1,18 +1,31 @@
-"""An archive as the source of ``log``, ``export`` and ``revert``."""
+"""Reads an archive, for ``--archive``, ``snapshot info`` and ``snapshot restore``."""
 
 from __future__ import annotations
 
 import json
+import signal
+import sys
 import tempfile
+import time
+import uuid
 from contextlib import ExitStack, closing, contextmanager
+from dataclasses import asdict
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from anchor.api.history.documents import change_fields
+from anchor.api.kv.history_json import change_fields
 from anchor.api.kv.ndjson import write_lines
-from anchor.cli.archive.opening import open_archive, print_warnings, target_of
-from anchor.cli.errors import print_note
+from anchor.backup.archive.timelines import timeline_id
+from anchor.backup.files.restore import InitialMember
+from anchor.backup.locations import age, open_location
+from anchor.backup.replay import Archive, Target, restore_archive, state_at
+from anchor.backup.replay.catalog import format_ms
+from anchor.backup.replay.choice import AmbiguousError
+from anchor.backup.replay.history import read_log
+from anchor.backup.replay.verify import verify
+from anchor.cli.errors import fail, print_error, print_note
+from anchor.cli.output import ERROR, OK, table, write_json
 from anchor.cli.preflight import StartError
 from anchor.cli.progress import Progress
 from anchor.client import Entry
@@ -20,18 +33,19 @@ from anchor.client.history.changes import logged_change_in
 from anchor.fsm import KEY_PREFIX, decode_value, export_entries, prefix_end
 from anchor.storage import StorageError
 from anchor.storage.errors import translate_os
-from anchor.storage.replay import state_at
-from anchor.storage.replay.history import read_log
+from anchor.system.escaping import printable
+from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
-    from anchor.cli.history.options import ArchiveOptions
-    from anchor.cli.history.source import LogQuery
+    from anchor.backup.replay.catalog import Period
+    from anchor.backup.replay.scratch import ScratchState
+    from anchor.backup.replay.verify import Report
+    from anchor.cli.history.source import ArchiveOptions, LogQuery
     from anchor.client import HistoryChange
     from anchor.client.history.points import Point
-    from anchor.storage.replay import Archive
-    from anchor.storage.replay.scratch import ScratchState
+    from anchor.settings import Settings
 
 CHUNK_BYTES = 1 << 16
 
@@ -115,3 +129,140 @@ def _newest(documents: Iterable[dict[str, object]], limit: int) -> Iterator[dict
             yield from map(json.loads, islice(spool, max(0, count - limit), None))
     except OSError as error:
         raise translate_os(error, Path("TMPDIR")) from None
+
+
+# --------------------------------------------------------------------- opening
+# Opens the archive that the command line names.
+
+
+@contextmanager
+def open_archive(
+    options: ArchiveOptions, on_read: Callable[[int], object] = int, own_cluster: str = ""
+) -> Iterator[Archive]:
+    """Yield the archive, and print its warnings afterwards. Raises StorageError.
+
+    Meanwhile a termination signal raises SystemExit, so that temporary data is deleted.
+    """
+    identities = () if options.identity is None else age.load_identities(options.identity)
+    location = open_location(options.location)
+    archive = Archive(
+        location,
+        identities,
+        cluster_id=options.cluster_id,
+        own_cluster=own_cluster,
+        on_read=on_read,
+        on_wait=print_error,
+    )
+    with ExitStack() as resources:
+        resources.callback(print_warnings, archive)
+        for number in (signal.SIGTERM, signal.SIGHUP):
+            if signal.getsignal(number) == signal.SIG_DFL:
+                signal.signal(number, lambda received, _: sys.exit(128 + received))
+                resources.callback(signal.signal, number, signal.SIG_DFL)
+        try:
+            yield archive
+        except AmbiguousError as error:
+            print_note(table(error.HEADINGS, error.rows))
+            raise
+
+
+def print_warnings(archive: Archive) -> None:
+    """Print the warnings that were not printed yet."""
+    while archive.warnings:
+        print_error(f"warning: {archive.warnings.pop(0)}")
+
+
+def target_of(point: Point | None) -> Target:
+    """Return a point as a target, with an age counted back from now."""
+    if point is None:
+        return Target()
+    if point.age_ms is None:
+        return Target(point.revision, point.time_us)
+    return Target(time_us=time.time_ns() // 1000 - point.age_ms * 1000)
+
+
+# --------------------------------------------------------------------- snapshot
+# ``snapshot info`` and ``snapshot restore`` for a location.
+
+MAX_SHOWN_PROBLEMS = 10  # for each cluster; --json has all
+
+
+def restore(options: ArchiveOptions, point: Point | None, settings: Settings) -> None:
+    """Create a data directory from a point in the archive. Raises StorageError."""
+    member = InitialMember(
+        settings.node_id, settings.address, settings.http_address, uuid.uuid4().hex
+    )
+    target, progress = target_of(point), Progress("restoring")
+    with open_archive(options, progress.add) as archive, progress:
+        restored = restore_archive(archive, target, settings.directory, member)
+    print(
+        f"{printable(str(settings.directory))}: {member.node_id} is the only member of the new "
+        f"cluster {member.cluster_id}, with all data of cluster {restored.cluster_id} as of "
+        f"{restored.mark}. Start it without --peers, where others reach it at {member.address}.",
+        flush=True,
+    )
+    if restored.has_users:
+        revoked = counted(restored.revoked_tokens, "token that was", "tokens that were")
+        print(
+            f"Users and permissions were restored, without {revoked} revoked later in the archive.",
+            flush=True,
+        )
+
+
+def describe(options: ArchiveOptions, *, as_json: bool) -> int:
+    """Verify and describe the archive, and return the exit code. Raises StorageError."""
+    progress = Progress("checking")
+    with open_archive(options, progress.add) as archive, progress:
+        reports = [verify(archive, each) for each in archive.catalogs]
+    if as_json:
+        write_json({"location": str(archive.location), "clusters": [*map(_fields, reports)]})
+    else:
+        print("\n".join(map(_text, reports)), end="", flush=True)
+    if problems := sum(len(each.problems) for each in reports):
+        return fail("snapshot info", f"{archive.location}: {counted(problems, 'problem')}", ERROR)
+    return OK
+
+
+def _fields(report: Report) -> dict[str, object]:
+    return {
+        "cluster_id": report.cluster_id,
+        "timeline": report.timeline,
+        "verified": not report.problems and not report.unverified,
+        "backups": report.backups,
+        "segments": report.segments,
+        "periods": [*map(_period_fields, report.periods)],
+        "gaps": [*map(asdict, report.gaps)],
+        "problems": report.problems,
+    }
+
+
+def _period_fields(period: Period) -> dict[str, object]:
+    first, last = period
+    return {
+        "from_time": format_ms(first.time_ms),
+        "to_time": format_ms(last.time_ms),
+        "from_revision": first.revision,
+        "to_revision": last.revision,
+    }
+
+
+def _text(report: Report) -> str:
+    objects = f"{counted(report.backups, 'full backup')}, {counted(report.segments, 'segment')}"
+    name = timeline_id(report.cluster_id, report.timeline)
+    lines = [f"Cluster {printable(name)}: {objects}"]
+    if rows := [[*_period_fields(each).values()] for each in report.periods]:
+        lines.append(table(("RESTORABLE FROM", "TO", "FROM REVISION", "TO REVISION"), rows)[:-1])
+    lines += [
+        f"Gap: log entries {gap.first_index} to {gap.last_index}: {printable(gap.reason)}"
+        for gap in report.gaps
+        if gap.reason is not None
+    ]
+    lines += [f"Problem: {printable(each)}" for each in report.problems[:MAX_SHOWN_PROBLEMS]]
+    if len(report.problems) > MAX_SHOWN_PROBLEMS:
+        lines.append(f"{len(report.problems)} problems in all; --json lists them.")
+    if report.unverified:
+        encrypted = counted(report.unverified, "file is", "files are")
+        lines.append(f"Not verified: {encrypted} encrypted; pass --identity FILE to verify them.")
+    elif not report.problems:
+        lines.append("All of it was verified.")
+    return "\n".join(lines) + "\n"

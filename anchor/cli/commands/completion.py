@@ -12,14 +12,14 @@ from shlex import quote
 from typing import TYPE_CHECKING
 
 from anchor.cli import manual
-from anchor.cli.config.options import (
+from anchor.cli.options.options import (
     DASHBOARD_OPTIONS,
     HELP_SWITCH,
     NODE_OPTIONS,
     VERSION_SWITCH,
     Option,
 )
-from anchor.cli.config.value_types import OneOf
+from anchor.cli.options.value_types import OneOf
 from anchor.cli.parse.actions import Plan, Show
 from anchor.cli.parse.aliases import COMMAND_ALIASES
 from anchor.cli.parse.subcommands import (

@@ -19,14 +19,12 @@ from typing import TYPE_CHECKING
 
 from anchor.cli import journal
 from anchor.cli.commands.lock import check_name
-from anchor.cli.config import value_types
-from anchor.cli.config.options import OWN, TICK_PREVIOUS, TICK_TIME, Option
 from anchor.cli.errors import fail, print_error
+from anchor.cli.options import value_types
+from anchor.cli.options.options import OWN, TICK_PREVIOUS, TICK_TIME, Option
 from anchor.cli.output import ERROR, USAGE
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.process.children import describe_exit, signal_group
-from anchor.cli.process.event_queue import EventQueue
-from anchor.cli.process.reaper import Reaper
+from anchor.cli.process.children import EventQueue, Reaper, describe_exit, signal_group
 from anchor.client.ticks.protocol import GRACE_SECONDS, LOGGER
 from anchor.system.escaping import printable
 

@@ -16,14 +16,14 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Self
 
-from anchor.cli.config.loader import unknown_variables
-from anchor.cli.config.options import CLIENT_OPTIONS, DASHBOARD_OPTIONS, NODE_CONFIG_OPTION
 from anchor.cli.help import WIDTH, format_options
 from anchor.cli.local_cluster import self_command
+from anchor.cli.options.loader import unknown_variables
+from anchor.cli.options.options import CLIENT_OPTIONS, DASHBOARD_OPTIONS, NODE_CONFIG_OPTION
 from anchor.cli.output import OK
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS, Plan, RunCluster, RunDashboard, RunNode
 from anchor.cli.parse.client_commands import node_flag_errors
-from anchor.cli.parse.dashboard import dashboard_plan
+from anchor.cli.parse.parser import dashboard_plan
 from anchor.cli.parse.sources import client_sources, credential_variables
 from anchor.cli.parse.subcommands import LOCAL_SUBCOMMANDS, CommandLine, LocalSubcommand, Syntax
 from anchor.cli.preflight import StartError

@@ -6,8 +6,8 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from anchor.bench import plan
-from anchor.cli.config import value_types
-from anchor.cli.config.options import DRY_RUN_SWITCH, OWN, Option
+from anchor.cli.options import value_types
+from anchor.cli.options.options import DRY_RUN_SWITCH, OWN, Option
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 
 if TYPE_CHECKING:

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.cli.commands.keys import check_key
-from anchor.cli.config.options import MESSAGE_OPTION
 from anchor.cli.errors import fail, print_error
+from anchor.cli.options.options import MESSAGE_OPTION
 from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE, print_ok, write
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.client import Client, PreconditionFailed, Refused

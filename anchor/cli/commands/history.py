@@ -2,26 +2,37 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from typing import TYPE_CHECKING
 
+from anchor.api.http.key_json import bytes_field, metadata_fields
 from anchor.cli.archive.selection import open_source
-from anchor.cli.config import value_types
-from anchor.cli.config.options import OWN, Option, switch
 from anchor.cli.errors import print_note
-from anchor.cli.history.diff_view import summarize, write_differences
-from anchor.cli.history.json_lines import change_fields, difference_fields, write_json_lines
-from anchor.cli.history.log_view import write_log
-from anchor.cli.history.options import ARCHIVE_OPTIONS, history_errors, point_option
-from anchor.cli.history.source import RESTRICTED_NOTE, LogQuery, prefix_of
+from anchor.cli.history.diff_view import summarize, value_lines, write_differences
+from anchor.cli.history.printer import write_lines
+from anchor.cli.history.source import (
+    ARCHIVE_OPTIONS,
+    RESTRICTED_NOTE,
+    LogQuery,
+    history_errors,
+    point_option,
+    prefix_of,
+)
+from anchor.cli.options import value_types
+from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.output import OK
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.client.history.points import format_time
+from anchor.reports.lines import Style, show_key
+from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.client import Client
+    from anchor.client import Client, Difference, Entry, HistoryChange
+    from anchor.reports.lines import Line
 
 LOG_OPTIONS = (
     point_option("since", "show the changes after this point (default: all that are retained)"),
@@ -102,3 +113,113 @@ SUBCOMMANDS = {
         options=DIFF_OPTIONS, switches=(EXACT_SWITCH,), check=_check, is_read=True, has_prefix=True,
     ),
 }  # fmt: skip
+
+
+# --------------------------------------------------------------------- log view
+# Shows changes in columns: revision, local time, author, operation, key and message.
+
+_BATCH_CHANGES, _BATCH_BYTES = 1000, 1 << 20
+"""Columns are aligned within a batch, and only grow from one batch to the next."""
+
+_TYPE_STYLES = {"put": Style.ADDED, "delete": Style.REMOVED, "expire": Style.FAINT}
+
+
+def write_log(changes: Iterable[HistoryChange]) -> int:
+    """Write the changes, and the diffs of any values that they have. Returns their number."""
+    table, count = _Table(), 0
+    for batch in _batches(changes):
+        write_lines(table.lines(batch))
+        count += len(batch)
+    return count
+
+
+def _batches(changes: Iterable[HistoryChange]) -> Iterator[list[HistoryChange]]:
+    batch: list[HistoryChange] = []
+    size_bytes = 0
+    try:
+        for change in changes:
+            batch.append(change)
+            size_bytes += sum(len(each.value) for each in (change.entry, change.previous) if each)
+            if len(batch) == _BATCH_CHANGES or size_bytes >= _BATCH_BYTES:
+                yield batch
+                batch, size_bytes = [], 0
+    except Exception:
+        yield batch  # what was read before the error
+        raise
+    yield batch
+
+
+class _Table:
+    def __init__(self) -> None:
+        self._widths = [0, 0, 0, len("delete")]
+        self._revision = 0  # of the latest line; only a revision's first line has its message
+
+    def lines(self, changes: list[HistoryChange]) -> Iterator[Line]:
+        rows = [_cells(change) for change in changes]
+        for row in rows:
+            self._widths = list(map(max, self._widths, map(len, row)))
+        for change, row in zip(changes, rows, strict=True):
+            styles = Style.REVISION, Style.PLAIN, Style.POSITION, _TYPE_STYLES[change.type]
+            cells = zip(row, self._widths, styles, strict=True)
+            line = [(cell.ljust(width + 2), style) for cell, width, style in cells]
+            line.append((show_key(change.key), Style.PLAIN))
+            if change.message and change.revision != self._revision:
+                line.append((f"  # {printable(change.message)}", Style.FAINT))
+            self._revision = change.revision
+            yield line
+            if change.entry or change.previous:
+                for each in value_lines(change.previous, change.entry):
+                    yield [("    ", Style.PLAIN), *each]
+
+
+def _cells(change: HistoryChange) -> tuple[str, str, str, str]:
+    """The time has milliseconds and an offset, so that ``--at`` with it includes the change."""
+    time = change.time.astimezone().isoformat(" ", "milliseconds") if change.time else "-"
+    return str(change.revision), time, printable(change.author or "-"), change.type
+
+
+# --------------------------------------------------------------------- json lines
+# Writes changes and differences as JSON lines, with the fields of ``/history`` and ``/diff``.
+
+
+def write_json_lines(documents: Iterable[dict[str, object]]) -> None:
+    """Write one object per line. A terminal gets ASCII, so that nothing needs another escape."""
+    encode = json.JSONEncoder(ensure_ascii=sys.stdout.isatty(), separators=(",", ":")).encode
+    try:
+        for document in documents:
+            sys.stdout.buffer.write(encode(document).encode() + b"\n")
+    finally:
+        sys.stdout.buffer.flush()
+
+
+def change_fields(change: HistoryChange) -> dict[str, object]:
+    """Return the object for a change."""
+    fields: dict[str, object] = {
+        "revision": change.revision,
+        "time": change.time and format_time(change.time),
+        "author": change.author,
+        "type": change.type,
+        **bytes_field("key", "key_encoding", change.key),
+    }
+    if change.message:
+        fields["message"] = change.message
+    if change.entry is not None:
+        fields |= _entry_fields(change.entry)
+    if change.previous is not None:
+        fields["previous"] = _entry_fields(change.previous)
+    return fields
+
+
+def difference_fields(difference: Difference) -> dict[str, object]:
+    """Return the object for a difference."""
+    return {
+        "type": difference.type,
+        **bytes_field("key", "key_encoding", difference.key),
+        "old": difference.old and _entry_fields(difference.old),
+        "new": difference.new and _entry_fields(difference.new),
+    }
+
+
+def _entry_fields(entry: Entry) -> dict[str, object]:
+    expiry = {"expires": True} if entry.expires else {}
+    return {**bytes_field("value", "encoding", entry.value), **metadata_fields(entry), **expiry}

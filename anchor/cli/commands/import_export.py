@@ -21,10 +21,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from anchor.cli.archive.selection import open_source
-from anchor.cli.config.options import MESSAGE_OPTION, OWN, Option, switch
 from anchor.cli.errors import fail, print_error
-from anchor.cli.history.options import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
+from anchor.cli.history.source import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
 from anchor.cli.importers import ImportFormatError, ImportSource, read_source
+from anchor.cli.options.options import MESSAGE_OPTION, OWN, Option, switch
 from anchor.cli.output import ERROR, OK
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.progress import Progress

@@ -19,17 +19,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli import preflight
-from anchor.cli.config import value_types
-from anchor.cli.config.loader import OptionValue, read_environment, read_flags, unknown_variables
-from anchor.cli.config.options import NODE_OPTIONS, SETTINGS_FILE, Option
 from anchor.cli.errors import print_error
+from anchor.cli.options import value_types
+from anchor.cli.options.loader import OptionValue, read_environment, read_flags, unknown_variables
+from anchor.cli.options.options import NODE_OPTIONS, SETTINGS_FILE, Option
 from anchor.cli.parse.actions import LocalPlan, Plan
 from anchor.cli.parse.node import plan_node
 from anchor.cli.parse.sources import Sources, merge_sources
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
 from anchor.cli.preflight import StartError
-from anchor.cli.systemd import aws_file, host, settings_file
-from anchor.cli.systemd.paths import (
+from anchor.cli.systemd import host, settings_file
+from anchor.cli.systemd.host import (
     AWS_FILE,
     CACHE,
     CERTIFICATE_DIRECTORY,
@@ -176,7 +176,7 @@ def _aws_text(settings: Settings) -> str:
     """Return the new content of the file with the variables for S3, or "" if S3 is not used."""
     if not (isinstance(settings.backup_to, str) or settings.witness.startswith(S3_SCHEME)):
         return ""
-    return aws_file.updated(_read_text(AWS_FILE), os.environ)
+    return settings_file.updated(_read_text(AWS_FILE), os.environ)
 
 
 def _check(plan: RunInstall, *, is_stopped: bool) -> None:
@@ -185,7 +185,7 @@ def _check(plan: RunInstall, *, is_stopped: bool) -> None:
     preflight.load_credentials(settings)
     preflight.check_witness_files(settings)
     try:
-        preflight.check_s3_variables(settings, aws_file.variables_in(_aws_text(settings)))
+        preflight.check_s3_variables(settings, settings_file.variables_in(_aws_text(settings)))
     except StartError as error:
         hint = f"Put the variables in {AWS_FILE}, or pass them with sudo --preserve-env"
         raise StartError(f"{error}. {hint}") from None
@@ -214,7 +214,7 @@ def _external_tls_files(plan: RunInstall) -> list[Path]:
     paths = [path for path in (credentials.paths if credentials else ()) if path not in copied]
     witness_files = WitnessCredentials.from_settings(plan.settings).files.values()
     paths += map(Path, filter(None, witness_files))
-    ca_bundle = aws_file.variables_in(_aws_text(plan.settings)).get(aws_file.CA_VARIABLE)
+    ca_bundle = settings_file.variables_in(_aws_text(plan.settings)).get(settings_file.CA_VARIABLE)
     return [*paths, Path(ca_bundle)] if ca_bundle else paths
 
 

@@ -10,12 +10,17 @@ from base64 import b64encode
 from itertools import takewhile
 from typing import TYPE_CHECKING
 
-from anchor.cli.config import value_types
-from anchor.cli.config.options import DRY_RUN_SWITCH, MESSAGE_OPTION, OWN, PREFIX_SWITCH, Option
 from anchor.cli.errors import fail, print_note
 from anchor.cli.help import program_name
-from anchor.cli.history.options import AT_OPTION, REVISION_OPTION, history_errors
-from anchor.cli.history.source import prefix_of, revision_of
+from anchor.cli.history.source import (
+    AT_OPTION,
+    REVISION_OPTION,
+    history_errors,
+    prefix_of,
+    revision_of,
+)
+from anchor.cli.options import value_types
+from anchor.cli.options.options import DRY_RUN_SWITCH, MESSAGE_OPTION, OWN, PREFIX_SWITCH, Option
 from anchor.cli.output import ERROR, NOT_FOUND, OK, USAGE, print_ok, write, write_keys
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS, RunSubcommand
 from anchor.cli.parse.subcommands import CommandLine, Subcommand

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli.commands.status import PROBE_TIMEOUT_SECONDS, fetch_statuses, warn_about_witness
-from anchor.cli.config import value_types
-from anchor.cli.config.options import switch
 from anchor.cli.errors import fail
+from anchor.cli.options import value_types
+from anchor.cli.options.options import switch
 from anchor.cli.output import NO_LEADER, OK, print_ok, table, write, write_json
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.client import Client, ClientError

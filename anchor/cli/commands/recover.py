@@ -1,6 +1,6 @@
 """The ``recover`` subcommand: shows a stopped node's state and forces a new membership.
 
-:mod:`anchor.storage.backup.recovery` explains what it changes on disk and why that is safe.
+:mod:`anchor.backup.files.recovery` explains what it changes on disk and why that is safe.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING
 
 from anchor.cli.commands.snapshot import RESTORE_OPTIONS, SKIP_HASH_SWITCH
-from anchor.cli.config import value_types
-from anchor.cli.config.loader import read_environment, unknown_variables
-from anchor.cli.config.options import JSON_SWITCH, NODE_OPTIONS, OWN, YES_SWITCH, Option, switch
 from anchor.cli.errors import fail
 from anchor.cli.help import EXIT_CODES, WIDTH, format_columns, format_options
+from anchor.cli.options import value_types
+from anchor.cli.options.loader import read_environment, unknown_variables
+from anchor.cli.options.options import JSON_SWITCH, NODE_OPTIONS, OWN, YES_SWITCH, Option, switch
 from anchor.cli.output import ERROR, OK, USAGE, table
 from anchor.cli.parse.actions import LocalPlan, Plan
 from anchor.cli.parse.node import COMMON_SETTINGS
@@ -33,8 +33,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
     from pathlib import Path
 
+    from anchor.backup.files.recovery import Survivor
     from anchor.cli.commands.recover_witness import WitnessReport
-    from anchor.storage.backup.recovery import Survivor
 
 # A flag only: an environment variable must not trigger a recovery.
 MEMBERS_OPTION = Option(
@@ -65,9 +65,9 @@ class RunRecover(LocalPlan):
 
 def run(plan: RunRecover) -> int:
     """Run the subcommand and return the exit code."""
+    from anchor.backup.files import recovery  # noqa: PLC0415 - the same
     from anchor.cli.commands.recover_witness import WitnessReport  # noqa: PLC0415 - loads RocksDB
     from anchor.storage import StorageError  # noqa: PLC0415 - the same
-    from anchor.storage.backup import recovery  # noqa: PLC0415 - the same
 
     os.umask(0o077)
     try:
@@ -158,7 +158,7 @@ def _describe(state: Survivor, witness: WitnessReport | None) -> str:
 
 def _restore_advice(state: Survivor) -> str:
     """Offer the archive, which may have the writes that only the lost nodes had."""
-    from anchor.node.backups.location_memory import read_remembered  # noqa: PLC0415 - as in run
+    from anchor.backup.scheduled.location_memory import read_remembered  # noqa: PLC0415 - as in run
 
     remembered = read_remembered(state.path)
     if not any("@" in name for name in remembered.holdings.names):

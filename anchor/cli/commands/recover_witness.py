@@ -6,17 +6,17 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.node.witness import fencing
-from anchor.node.witness.status import name_nodes
 from anchor.node.witness.stores import WitnessError
+from anchor.node.witness_status import name_nodes
 from anchor.storage import StorageError
 from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from anchor.backup.files.recovery import Survivor
     from anchor.node.witness.stores import WitnessCredentials
     from anchor.raft import Witness, WitnessRecord
-    from anchor.storage.backup.recovery import Survivor
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli.config import value_types
-from anchor.cli.config.loader import unknown_variables
-from anchor.cli.config.options import OWN, Option
 from anchor.cli.errors import fail, print_note
 from anchor.cli.help import format_options
+from anchor.cli.options import value_types
+from anchor.cli.options.loader import unknown_variables
+from anchor.cli.options.options import OWN, Option
 from anchor.cli.output import ERROR, OK
 from anchor.cli.parse.actions import LocalPlan, Plan
 from anchor.cli.parse.sources import Sources

@@ -13,9 +13,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli.commands.dispatch import connect
-from anchor.cli.config import backup_types, value_types
-from anchor.cli.config.loader import Flags, read_flags, unknown_variables
-from anchor.cli.config.options import (
+from anchor.cli.errors import endpoints_hint, fail, print_note
+from anchor.cli.help import EXIT_CODES, POINT_HELP, format_options
+from anchor.cli.history.source import INFO_OPTIONS, ArchiveOptions, unquoted_times
+from anchor.cli.options import value_types
+from anchor.cli.options.loader import Flags, read_flags, unknown_variables
+from anchor.cli.options.options import (
     JSON_SWITCH,
     NODE_CONFIG_OPTION,
     NODE_OPTIONS,
@@ -24,9 +27,6 @@ from anchor.cli.config.options import (
     Option,
     switch,
 )
-from anchor.cli.errors import endpoints_hint, fail, print_note
-from anchor.cli.help import EXIT_CODES, POINT_HELP, format_options
-from anchor.cli.history.options import INFO_OPTIONS, ArchiveOptions, unquoted_times
 from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, USAGE, describe_error
 from anchor.cli.parse.actions import LocalPlan, Plan, RunNode, RunSubcommand
 from anchor.cli.parse.client_commands import connection_plan
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from anchor.client.history.points import Point
 
 RESTORE_OPTIONS = (
-    Option("to", "POINT", backup_types.restore_point, OWN,
+    Option("to", "POINT", value_types.restore_point, OWN,
            "restore to this point in the archive (default: the latest)"),
     *INFO_OPTIONS,
 )  # fmt: skip
@@ -142,13 +142,13 @@ def _dispatch(plan: RunSnapshot) -> int:
 
 
 def _run_on_archive(plan: RunSnapshot, archive: ArchiveOptions) -> int:
-    from anchor.cli.archive import snapshot  # noqa: PLC0415 - loads RocksDB
+    from anchor.cli.archive import source  # noqa: PLC0415 - loads RocksDB
 
     for note in plan.notes:
         print_note(note)
     if plan.settings is None:
-        return snapshot.describe(archive, as_json=plan.as_json)
-    snapshot.restore(archive, plan.point, plan.settings)
+        return source.describe(archive, as_json=plan.as_json)
+    source.restore(archive, plan.point, plan.settings)
     return OK
 
 
@@ -228,7 +228,7 @@ def _with_location(
     sources = Sources({**flags.options})
     plan = replace(plan, identity=sources.get("identity"))
     try:
-        location = backup_types.location(operand)
+        location = value_types.location(operand)
     except ValueError as error:
         if "://" in operand:  # the problem with a path was already reported
             problems.append(f"snapshot {plan.action}: {error}")

@@ -6,9 +6,9 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.config import value_types
-from anchor.cli.config.options import OWN, Option
 from anchor.cli.errors import endpoints_hint, fail
+from anchor.cli.options import value_types
+from anchor.cli.options.options import OWN, Option
 from anchor.cli.output import (
     ERROR,
     NO_LEADER,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
-from anchor.cli.config.options import MESSAGE_OPTION
 from anchor.cli.errors import fail
+from anchor.cli.options.options import MESSAGE_OPTION
 from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE, write_json
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.streams import STDIO, open_input

@@ -6,8 +6,16 @@ import os
 import re
 from typing import TYPE_CHECKING
 
-from anchor.cli.config import value_types
-from anchor.cli.config.options import (
+from anchor.cli.errors import fail
+from anchor.cli.history.source import (
+    ARCHIVE_OPTIONS,
+    archive_in,
+    history_errors,
+    point_option,
+    prefix_of,
+)
+from anchor.cli.options import value_types
+from anchor.cli.options.options import (
     DRY_RUN_SWITCH,
     MESSAGE_OPTION,
     OWN,
@@ -15,17 +23,12 @@ from anchor.cli.config.options import (
     Option,
     switch,
 )
-from anchor.cli.errors import fail
-from anchor.cli.history.options import ARCHIVE_OPTIONS, archive_in, history_errors, point_option
-from anchor.cli.history.source import prefix_of
 from anchor.cli.output import ERROR
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.progress import Progress
 from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
-from anchor.cli.undo.dialog import Wording, carry_out
-from anchor.cli.undo.plan import Plan, PlanFileError
-from anchor.cli.undo.report import show_origin, show_revisions
-from anchor.cli.undo.target import Target, differences
+from anchor.cli.undo.dialog import Wording, carry_out, show_origin, show_revisions
+from anchor.cli.undo.plan import Plan, PlanFileError, Target, differences
 from anchor.reports.lines import show_key
 from anchor.system.escaping import printable
 

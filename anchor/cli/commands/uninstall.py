@@ -8,11 +8,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from anchor.cli.config.options import SETTINGS_FILE
+from anchor.cli.options.options import SETTINGS_FILE
 from anchor.cli.parse.actions import LocalPlan, Plan
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, inapplicable
 from anchor.cli.systemd import host, settings_file
-from anchor.cli.systemd.paths import (
+from anchor.cli.systemd.host import (
     AWS_FILE,
     CACHE,
     CERTIFICATE_DIRECTORY,

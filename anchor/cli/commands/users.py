@@ -8,12 +8,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
-from anchor.cli.config import value_types
-from anchor.cli.config.options import OWN, Option, switch
 from anchor.cli.errors import fail, print_error
+from anchor.cli.options import value_types
+from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.output import ERROR, OK, USAGE, print_ok, table, write
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.stdout import OutputError
+from anchor.cli.streams import OutputError
 from anchor.client import Client, Refused
 from anchor.system.escaping import printable
 

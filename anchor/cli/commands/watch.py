@@ -24,8 +24,9 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.key_json import bytes_field, metadata_fields
 from anchor.cli.commands.keys import check_key
-from anchor.cli.config import value_types
-from anchor.cli.config.options import (
+from anchor.cli.errors import fail, print_error
+from anchor.cli.options import value_types
+from anchor.cli.options.options import (
     OWN,
     PREFIX_SWITCH,
     WATCH_CHANGED,
@@ -33,12 +34,9 @@ from anchor.cli.config.options import (
     WATCH_REVISION,
     Option,
 )
-from anchor.cli.errors import fail, print_error
 from anchor.cli.output import ERROR, OK, write
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.process.children import describe_exit, signal_group
-from anchor.cli.process.event_queue import EventQueue
-from anchor.cli.process.reaper import Reaper
+from anchor.cli.process.children import EventQueue, Reaper, describe_exit, signal_group
 from anchor.client import Change, Client, ClientError, Compacted, Watch
 from anchor.system.escaping import printable
 

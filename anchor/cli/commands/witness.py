@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli.commands.members import MEMBERSHIP_TIMEOUT_MS
-from anchor.cli.config import witness_types
-from anchor.cli.config.options import switch
 from anchor.cli.diagnostics.routes import fetch, reading
+from anchor.cli.options import value_types
+from anchor.cli.options.options import switch
 from anchor.cli.output import ERROR, NOT_FOUND, OK, print_ok, table, write, write_json
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.system.escaping import printable
@@ -91,7 +91,7 @@ def reset(client: Client, plan: RunSubcommand) -> int:
 def _check_location(line: CommandLine) -> Iterator[str]:
     try:
         for text in line.operands[:1]:
-            witness_types.absolute_witness_location(text)
+            value_types.absolute_witness_location(text)
     except ValueError as error:
         yield f"witness set: invalid location: {error}"
 

@@ -6,12 +6,13 @@ import os
 import sys
 from typing import TYPE_CHECKING
 
-from anchor.cli.stdout import write_unescaped
-from anchor.reports.lines import Line
+from anchor.cli.streams import write_unescaped
 from anchor.system.escaping import printable_lines
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
+
+    from anchor.reports.lines import Line
 
 _CHUNK_CHARACTERS = 1 << 16
 

@@ -5,7 +5,7 @@
 ``etcd_snapshot``  etcd's database
 ``csv_table``      a table with the columns ``key`` and ``value``
 ``env_file``       ``NAME=value``
-``other_formats``  errors that name an unsupported format
+``text``           decodes a file, and names a format that is not supported
 =================  =============================================================================
 
 Conversion is streaming, because a file may be larger than memory, so an error can follow any number
@@ -22,10 +22,15 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.importers.csv_table import convert_csv, find_header
 from anchor.cli.importers.env_file import ASSIGNMENT, IGNORED_LINE, convert_env
-from anchor.cli.importers.findings import Findings, ImportFormatError
 from anchor.cli.importers.json_exports import ETCD_START, JsonConverter, is_response
-from anchor.cli.importers.other_formats import SECTION, format_error, reject_binary
-from anchor.cli.importers.text import as_utf8
+from anchor.cli.importers.text import (
+    SECTION,
+    Findings,
+    ImportFormatError,
+    as_utf8,
+    format_error,
+    reject_binary,
+)
 from anchor.etcd.snapshot.bbolt import is_bbolt
 
 if TYPE_CHECKING:

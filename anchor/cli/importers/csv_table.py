@@ -11,15 +11,14 @@ import re
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.cli.importers.findings import ImportFormatError
-from anchor.cli.importers.text import decode_line, json_line, split_lines
+from anchor.cli.importers.text import ImportFormatError, decode_line, json_line, split_lines
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 from anchor.system.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from anchor.cli.importers.findings import Findings
+    from anchor.cli.importers.text import Findings
 
 SEPARATORS = ",;\t|"
 _REQUIRED = ("key", "value")

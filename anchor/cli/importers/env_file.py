@@ -9,9 +9,14 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from anchor.cli.importers.findings import ImportFormatError
-from anchor.cli.importers.other_formats import SECTION, sections_error
-from anchor.cli.importers.text import decode_line, json_line, split_lines
+from anchor.cli.importers.text import (
+    SECTION,
+    ImportFormatError,
+    decode_line,
+    json_line,
+    sections_error,
+    split_lines,
+)
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 from anchor.system.escaping import printable
 

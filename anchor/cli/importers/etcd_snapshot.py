@@ -9,7 +9,7 @@ from __future__ import annotations
 from binascii import b2a_base64
 from typing import TYPE_CHECKING
 
-from anchor.cli.importers.findings import ImportFormatError
+from anchor.cli.importers.text import ImportFormatError
 from anchor.cli.progress import Progress
 from anchor.etcd.snapshot.errors import SnapshotError
 from anchor.etcd.snapshot.reader import OversizedKeys, SnapshotReader
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import BinaryIO
 
-    from anchor.cli.importers.findings import Findings
+    from anchor.cli.importers.text import Findings
 
 _SIZE_BITS = 32
 _LINE = b'{"key":"%b","value":"%b","key_encoding":"base64","encoding":"base64"}\n'

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.api.http.responses import Problem
 from anchor.api.kv.ndjson import NdjsonReader, text_to_bytes
 from anchor.api.limits import Limits
-from anchor.cli.importers.findings import ImportFormatError
+from anchor.cli.importers.text import ImportFormatError
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
 if TYPE_CHECKING:

@@ -7,14 +7,14 @@ import textwrap
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.cli.config.loader import Flags, read_flags, unknown_variables
-from anchor.cli.config.options import (
+from anchor.cli.help import EXIT_CODES, POINT_HELP, WIDTH, format_options
+from anchor.cli.options.loader import Flags, read_flags, unknown_variables
+from anchor.cli.options.options import (
     JSON_SWITCH,
     NODE_CONFIG_OPTION,
     NODE_OPTIONS,
     SUBCOMMAND_OPTIONS,
 )
-from anchor.cli.help import EXIT_CODES, POINT_HELP, WIDTH, format_options
 from anchor.cli.parse.actions import Plan, RunSubcommand, Show, UsageErrors
 from anchor.cli.parse.sources import Sources, client_sources, credential_variables
 from anchor.cli.parse.subcommands import (

@@ -8,7 +8,7 @@ from dataclasses import fields
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli.config.options import NODE_OPTIONS, SETTINGS_FILE, SUPERVISED_VARIABLE
+from anchor.cli.options.options import NODE_OPTIONS, SETTINGS_FILE, SUPERVISED_VARIABLE
 from anchor.cli.parse.node import COMMON_SETTINGS
 from anchor.settings import Settings
 

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.config.loader import Flags, OptionValue, read_environment, read_file
-from anchor.cli.config.options import (
+from anchor.cli.options.loader import Flags, OptionValue, read_environment, read_file
+from anchor.cli.options.options import (
     CLIENT_OPTIONS,
     DASHBOARD_OPTIONS,
     NODE_OPTIONS,

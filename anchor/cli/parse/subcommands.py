@@ -13,8 +13,8 @@ from importlib import import_module
 from itertools import chain, takewhile
 from typing import TYPE_CHECKING, NamedTuple, cast
 
-from anchor.cli.config.loader import GLOBAL_SWITCHES, Flags
-from anchor.cli.config.options import (
+from anchor.cli.options.loader import GLOBAL_SWITCHES, Flags
+from anchor.cli.options.options import (
     DASHBOARD_OPTIONS,
     JSON_SWITCH,
     NODE_CONFIG_OPTION,

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from anchor.cli.systemd.paths import REPLACE_FILE, is_system_path
+from anchor.cli.systemd.host import REPLACE_FILE, is_system_path
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

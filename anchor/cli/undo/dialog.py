@@ -3,22 +3,30 @@
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.errors import fail, print_error, print_note
 from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE
 from anchor.cli.progress import Progress
-from anchor.cli.undo import report
+from anchor.cli.undo.batches import batches
+from anchor.cli.undo.plan import State
 from anchor.cli.undo.writer import Writer
 from anchor.client import ClientError, CommitUnknown
+from anchor.reports.lines import show_key
+from anchor.system.escaping import printable
 from anchor.system.plurals import counted
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from datetime import datetime
+
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.cli.undo.conflicts import Checker
+    from anchor.cli.undo.conflicts import Checker, Conflict
     from anchor.cli.undo.plan import Plan
     from anchor.client import Client
+    from anchor.client.history.changes import HistoryChange
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +50,7 @@ def carry_out(
             checker, wording, "nothing was changed", lists_all=request.is_dry_run
         )
     print(wording.heading)
-    totals = report.print_preview(plan, is_complete=request.is_dry_run)
+    totals = print_preview(plan, is_complete=request.is_dry_run)
     sys.stdout.flush()
     if not totals.keys:
         print(f"Nothing to {request.subcommand}.")
@@ -59,7 +67,7 @@ def carry_out(
     return _write(Writer(client, plan, checker, wording.message), totals, checker, wording)
 
 
-def _write(writer: Writer, totals: report.Totals, checker: Checker, wording: Wording) -> int:
+def _write(writer: Writer, totals: Totals, checker: Checker, wording: Wording) -> int:
     try:
         with Progress("writing", totals.size_bytes) as progress:
             is_complete = writer.write(progress.add)
@@ -71,7 +79,7 @@ def _write(writer: Writer, totals: report.Totals, checker: Checker, wording: Wor
     if not is_complete:
         return _fail_with_conflicts(checker, wording, _partial_outcome(writer, totals))
     if writer.written:
-        revisions = report.show_revisions(*writer.revisions)
+        revisions = show_revisions(*writer.revisions)
         print(f"Changed {counted(writer.written, 'key')} at {revisions}.")
     else:
         print("Another client has made the same changes.")
@@ -84,16 +92,93 @@ def _ask(question: str) -> bool:
     return sys.stdin.buffer.readline(100).strip().lower() in {b"y", b"yes"}
 
 
-def _partial_outcome(writer: Writer, totals: report.Totals) -> str:
+def _partial_outcome(writer: Writer, totals: Totals) -> str:
     if not writer.written:
         return "nothing was changed"
-    revisions = report.show_revisions(*writer.revisions)
+    revisions = show_revisions(*writer.revisions)
     return f"changed {writer.written} of {counted(totals.keys, 'key')} at {revisions}"
 
 
 def _fail_with_conflicts(
     checker: Checker, wording: Wording, outcome: str, *, lists_all: bool = False
 ) -> int:
-    report.print_conflicts(checker.conflicts(), is_complete=lists_all)
+    print_conflicts(checker.conflicts(), is_complete=lists_all)
     reason = f"{wording.conflict}; {outcome}; {wording.conflict_advice}"
     return fail(wording.subject, reason, PRECONDITION_FAILED)
+
+
+# --------------------------------------------------------------------- report
+# What ``undo`` and ``revert`` print: the preview, the conflicts and the result.
+
+MAX_PREVIEWED_KEYS = 20
+MAX_NAMED_CONFLICTS = 100
+
+_PAST_TENSE = {"put": "written", "delete": "deleted", "expire": "expired"}
+
+
+class Totals(NamedTuple):
+    """The number and size of the keys to write."""
+
+    keys: int
+    size_bytes: int
+
+
+def show_revisions(first: int, last: int) -> str:
+    """Return ``revision 7`` or ``revisions 7-9``."""
+    return f"revision {first}" if first == last else f"revisions {first}-{last}"
+
+
+def show_time(moment: datetime) -> str:
+    """Return a time in the local zone."""
+    return moment.astimezone().isoformat(" ", "seconds")
+
+
+def show_origin(change: HistoryChange) -> str:
+    """Return `` (TIME, by AUTHOR: MESSAGE)``, or "" if the revision has no time."""
+    if change.time is None:
+        return ""
+    author = f", by {change.author}" if change.author else ""
+    message = f": {printable(change.message, 80)}" if change.message else ""
+    return printable(f" ({show_time(change.time)}{author}{message})")
+
+
+def print_preview(plan: Plan, *, is_complete: bool) -> Totals:
+    """List the pending steps, or only the first few, and summarize them."""
+    actions: Counter[str] = Counter()
+    count = size_bytes = transactions = 0
+    for batch in batches(plan.steps(State.PENDING)):
+        transactions += 1
+        for step in batch:
+            actions[step.action] += 1
+            count, size_bytes = count + 1, size_bytes + step.size_bytes
+            if is_complete or count <= MAX_PREVIEWED_KEYS:
+                print(f"  {step.action}  {show_key(step.key)}  {step.description}")
+    if count > MAX_PREVIEWED_KEYS and not is_complete:
+        print(f"  and {count - MAX_PREVIEWED_KEYS} more; --dry-run lists all")
+    if count:
+        parts = [f"{actions[each]} to {each}" for each in ("create", "update", "delete")]
+        summary = ", ".join(part for part in parts if not part.startswith("0"))
+        how = "one transaction" if transactions == 1 else f"{transactions} batches (not atomic)"
+        print(f"{counted(count, 'key')} in {how}: {summary}.")
+    if done := plan.count(State.DONE, State.WRITTEN):
+        print(f"{counted(done, 'key is', 'keys are')} already in the earlier state.")
+    if superseded := plan.count(State.SUPERSEDED):
+        keys = counted(superseded, "key")
+        print(f"Leaving {keys} that an interrupted run restored and a client has changed since.")
+    if plan.skipped:
+        print(f"Skipped {counted(plan.skipped, 'key')} with a TTL or lease.")
+    return Totals(count, size_bytes)
+
+
+def print_conflicts(conflicts: Iterable[Conflict], *, is_complete: bool) -> None:
+    """Name the conflicting keys, or only the first of many, on standard error."""
+    count = 0
+    for count, (key, change) in enumerate(conflicts, 1):
+        if is_complete or count <= MAX_NAMED_CONFLICTS:
+            what = "was changed"
+            if change is not None:
+                what = f"{_PAST_TENSE[change.type]} at revision {change.revision}"
+                what += show_origin(change)
+            print_note(f"conflict: {show_key(key)}  {what}")
+    if count > MAX_NAMED_CONFLICTS and not is_complete:
+        print_note(f"and {count - MAX_NAMED_CONFLICTS} more conflicts")

@@ -11,17 +11,19 @@ import tempfile
 from array import array
 from bisect import bisect_left
 from contextlib import suppress
+from dataclasses import dataclass
 from enum import IntEnum
 from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple, Self
 
-from anchor.cli.undo.excerpts import describe_values
+from anchor.client.history.changes import Difference
+from anchor.system.escaping import printable
+from anchor.system.units import format_size
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from anchor.client import Entry
-    from anchor.client.history.changes import Difference
 
 MEMORY_BYTES = 8 << 20
 
@@ -170,3 +172,73 @@ def _encode(difference: Difference) -> bytes:
         len(key), len(description), -1 if value is None else len(value), mod_index
     )
     return b"".join((header, key, description, value or b""))
+
+
+# --------------------------------------------------------------------- excerpts
+# Describes a change of value in one short line.
+
+_MAX_LENGTH = 32
+_CONTEXT_LENGTH = 12
+
+
+def describe_values(current: bytes | None, planned: bytes | None) -> str:
+    """Return ``'on' -> 'off'``, or the one value that exists. Long texts show where they differ."""
+    values = [each for each in (current, planned) if each is not None]
+    texts = [_as_text(each) for each in values]
+    start = 0
+    if len(texts) == 2 and texts[0] and texts[1] and max(map(len, values)) > _MAX_LENGTH:
+        start = max(0, len(commonprefix((texts[0], texts[1]))) - _CONTEXT_LENGTH)  # noqa: RUF071 - not paths
+    return " -> ".join(
+        f"({format_size(len(value))}, binary)"
+        if text is None
+        else _excerpt(text, start, len(value))
+        for value, text in zip(values, texts, strict=True)
+    )
+
+
+def _as_text(value: bytes) -> str | None:
+    try:
+        return None if b"\0" in value else value.decode()
+    except UnicodeDecodeError:
+        return None
+
+
+def _excerpt(text: str, start: int, size_bytes: int) -> str:
+    if len(text) <= _MAX_LENGTH:
+        return f"'{printable(text)}'"
+    end = start + _MAX_LENGTH
+    shown = ("..." if start else "") + text[start:end] + ("..." if end < len(text) else "")
+    return f"'{printable(shown)}' ({format_size(size_bytes)})"
+
+
+# --------------------------------------------------------------------- target
+# The state that ``revert`` returns a prefix to, and how it differs from the cluster's keys.
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The keys of a prefix at ``revision``, from a source other than the cluster's history.
+
+    ``entries`` are in key order and include the keys that expire. They are read once, before the
+    preview. Only ``key``, ``value``, ``expires`` and ``create_revision`` are used.
+    """
+
+    revision: int
+    entries: Iterable[Entry]
+
+
+def differences(old: Iterable[Entry], new: Iterable[Entry]) -> Iterator[Difference]:
+    """Merge two listings in key order, and yield the keys whose value or expiry differs."""
+    olds, news = iter(old), iter(new)
+    before, after = next(olds, None), next(news, None)
+    while before is not None or after is not None:
+        if before is not None and (after is None or before.key < after.key):
+            yield Difference(before.key, before, None)
+            before = next(olds, None)
+        elif after is not None and (before is None or after.key < before.key):
+            yield Difference(after.key, None, after)
+            after = next(news, None)
+        elif before is not None and after is not None:
+            if (before.value, before.expires) != (after.value, after.expires):
+                yield Difference(after.key, before, after)
+            before, after = next(olds, None), next(news, None)

@@ -6,8 +6,8 @@ an etcd client or an earlier release, has a limit of 1 and sees a semaphore's ke
 
 The holders are the longest head of the queue whose length is within the limit of each of its
 members. No holder's limit is therefore ever exceeded, even if the limits differ. Contenders join
-only at the tail, so a holder remains one until it leaves. :mod:`anchor.fsm.locks` lists holders by
-the same rule.
+only at the tail, so a holder remains one until it leaves. :mod:`anchor.fsm.listing` lists holders
+by the same rule.
 """
 
 from __future__ import annotations

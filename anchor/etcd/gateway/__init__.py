@@ -14,14 +14,20 @@ from typing import TYPE_CHECKING, TypeAlias
 from anchor.etcd.gateway.decoding import (
     MAX_BODY_BYTES,
     MAX_MESSAGE_BYTES,
+    PATHS,
+    method_at,
     parse_request,
     parse_requests,
     too_large,
 )
-from anchor.etcd.gateway.encoding import encode_response, encode_stream_response
-from anchor.etcd.gateway.errors import encode_error, encode_stream_error, http_status
-from anchor.etcd.gateway.paths import PATHS, method_at
-from anchor.etcd.gateway.streaming import encode_large_response
+from anchor.etcd.gateway.encoding import (
+    encode_error,
+    encode_large_response,
+    encode_response,
+    encode_stream_error,
+    encode_stream_response,
+    http_status,
+)
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

@@ -2,18 +2,30 @@
 
 from __future__ import annotations
 
+import json
 from binascii import b2a_base64
+from functools import partial
+from http import HTTPStatus
 from json.encoder import encode_basestring
 from typing import TYPE_CHECKING, Any
 
 from google.protobuf.descriptor import FieldDescriptor
+
+from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.errors import Code
+from anchor.etcd.responses.key_values import split_block
+from anchor.etcd.responses.large import Keys, PartialMessage, Records
+from anchor.node.reads.stream import ResponseStream
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from google.protobuf.message import Message
 
-    from anchor.etcd import etcd_pb2 as pb
+    from anchor.etcd.errors import EtcdError
+    from anchor.etcd.responses.large import LargeResponse
+    from anchor.node.reads.context import ReadContext
+    from anchor.node.reads.stream import Section
 
 
 def encode_response(message: Message) -> bytes:
@@ -119,3 +131,93 @@ def _value_writer(field: FieldDescriptor) -> Callable[[Any], str]:
 
 def _write_bytes(value: bytes) -> str:
     return f'"{b2a_base64(value, newline=False).decode()}"'
+
+
+# --------------------------------------------------------------------- streaming
+# Writes a large response as JSON, in chunks.
+
+
+def encode_large_response(response: LargeResponse) -> ResponseStream:
+    """Return the JSON of ``encode_response`` as a stream of chunks."""
+    sections: list[Section] = []
+    with response.context as context:
+        _add_sections(response.root, sections, context)
+    return ResponseStream(context, sections)
+
+
+def _add_sections(
+    part: Message | PartialMessage, sections: list[Section], context: ReadContext
+) -> None:
+    context.yielder.maybe_yield()
+    if not isinstance(part, PartialMessage):
+        sections.append(encode_response(part))
+        return
+    field = part.message.DESCRIPTOR.fields_by_name[part.field]
+    before, after = members_around(part.message, field.number)
+    opening, closing = ("[", "]") if is_repeated(field) else ("", "")
+    sections.append(("{" + ",".join([*before, f'"{field.name}":{opening}'])).encode())
+    if isinstance(part.content, Records):
+        convert = _keys_to_json if isinstance(part.content, Keys) else _key_values_to_json
+        sections.append(partial(part.content.blocks, convert, b","))
+    else:
+        for index, child in enumerate(part.content):
+            if index:
+                sections.append(b",")
+            _add_sections(child, sections, context)
+    sections.append((",".join([closing, *after]) + "}").encode())
+
+
+def _keys_to_json(block: bytes) -> bytes:
+    return b",".join([b'"%b"' % b2a_base64(key, newline=False) for key in split_block(block)])
+
+
+def _key_values_to_json(block: bytes) -> bytes:
+    return ",".join(map(write_key_value, pb.RangeResponse.FromString(block).kvs)).encode()
+
+
+# --------------------------------------------------------------------- errors
+# Encodes errors as the gateway does: an HTTP status and a JSON body with the gRPC code.
+
+_HTTP_STATUS = {
+    Code.OK: 200,
+    Code.CANCELLED: 408,
+    Code.INVALID_ARGUMENT: 400,
+    Code.DEADLINE_EXCEEDED: 504,
+    Code.NOT_FOUND: 404,
+    Code.ALREADY_EXISTS: 409,
+    Code.PERMISSION_DENIED: 403,
+    Code.RESOURCE_EXHAUSTED: 429,
+    Code.FAILED_PRECONDITION: 400,
+    Code.ABORTED: 409,
+    Code.OUT_OF_RANGE: 400,
+    Code.UNIMPLEMENTED: 501,
+    Code.UNAVAILABLE: 503,
+    Code.UNAUTHENTICATED: 401,
+}
+
+
+def http_status(code: Code) -> int:
+    """Return the HTTP status for a gRPC code."""
+    return _HTTP_STATUS.get(code, 500)
+
+
+def encode_error(error: EtcdError) -> tuple[int, bytes]:
+    """Return the HTTP status and the body for a failed unary call."""
+    body = {"error": error.text, "message": error.text, "code": int(error.code)}
+    return http_status(error.code), _compact_json(body)
+
+
+def encode_stream_error(error: EtcdError) -> tuple[int, bytes]:
+    """Return the HTTP status, in case none was sent yet, and the last line of a failed stream."""
+    status = HTTPStatus(http_status(error.code))
+    details = {
+        "grpc_code": int(error.code),
+        "http_code": int(status),
+        "message": error.text,
+        "http_status": status.phrase,
+    }
+    return status, _compact_json({"error": details}) + b"\n"
+
+
+def _compact_json(content: dict[str, object]) -> bytes:
+    return json.dumps(content, ensure_ascii=False, separators=(",", ":")).encode()

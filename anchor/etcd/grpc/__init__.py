@@ -23,8 +23,6 @@ when the client cancels the call or disconnects.
 ``request_queue.py``    the requests of a streaming call
 ``request_body.py``     the declared length and the gzip compression of requests
 ``http_bridge.py``      passes requests that are not gRPC to the HTTP/1.1 server
-``headers.py``          validates and parses request headers
-``pings.py``            limits how often grpc-go probes the bandwidth
 ``frames.py``           encodes responses as frames
 ``socket_protocol.py``  the interface to the listener that accepts the connections
 ======================  ========================================================================

@@ -18,32 +18,28 @@ from __future__ import annotations
 import logging
 from contextlib import suppress
 from time import monotonic
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from gevent import get_hub
 from gevent.event import Event
 
 from anchor.etcd.errors import Code
 from anchor.etcd.grpc.call import NEVER
-from anchor.etcd.grpc.flow_control import (
-    CONNECTION_WINDOW,
-    STREAM_WINDOW,
-    ReceiveFlowControl,
-)
-from anchor.etcd.grpc.headers import MAX_HEADER_BYTES, parse_request_headers
-from anchor.etcd.grpc.pings import PingResponder
+from anchor.etcd.grpc.flow_control import CONNECTION_WINDOW, STREAM_WINDOW, ReceiveFlowControl
+from anchor.etcd.grpc.frames import MAX_HEADER_BYTES, parse_request_headers
 from anchor.etcd.grpc.request_body import MAX_REQUEST_BYTES, TOO_LARGE
 from anchor.etcd.grpc.response_memory import ResponseMemory
 from anchor.http2 import frames
 from anchor.http2.connection import Http2Connection, Limits
 from anchor.http2.frames import ProtocolError
-from anchor.http2.grpc_framing import Compressed
-from anchor.http2.grpc_status import CallFailed
+from anchor.http2.grpc_framing import CallFailed, Compressed
 from anchor.system.yielding import MIN_SLEEP_SECONDS, YIELD_INTERVAL_SECONDS
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from anchor.etcd.grpc.call import Call
-    from anchor.etcd.grpc.headers import Request, RequestHead
+    from anchor.etcd.grpc.frames import Request, RequestHead
     from anchor.etcd.grpc.resources import NodeResources
     from anchor.etcd.grpc.socket_protocol import ClientSocket
     from anchor.http2.headers import Headers
@@ -336,3 +332,55 @@ class Connection(ReceiveFlowControl):
 
     def on_goaway(self, _last_stream_id: int, _code: int, _detail: str) -> None:
         self.send_goaway()
+
+
+# --------------------------------------------------------------------- pings
+# Limits how often grpc-go probes the bandwidth of a connection.
+#
+# To size its receive window, grpc-go sends a PING whenever it receives data and has no such probe
+# outstanding. If each is acknowledged at once, every response is followed by a second exchange,
+# which costs both sides a read, a write and a wake-up. A delayed acknowledgement limits the rate of
+# probes. The window still grows, because the client sets it from the bytes that arrive before the
+# acknowledgement. While responses wait for that window, the delay is short.
+#
+# All other pings, such as keepalives, are acknowledged at once.
+
+PROBE_PAYLOAD = bytes((2, 4, 16, 16, 9, 14, 7, 7))  # grpc-go's internal/transport/bdp_estimator.go
+LONG_DELAY_SECONDS = 0.5
+SHORT_DELAY_SECONDS = 0.02
+
+
+class PingResponder:
+    """Passes the PING acknowledgements of one connection to ``write``."""
+
+    __slots__ = ("_delayed", "_is_hurried", "_timer", "_write")
+
+    def __init__(self, write: Callable[[bytes], None]) -> None:
+        self._write = write
+        self._delayed = b""
+        self._is_hurried = False
+        self._timer: Any = None
+
+    def acknowledge(self, frame: bytes) -> None:
+        """Write the acknowledgement, after a delay if it is for the only outstanding probe."""
+        if self._delayed or not frame.endswith(PROBE_PAYLOAD):
+            self._write(frame)
+            return
+        self._delayed, self._is_hurried = frame, False
+        self._start_timer(LONG_DELAY_SECONDS)
+
+    def hurry(self) -> None:
+        """Shorten the delay of the outstanding probe, because the client's window is too small."""
+        if self._delayed and not self._is_hurried:
+            self._is_hurried = True
+            self._timer.close()
+            self._start_timer(SHORT_DELAY_SECONDS)
+
+    def _start_timer(self, seconds: float) -> None:
+        self._timer = get_hub().loop.timer(seconds)
+        self._timer.start(self._write_delayed)
+
+    def _write_delayed(self) -> None:
+        self._timer.close()
+        frame, self._delayed = self._delayed, b""
+        self._write(frame)

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.etcd.errors import Code
-from anchor.etcd.grpc.headers import HTTP1_ONLY
+from anchor.etcd.grpc.frames import HTTP1_ONLY
 from anchor.http2.frames import DATA, END_STREAM, NO_ERROR, frame, rst_stream
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     from anchor.etcd.grpc.call import Call
     from anchor.etcd.grpc.flow_control import ReceiveFlowControl
-    from anchor.etcd.grpc.headers import RequestHead
+    from anchor.etcd.grpc.frames import RequestHead
     from anchor.etcd.grpc.request_queue import BodyQueue
     from anchor.http2.headers import Headers
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import zlib
 
 from anchor.etcd.errors import Code, EtcdError
-from anchor.http2.grpc_framing import MessageAssembler
-from anchor.http2.grpc_status import CallFailed
+from anchor.http2.grpc_framing import CallFailed, MessageAssembler
 
 MAX_REQUEST_BYTES = 3 << 19  # 1.5 MiB, as in etcd
 MAX_MESSAGE_BYTES = 2 << 20

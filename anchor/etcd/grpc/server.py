@@ -29,13 +29,16 @@ from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import serialize
 from anchor.http2.frames import NO_ERROR, rst_stream
 from anchor.system import aligned_timers
-from anchor.system.request_context import (
+from anchor.system.request_trace import (
+    NO_RECORDER,
+    Trace,
     client_address,
     current_message,
     current_requester,
+    current_trace,
     spawn_with_context,
+    stream_reporter,
 )
-from anchor.system.request_trace import NO_RECORDER, Trace, current_trace, stream_reporter
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -43,7 +46,7 @@ if TYPE_CHECKING:
 
     from greenlet import greenlet
 
-    from anchor.etcd.grpc.headers import RequestHead
+    from anchor.etcd.grpc.frames import RequestHead
     from anchor.etcd.grpc.socket_protocol import ClientSocket, WatchLimit
     from anchor.etcd.load import EtcdLoad
     from anchor.etcd.methods import Method, Service

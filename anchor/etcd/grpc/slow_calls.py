@@ -1,4 +1,4 @@
-"""Reports slow gRPC calls: see :mod:`anchor.node.diagnostics.slow`."""
+"""Reports slow gRPC calls: see :mod:`anchor.node.recorders.slow_requests`."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from anchor.etcd.grpc.call import Call
-    from anchor.etcd.grpc.headers import Request
+    from anchor.etcd.grpc.frames import Request
     from anchor.etcd.grpc.resources import NodeResources
     from anchor.etcd.grpc.socket_protocol import ClientSocket
     from anchor.http2.connection import Http2Connection

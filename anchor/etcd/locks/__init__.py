@@ -4,10 +4,4 @@ A lock or election is a queue of keys below ``NAME/``, one for each lease, in or
 anchor's own clients (:mod:`anchor.client.core.lock_protocol`) and the ``concurrency`` package of
 etcd's Go client use the same queue, so all three exclude each other. The services use the KV and
 Watch services as their caller, and therefore have exactly the caller's permissions.
-
-==============  ================================================================================
-``service.py``  the methods of both services
-``waiters.py``  joins a queue, waits for the first position, and leaves if the call ends earlier
-``queues.py``   reads and watches a queue
-==============  ================================================================================
 """

@@ -34,7 +34,7 @@ from anchor.fsm import (
 from anchor.fsm.commands import make_tuple
 from anchor.fsm.encoding.fast_path import varint
 from anchor.node.consistency import Consistency
-from anchor.node.requests.authors import author_tag
+from anchor.node.requests.blocking import author_tag
 from anchor.node.requests.request import Read, Txn, Write
 from anchor.replica.errors import NodeError
 from anchor.settings import MAX_KEY_BYTES

@@ -12,8 +12,7 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, server_error
 from anchor.etcd.responses.key_values import to_key_value
-from anchor.etcd.responses.large import finish_response, with_records
-from anchor.etcd.responses.prev_kv import PreviousValues, replaced_at
+from anchor.etcd.responses.large import PreviousValues, finish_response, replaced_at, with_records
 from anchor.etcd.services.lease import lease_expiry
 from anchor.etcd.services.range import build_range_response, check_range
 from anchor.etcd.services.range_source import RangeSource, RevisionAdvancedError
@@ -44,8 +43,8 @@ from anchor.fsm import (
 )
 from anchor.fsm.transaction import is_read_only
 from anchor.node.consistency import Consistency
+from anchor.node.read_only_txn import evaluate_read_only
 from anchor.node.reads.context import INLINE_BYTES, ReadContext
-from anchor.node.reads.transaction import evaluate_read_only
 from anchor.node.requests.blocking import execute
 from anchor.node.requests.request import Read
 from anchor.replica.errors import Compacted, FutureRevision, NodeError
@@ -57,8 +56,7 @@ if TYPE_CHECKING:
 
     from anchor.etcd.context import ServiceContext
     from anchor.etcd.errors import EtcdError
-    from anchor.etcd.responses.large import LargeResponse, PartialMessage
-    from anchor.etcd.responses.prev_kv import ChangeSlice
+    from anchor.etcd.responses.large import ChangeSlice, LargeResponse, PartialMessage
     from anchor.fsm import SessionResult
 
 MAX_REQUEST_BYTES = 3 << 19

@@ -39,8 +39,7 @@ from anchor.fsm import (
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import NodeError
-from anchor.system.request_context import spawn_with_context
-from anchor.system.request_trace import Trace, current_trace, stream_reporter
+from anchor.system.request_trace import Trace, current_trace, spawn_with_context, stream_reporter
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -12,8 +12,12 @@ from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, server_error
-from anchor.etcd.responses.large import PartialMessage, finish_response, with_records
-from anchor.etcd.responses.prev_kv import PreviousValues
+from anchor.etcd.responses.large import (
+    PartialMessage,
+    PreviousValues,
+    finish_response,
+    with_records,
+)
 from anchor.etcd.services.range import build_range_response
 from anchor.etcd.services.range_source import RangeSource, RevertedSource
 from anchor.fsm import decode_counts

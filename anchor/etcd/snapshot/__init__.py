@@ -14,10 +14,9 @@
 
 A member's file ``member/snap/db`` is the same database without the SHA-256.
 
-A restore first validates everything (``summary.py``), and then converts the keys and leases
+A restore first validates everything (``reader.py``), and then converts the keys and leases
 (``state.py``) and the users and roles (``users_in.py``).
 
-``writer.py`` writes a node's state as a snapshot. It uses ``bbolt_writer.py`` for the pages,
-``sorting.py`` to order the keys by revision, ``users_out.py`` for users and roles, and
+``writer.py`` writes a node's state as a snapshot. It uses ``bbolt_writer.py`` for the pages, and
 ``embedded.py`` for the data that only anchor can restore.
 """

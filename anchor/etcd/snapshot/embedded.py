@@ -16,12 +16,12 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from anchor.backup.files.file_format import BackupHeader, encode_backup
 from anchor.etcd.etcd_pb2 import KeyValue
 from anchor.etcd.snapshot.bbolt_writer import UNMODIFIED_TRANSACTION
 from anchor.etcd.snapshot.errors import corruption_error
 from anchor.fsm import KEY_PREFIX, records_without_history
 from anchor.fsm.encoding.records import header_bytes
-from anchor.storage.backup.file_format import BackupHeader, encode_backup
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -16,7 +16,7 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, server_error
 from anchor.etcd.gateway import encode_stream_response
 from anchor.etcd.responses.chunked import ChunkedMessage
-from anchor.etcd.watch.fragments import batch_at
+from anchor.etcd.watch.events import batch_at
 from anchor.replica.errors import Compacted
 
 if TYPE_CHECKING:
@@ -24,10 +24,9 @@ if TYPE_CHECKING:
     from typing import TypeAlias
 
     from anchor.etcd.context import ServiceContext
-    from anchor.etcd.watch.fragments import Batch
+    from anchor.etcd.watch.events import Batch
     from anchor.etcd.watch.watcher import Watcher
-    from anchor.node.watch.paged import Payload
-    from anchor.node.watch.unsynced import ChunkCache
+    from anchor.node.watch.unsynced import ChunkCache, Payload
 
     Send: TypeAlias = Callable[[pb.WatchResponse | bytes | ChunkedMessage], None]
     """Sends a response. Responses with events are already encoded, as protobuf or as JSON.

@@ -8,7 +8,7 @@ and replay the history once the client has read the queue. Up to four greenlets 
 - the call's own greenlet sends queued responses, and blocks while the client is not reading;
 - one handles the client's requests in order;
 - one, while any watch is unsynced, advances those watches round-robin by one chunk of history each;
-- one sends periodic progress notifications (``progress.py``), if a watch asks for them.
+- one sends periodic progress notifications, if a watch asks for them.
 """
 
 from __future__ import annotations
@@ -25,18 +25,16 @@ from gevent.event import Event
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.require_leader import UNREACHABLE_REVISION
-from anchor.etcd.watch.events import parse_watch_request
-from anchor.etcd.watch.fragments import batch_at
-from anchor.etcd.watch.progress import ALL_WATCHES, ProgressReporter
+from anchor.etcd.watch.events import batch_at, parse_watch_request
 from anchor.etcd.watch.sending import EventSender, QueuedEvents, SharedResponses
-from anchor.etcd.watch.watcher import Watcher
+from anchor.etcd.watch.watcher import ALL_WATCHES, ProgressReporter, Watcher
 from anchor.node.consistency import Consistency
-from anchor.node.diagnostics.load.accesses import ETCD_JSON, GRPC
-from anchor.node.diagnostics.load.watchers import Position
+from anchor.node.recorders.load_meter import ETCD_JSON, GRPC
+from anchor.node.recorders.watchers import Position
 from anchor.node.watch.unsynced import ChunkCache, HistoryChunk
 from anchor.replica.errors import Compacted, Forbidden, NodeError, NoLeader, Unauthenticated
 from anchor.settings import WATCH_PROGRESS_MS
-from anchor.system.request_context import spawn_with_context
+from anchor.system.request_trace import spawn_with_context
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -45,7 +43,7 @@ if TYPE_CHECKING:
     from anchor.etcd.watch.events import EventFormat
     from anchor.etcd.watch.sending import Send
     from anchor.node.watch.fan_out import WatchScope
-    from anchor.node.watch.paged import Payload
+    from anchor.node.watch.unsynced import Payload
 
 MAX_UNSENT_BYTES = 64 << 10
 """This many bytes of events may be queued for a client, or a reference to one larger payload."""

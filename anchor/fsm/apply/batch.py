@@ -7,16 +7,14 @@ discards the staged entries must call ``Sessions.undo``.
 from __future__ import annotations
 
 from enum import IntEnum
+from hashlib import blake2b, sha256
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
-from anchor.fsm.apply.auth_records import set_access
-from anchor.fsm.apply.context import EntryContext
-from anchor.fsm.apply.digest import extend_digest, extend_digest_before_protocol_5
+from anchor.fsm.apply.context import EntryContext, Grace
 from anchor.fsm.apply.expiry import ExpiringKeys
 from anchor.fsm.apply.history import StagedHistory
 from anchor.fsm.apply.idempotency import IdempotencySummary, StagedIdempotencyKeys
 from anchor.fsm.apply.kv import StagedKv
-from anchor.fsm.apply.lease_grace import Grace
 from anchor.fsm.apply.txn import TransactionExecutor
 from anchor.fsm.attribution import has_several_authors
 from anchor.fsm.commands import (
@@ -39,17 +37,28 @@ from anchor.fsm.commands import (
 )
 from anchor.fsm.encoding import records
 from anchor.fsm.encoding.batches import Batch, decode_batch
-from anchor.fsm.encoding.records import AppliedState, Origin
+from anchor.fsm.encoding.records import (
+    ACCESS_PREFIX,
+    ACCESS_VERSION_KEY,
+    DIGEST_BYTES,
+    AppliedState,
+    Origin,
+    decode_access,
+    decode_access_version,
+    encode_access,
+    encode_access_version,
+)
 from anchor.fsm.errors import FsmError, MalformedPayloadError, OutOfOrderError
 from anchor.fsm.transaction import Transaction
 from anchor.fsm.write_options import IdempotencyKey, SessionSequence
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from anchor.fsm.apply.expiry_index import TtlQueueHead
     from anchor.fsm.apply.sessions import Execute, Sessions
-    from anchor.fsm.mvcc.revocations import Revocations
+    from anchor.fsm.mvcc.revocations import ReadableStore, Revocations
+    from anchor.fsm.store import StateStore
     from anchor.fsm.write_buffer import WriteBuffer
 
 _Deduplicated = TypeVar("_Deduplicated", Write, Transaction)
@@ -404,3 +413,75 @@ def _idle_writes(results: Sequence[ResultFields | SessionResult], revision: int)
 
 def _origin_key(origin: int) -> bytes:
     return records.ORIGIN_PREFIX + origin.to_bytes(8, "big")
+
+
+# --------------------------------------------------------------------- digest
+# The digest of the state: a hash chain over all applied entries and their effects.
+#
+# Every member hashes every byte that is written. Since protocol 5 the hash is SHA-256, which
+# current x86 and ARM processors compute in hardware, in about half the time of the earlier BLAKE2b.
+
+# hashlib releases the GIL for larger inputs. Reacquiring it from a busy thread takes longer than
+# hashing hundreds of chunks of this size.
+HASH_CHUNK_BYTES = 2047
+# An entry of this size is rare enough to release the GIL, as the system calls that carried it did.
+MIN_UNCHUNKED_BYTES = 64 << 10
+
+
+def extend_digest(digest: bytes, parts: Iterable[bytes]) -> bytes:
+    """Return the digest that follows ``digest`` and the concatenation of ``parts``."""
+    chain = sha256(digest)
+    _feed(chain.update, parts)
+    return chain.digest()[:DIGEST_BYTES]
+
+
+def extend_digest_before_protocol_5(digest: bytes, parts: Iterable[bytes]) -> bytes:
+    """Like ``extend_digest``, with the hash that older members use."""
+    chain = blake2b(digest, digest_size=DIGEST_BYTES)
+    _feed(chain.update, parts)
+    return chain.digest()
+
+
+def _feed(update: Callable[[bytes], None], parts: Iterable[bytes]) -> None:
+    for part in parts:
+        if HASH_CHUNK_BYTES < len(part) < MIN_UNCHUNKED_BYTES:
+            for start in range(0, len(part), HASH_CHUNK_BYTES):
+                update(part[start : start + HASH_CHUNK_BYTES])
+        else:
+            update(part)
+
+
+# --------------------------------------------------------------------- auth records
+# Stores access records (users, roles and tokens) as opaque bytes.
+#
+# Requests are authorized when they enter the cluster, never at apply time, where members of
+# different versions might decide differently. All records share one version number, and an update
+# is a compare-and-swap on it.
+
+
+def read_access_version(store: StateStore) -> int:
+    """Return the number of updates to the access records so far."""
+    return _decode_version(store.get(ACCESS_VERSION_KEY))
+
+
+def _decode_version(record: bytes | None) -> int:
+    return 0 if record is None else decode_access_version(record)
+
+
+def access_records(store: ReadableStore) -> dict[bytes, bytes]:
+    """Return all access records by name."""
+    start = len(ACCESS_PREFIX)
+    return {key[start:]: decode_access(record) for key, record in store.iterate(ACCESS_PREFIX)}
+
+
+def set_access(command: SetAccess, kv: StagedKv, context: EntryContext) -> ResultFields:
+    """Update the records, unless their version differs from the one in the command."""
+    version = _decode_version(kv.record(ACCESS_VERSION_KEY))
+    if command.version != version:
+        return Status.CONDITION_FAILED << 1, 0, 0, version, kv.revision, b""
+    version += 1
+    for name, record in command.changes:
+        kv.changes[ACCESS_PREFIX + name] = encode_access(record) if record else None
+    kv.changes[ACCESS_VERSION_KEY] = encode_access_version(version)
+    context.trace.append(b"x%d " % version)
+    return Status.DONE << 1, 0, context.index, version, kv.revision, b""

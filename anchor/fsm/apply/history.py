@@ -37,6 +37,7 @@ from anchor.fsm.mvcc.records import (
     encode_changes,
     encode_no_changes,
     encode_revocation,
+    encode_trailer,
     has_deletions,
     history_key,
     last_revision_of,
@@ -45,7 +46,6 @@ from anchor.fsm.mvcc.records import (
 )
 from anchor.fsm.mvcc.revision_bump import unused_revision
 from anchor.fsm.mvcc.revocations import Revocation
-from anchor.fsm.mvcc.stamps import encode_trailer
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm.apply.context import NEVER_MS
 from anchor.fsm.commands import Status
-from anchor.fsm.encoding.cached_results import LAYOUTS, layout_for, rejection, replay
 from anchor.fsm.encoding.records import FORMAT, IDEMPOTENCY_PREFIX, IDEMPOTENCY_QUEUE_PREFIX
+from anchor.fsm.encoding.session_records import LAYOUTS, layout_for, rejection, replay
 from anchor.fsm.errors import MalformedStateError
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from anchor.fsm.apply.kv import StagedKv
     from anchor.fsm.apply.sessions import Execute, Request
     from anchor.fsm.commands import ResultFields
-    from anchor.fsm.encoding.cached_results import CachedResult
+    from anchor.fsm.encoding.session_records import CachedResult
     from anchor.fsm.store import Iterate
     from anchor.fsm.write_options import IdempotencyKey
 

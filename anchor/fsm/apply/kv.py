@@ -28,7 +28,7 @@ from anchor.fsm.encoding.records import (
     with_expiry,
 )
 from anchor.fsm.mvcc.revocations import SkipLimit, without_revoked
-from anchor.fsm.overlay import iterate_with_overlay
+from anchor.fsm.write_buffer import iterate_with_overlay
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -4,7 +4,7 @@ A session's sequence numbers are consecutive, so its cached results are those of
 numbers, in order.
 
 A session expires when it has been unused for its TTL by the state machine's clock, plus any grace
-period after an election (:mod:`anchor.fsm.apply.lease_grace`). At the session limit, the least
+period after an election (:mod:`anchor.fsm.apply.context`). At the session limit, the least
 recently used session without attached keys is evicted. Recency is the index of the last entry that
 used it, with ties broken by the lowest ID, so all members evict the same one.
 
@@ -29,8 +29,7 @@ from __future__ import annotations
 from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
-from anchor.fsm.apply.context import NEVER_MS
-from anchor.fsm.apply.lease_grace import NO_GRACE, Grace
+from anchor.fsm.apply.context import NEVER_MS, NO_GRACE, Grace
 from anchor.fsm.commands import (
     ANY_TOKEN,
     BATCH_POSITION_BITS,
@@ -43,9 +42,9 @@ from anchor.fsm.commands import (
     Status,
     session_id,
 )
-from anchor.fsm.encoding.cached_results import CACHED_RESULT_FIELDS, rejection, replay
 from anchor.fsm.encoding.records import SESSION_PREFIX
 from anchor.fsm.encoding.session_records import (
+    CACHED_RESULT_FIELDS,
     MAX_CACHED_RESULTS,
     NO_KEYS,
     AttachedKeys,
@@ -55,6 +54,8 @@ from anchor.fsm.encoding.session_records import (
     decode,
     decode_attached,
     encode,
+    rejection,
+    replay,
 )
 from anchor.fsm.write_options import Lifetime
 

@@ -1,8 +1,8 @@
 """Reads keys at old revisions and replays changes from the history.
 
 The value that a change wrote is either the key's current value or is stored with the key's next
-change. A sequential reader usually finds that next change in its read-ahead buffer
-(``read_ahead.py``). Otherwise the search alternates between two directions: backwards along the
+change. A sequential reader usually finds that next change in its read-ahead buffer.
+Otherwise the search alternates between two directions: backwards along the
 key's own changes, each of which points to the previous one, and forwards through all changes. The
 forward search is fast for a frequently changed key and the backward search for a rarely changed
 one, so a million changes need a few hundred steps. History records are immutable, so recently read
@@ -14,13 +14,12 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections import deque
 from heapq import merge
-from itertools import groupby, repeat
+from itertools import groupby, islice, repeat
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from anchor.fsm.encoding.records import APPLIED_KEY, HISTORY_PREFIX, decode_applied, unpack_header
 from anchor.fsm.errors import MalformedStateError
-from anchor.fsm.mvcc.read_ahead import ReadAhead
 from anchor.fsm.mvcc.records import (
     StoredChange,
     decode_changes,
@@ -32,7 +31,7 @@ from anchor.fsm.mvcc.records import (
     tombstone_prefix,
     tombstone_revision,
 )
-from anchor.fsm.mvcc.revoked_changes import RevokedChanges
+from anchor.fsm.mvcc.revocations import attached_keys, purged_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -40,6 +39,7 @@ if TYPE_CHECKING:
     from anchor.fsm.mvcc.changed_keys import ChangedKeys
     from anchor.fsm.mvcc.records import Change, KeyChanges
     from anchor.fsm.mvcc.revocations import ReadableStore
+    from anchor.fsm.store import Iterate
 
 MAX_CACHE_BYTES = 8 << 20
 """The size limit of the cache of history entries. A single larger entry may exceed it."""
@@ -302,3 +302,125 @@ def stored_revision(store: ReadableStore) -> int:
     """Return the revision of the last entry that was written to a store."""
     record = store.get(APPLIED_KEY)
     return 0 if record is None else decode_applied(record).revision
+
+
+# --------------------------------------------------------------------- read ahead
+# A read-ahead buffer of upcoming changes, indexed by key, for sequential history replay.
+#
+# The value that a change wrote is stored with the key's next change, which may be thousands of
+# changes later. Searching for each one takes about a millisecond, too slow for a lagging watcher to
+# catch up. This buffer reads upcoming records once, in small steps, and evicts them when the reader
+# has passed them.
+
+MAX_BUFFER_BYTES = 8 << 20
+"""The size limit of the buffer. A single larger entry may exceed it."""
+
+# The limits of one read, about a millisecond. The first is smaller, as it may serve one change.
+READ_BYTES, READ_CHANGES, FIRST_READ_CHANGES = 64 << 10, 500, 50
+
+_BUFFERED_ENTRY_BYTES, _BUFFERED_CHANGE_BYTES = (
+    200,
+    280,
+)  # memory overhead in addition to the record
+
+
+class ReadAhead:
+    """The buffered changes after revision ``since``, up to revision ``last``."""
+
+    def __init__(self, iterate: Iterate, since: int) -> None:
+        """``iterate`` is the store's method of that name."""
+        self._iterate = iterate
+        self.since = self.last = since
+        self._entries: deque[tuple[int, list[StoredChange], int]] = deque()
+        self._by_key: KeyChanges = {}
+        self._size_bytes = 0
+
+    def next_change(self, stored_key: bytes, revision: int) -> StoredChange | None:
+        """Return a key's first change after a buffered revision, or None if it is too far ahead.
+
+        Later calls must not pass an earlier revision.
+        """
+        self._evict_through(revision)
+        found = next_change(self._by_key, stored_key, revision)
+        if found is None and self._size_bytes < MAX_BUFFER_BYTES:
+            self._read_more()
+            found = next_change(self._by_key, stored_key, revision)
+        return found
+
+    def _evict_through(self, revision: int) -> None:
+        """Evict the entries whose last revision is at most ``revision``."""
+        while self._entries and self._entries[0][0] <= revision:
+            self.since, changes, size_bytes = self._entries.popleft()
+            self._size_bytes -= size_bytes
+            for change in changes:
+                key_changes = self._by_key[change.stored_key]
+                del key_changes[0]
+                if not key_changes:
+                    del self._by_key[change.stored_key]
+
+    def _read_more(self) -> None:
+        read_bytes = read_changes = 0
+        max_changes = min(FIRST_READ_CHANGES + len(self._by_key), READ_CHANGES)
+        for key, record in self._iterate(HISTORY_PREFIX, history_key(self.last + 1)):
+            if revoked_session(record):  # It lists no keys, so any key may have changed here.
+                return
+            self.last, changes = last_revision_of(key), decode_changes(record)
+            for change in changes:
+                self._by_key.setdefault(change.stored_key, []).append(change)
+            size_bytes = len(record) + _BUFFERED_ENTRY_BYTES + _BUFFERED_CHANGE_BYTES * len(changes)
+            self._entries.append((self.last, changes, size_bytes))
+            self._size_bytes += size_bytes
+            read_bytes, read_changes = read_bytes + len(record), read_changes + len(changes)
+            if read_bytes >= READ_BYTES or read_changes >= max_changes:
+                return
+
+
+# --------------------------------------------------------------------- revoked changes
+# Reads the deletions of a large session's keys from the history, a page at a time.
+
+PAGE_KEYS, PAGE_BYTES = 128, 128 << 10
+"""The limits of one page, which takes about a millisecond to read."""
+
+
+class RevokedChanges:
+    """The changes of the revision at which a large session ended. They may not fit in memory.
+
+    ``store`` must hide revoked keys. The pages are the same however far the purge has advanced.
+    """
+
+    def __init__(self, store: ReadableStore, session: bytes, revision: int) -> None:
+        self._store = store
+        self.session = session
+        self.revision = revision
+
+    @property
+    def is_retained(self) -> bool:
+        """Whether the history still has the changes. Once it does not, they must not be read."""
+        return self._store.get(history_key(self.revision)) is not None
+
+    def previous(self, stored_key: bytes) -> bytes | None:
+        """Return the record that a key had, or None if it was not attached to the session."""
+        return self._store.get(purged_key(self.revision, stored_key))
+
+    def keys(self, prefix: bytes, start: bytes) -> Iterator[bytes]:
+        """Yield the stored keys with ``prefix`` from ``start`` on. Other reads may intervene."""
+        while keys := self._next_keys(prefix, start):
+            yield from keys
+            start = keys[-1] + b"\0"
+
+    def page(self, prefix: bytes, start: bytes) -> list[Change]:
+        """Return the first changes to stored keys with ``prefix`` from ``start`` on, if any."""
+        changes: list[Change] = []
+        size_bytes = 0
+        for stored_key in self._next_keys(prefix, start):
+            previous = self.previous(stored_key)
+            if previous is None:
+                raise MalformedStateError(f"a change of revision {self.revision} is missing")
+            changes.append((self.revision, stored_key, None, previous))
+            size_bytes += len(stored_key) + len(previous)
+            if size_bytes >= PAGE_BYTES:
+                break
+        return changes
+
+    def _next_keys(self, prefix: bytes, start: bytes) -> list[bytes]:
+        return list(islice(attached_keys(self._store, self.session, prefix, start), PAGE_KEYS))

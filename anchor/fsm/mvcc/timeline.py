@@ -12,8 +12,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm.encoding.records import APPLIED_KEY, HISTORY_PREFIX, decode_applied
 from anchor.fsm.mvcc.clock_runs import Run, find_run, oldest_time, to_ms
-from anchor.fsm.mvcc.records import decode_history_header, history_key, last_revision_of, times_of
-from anchor.fsm.mvcc.stamps import RecordTimes
+from anchor.fsm.mvcc.records import (
+    RecordTimes,
+    decode_history_header,
+    history_key,
+    last_revision_of,
+    times_of,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -7,16 +7,14 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.fsm.encoding.records import HISTORY_PREFIX, KEY_PREFIX, has_expired
 from anchor.fsm.mvcc.records import history_key, last_revision_of, revoked_session
 from anchor.fsm.queries import window as windows
-from anchor.fsm.queries.selection import Selection
-from anchor.fsm.queries.versions import next_changes, record_before
+from anchor.fsm.queries.selection import Selection, next_changes, record_before
 from anchor.fsm.queries.window import Page, Window, following, in_batches
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from anchor.fsm.attribution import Stamp
-    from anchor.fsm.queries.record import HistoryRecord
-    from anchor.fsm.queries.source import HistorySource, Search
+    from anchor.fsm.queries.source import HistoryRecord, HistorySource, Search
     from anchor.fsm.queries.window import Position
     from anchor.fsm.transaction import KeyRange
 

@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.fsm.encoding.records import HISTORY_PREFIX, KEY_PREFIX, decode_value
 from anchor.fsm.mvcc.records import history_key, last_revision_of, revoked_session
 from anchor.fsm.queries import window as windows
-from anchor.fsm.queries.selection import Selection
-from anchor.fsm.queries.versions import next_changes, record_before
+from anchor.fsm.queries.selection import Selection, next_changes, record_before
 from anchor.fsm.queries.window import Page, Window, following, in_batches
 
 if TYPE_CHECKING:

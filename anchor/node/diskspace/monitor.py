@@ -16,7 +16,7 @@ The quota applies to RocksDB's estimate of the live data: tables, memtables and 
 minus overwritten and deleted values and the history. Over the quota, writes are rejected and
 deletions accepted. Each node checks its own data when it admits a request; the quota is not part of
 the state machine.
-:mod:`anchor.node.diskspace.compactor` frees the space of deleted data.
+:mod:`anchor.node.diskspace.reclaim` frees the space of deleted data.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class DiskSpaceMonitor:
         self._clock = clock
         self.quota_bytes = quota_bytes
         self.free_bytes = self.reserve_bytes = self.used_bytes = 0
-        self.directory_bytes: int | None = None  # set by ``directory_size.py``
+        self.directory_bytes: int | None = None  # set by ``manager.py``
         self.level = FreeSpace.PLENTY
         self.is_over_quota = False
         self.rejects_writes = False  # whether any writes are rejected; read for every write

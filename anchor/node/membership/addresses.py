@@ -37,10 +37,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
-from anchor.node.bootstrap.expect import resolve_peer
-from anchor.node.bootstrap.stale_directory import duplicate_member_message
-from anchor.node.membership.coordinator import call_leader
-from anchor.node.membership.probe import try_identify
+from anchor.node.membership.bootstrap_expect import resolve_peer
+from anchor.node.membership.coordinator import call_leader, try_identify
+from anchor.node.membership.stale_directory import duplicate_member_message
 from anchor.raft import Role
 from anchor.replica.errors import (
     CHANGE_IN_PROGRESS,
@@ -55,15 +54,14 @@ from anchor.replica.errors import (
     NoLeader,
     RequestTimeout,
 )
-from anchor.transport import AdminRequest, JoinRequest, TransportError, admin_requests
+from anchor.transport import AdminRequest, JoinRequest, TransportError, requests
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.node.dependencies import NodeDependencies
     from anchor.node.membership.add import MemberAdder
-    from anchor.node.membership.coordinator import ChangeCoordinator
-    from anchor.node.membership.probe import Identify
+    from anchor.node.membership.coordinator import ChangeCoordinator, Identify
     from anchor.raft import Configuration, Member
 
 PLANNED_MOVE_PROTOCOL = 5
@@ -165,7 +163,7 @@ class AddressAnnouncer:
 
     def _announce(self, *, warn: bool) -> None:
         local, raft = self._local, self._raft
-        move = admin_requests.Move(local.id, local.incarnation, local.address, local.http_address)
+        move = requests.Move(local.id, local.incarnation, local.address, local.http_address)
         if raft.role is Role.LEADER and (not self._must_be_found or raft.sole_holders == {raft.id}):
             with suppress(NodeError):  # the next round tries again
                 self.on_announcement(move, time.monotonic() + RPC_TIMEOUT_SECONDS, forwarded=True)
@@ -210,7 +208,7 @@ class AddressAnnouncer:
         }
         return sorted((known | peers) - {self._local.address, ""})
 
-    def _announce_to(self, address: str, move: admin_requests.Move) -> AnnounceResult | None:
+    def _announce_to(self, address: str, move: requests.Move) -> AnnounceResult | None:
         try:
             response = self._transport.admin_request(
                 address, AdminRequest(move), RPC_TIMEOUT_SECONDS
@@ -244,9 +242,7 @@ class AddressAnnouncer:
 
     # ----------------------------------------------------------------- receiving announcements
 
-    def on_announcement(
-        self, move: admin_requests.Move, deadline: float, *, forwarded: bool
-    ) -> None:
+    def on_announcement(self, move: requests.Move, deadline: float, *, forwarded: bool) -> None:
         """Handle a member's new address; return once it is committed. Raises a NodeError."""
         raft = self._raft
         known = raft.configuration.members.get(move.member_id)
@@ -267,7 +263,7 @@ class AddressAnnouncer:
             forwarded=forwarded,
         )
 
-    def _verify_and_override(self, known: Member, move: admin_requests.Move) -> None:
+    def _verify_and_override(self, known: Member, move: requests.Move) -> None:
         """Use the announced address, after checking that the member runs there and only there."""
         if self.overrides.apply(known).address == move.address:
             return
@@ -277,12 +273,12 @@ class AddressAnnouncer:
         self.overrides.record(known, move.address)
         self._on_override()
 
-    def _forward_to_leader(self, leader: Member, move: admin_requests.Move, seconds: float) -> None:
+    def _forward_to_leader(self, leader: Member, move: requests.Move, seconds: float) -> None:
         address = self.overrides.apply(leader).address
         request = AdminRequest(move, forwarded=True)
         call_leader(leader, lambda: self._transport.admin_request(address, request, seconds))
 
-    def _commit_address(self, move: admin_requests.Move, deadline: float) -> None:
+    def _commit_address(self, move: requests.Move, deadline: float) -> None:
         """As leader, commit the member's new address to the configuration."""
         self._coordinator.check_not_busy()
 
@@ -306,7 +302,7 @@ class AddressAnnouncer:
 
         self._coordinator.commit_change(with_address, has_address, deadline)
 
-    def commit_plan(self, plan: admin_requests.PlanMove, deadline: float) -> None:
+    def commit_plan(self, plan: requests.PlanMove, deadline: float) -> None:
         """As leader, record a planned move. The member's current address cancels the plan."""
         check_plans_enabled(self._raft.committed_configuration, plan.member_id)
         self._coordinator.check_not_busy()

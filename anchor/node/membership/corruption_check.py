@@ -8,7 +8,7 @@ and no majority agrees, the correct state is unknown, and all of them stop.
 
 The request also lists the disks that hold the entry, including the leader's, since an applied entry
 is durable and committed. The followers record this in case the leader is lost
-(:mod:`anchor.node.bootstrap.stale_directory`).
+(:mod:`anchor.node.membership.stale_directory`).
 """
 
 from __future__ import annotations

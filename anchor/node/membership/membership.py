@@ -9,23 +9,21 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.node.bootstrap.initial_voters import BootstrapState
-from anchor.node.bootstrap.join import Joiner
-from anchor.node.bootstrap.removal_check import RemovalCheck
-from anchor.node.bootstrap.single_node import SingleNodeGuard
-from anchor.node.bootstrap.stale_directory import warn_about_lost_entries
-from anchor.node.membership.add import MemberAdder
+from anchor.node.membership.add import AutoReplaceCheck, MemberAdder
 from anchor.node.membership.addresses import AddressAnnouncer, check_plans_enabled
-from anchor.node.membership.auto_replace import AutoReplaceCheck
 from anchor.node.membership.coordinator import ChangeCoordinator, call_leader
 from anchor.node.membership.corruption_check import CorruptionCheck
 from anchor.node.membership.dead_members import DeadMemberRemover
+from anchor.node.membership.join import BootstrapState, Joiner
 from anchor.node.membership.joint_change import JointChange
 from anchor.node.membership.leader_transfer import POLL_SECONDS, LeaderTransfer
 from anchor.node.membership.protocol_version import ProtocolNegotiator
+from anchor.node.membership.removal_check import RemovalCheck
 from anchor.node.membership.remove import MemberRemover
+from anchor.node.membership.single_node import SingleNodeGuard
+from anchor.node.membership.stale_directory import warn_about_lost_entries
 from anchor.node.membership.views import leader_view, members_view
-from anchor.node.witness.status import leaderless_reason
+from anchor.node.witness_status import leaderless_reason
 from anchor.raft import Configuration, Member, Role
 from anchor.replica.errors import (
     NOT_A_MEMBER,
@@ -45,7 +43,7 @@ from anchor.transport import (
     JoinResponse,
     RemoveRequest,
     RemoveResponse,
-    admin_requests,
+    requests,
 )
 
 if TYPE_CHECKING:
@@ -240,7 +238,7 @@ class Membership:
     def plan_move(self, member_id: str, address: str, timeout_seconds: float) -> None:
         """Record the peer address at which a member will be restarted. Raises a NodeError."""
         check_plans_enabled(self._raft.committed_configuration, member_id)
-        plan = admin_requests.PlanMove(member_id, address)
+        plan = requests.PlanMove(member_id, address)
         self._submit(plan, time.monotonic() + timeout_seconds)
 
     def remove_member(self, member_id: str, timeout_seconds: float) -> None:
@@ -254,7 +252,7 @@ class Membership:
     def promote(self, member_id: str, timeout_seconds: float) -> None:
         """Promote a learner and wait until it is a voter. Raises a NodeError."""
         deadline = time.monotonic() + timeout_seconds
-        self._submit(admin_requests.Promote(member_id), deadline)
+        self._submit(requests.Promote(member_id), deadline)
         raft = self._raft
         while member_id not in (done := raft.committed_configuration).voters or done.is_joint:
             self.coordinator.pause(deadline, f"{member_id} has not caught up yet")
@@ -263,13 +261,13 @@ class Membership:
         self, targets: Sequence[TargetMember], *, force: bool, timeout_seconds: float
     ) -> None:
         """Replace the member list and wait until that is committed. Raises a NodeError."""
-        command = admin_requests.Replace(tuple(targets), force=force)
+        command = requests.Replace(tuple(targets), force=force)
         self._submit(command, time.monotonic() + timeout_seconds)
 
     def transfer_leadership(self, member_id: str, timeout_seconds: float) -> None:
         """Transfer leadership to this voter, or to any if the id is empty, and wait for it."""
         before = self._raft.leader_id
-        self._submit(admin_requests.Transfer(member_id), time.monotonic() + timeout_seconds)
+        self._submit(requests.Transfer(member_id), time.monotonic() + timeout_seconds)
         # The old leader has responded, but this node may not know the new leader yet.
         until = time.monotonic() + self._election_timeout_seconds
         while time.monotonic() < until:
@@ -279,7 +277,7 @@ class Membership:
             gevent.sleep(POLL_SECONDS)
 
     def _submit(
-        self, command: admin_requests.AdminOperation, deadline: float, *, forwarded: bool = False
+        self, command: requests.AdminOperation, deadline: float, *, forwarded: bool = False
     ) -> None:
         request = AdminRequest(command, forwarded=True)
         self.coordinator.through_leader(
@@ -291,16 +289,16 @@ class Membership:
             forwarded=forwarded,
         )
 
-    def _execute(self, command: admin_requests.AdminOperation, deadline: float) -> None:
+    def _execute(self, command: requests.AdminOperation, deadline: float) -> None:
         """As leader, execute an admin request."""
         match command:
-            case admin_requests.Promote(member_id):
+            case requests.Promote(member_id):
                 self._mark_for_promotion(member_id, deadline)
-            case admin_requests.Transfer(member_id):
+            case requests.Transfer(member_id):
                 self.leader_transfer.transfer_as_leader(member_id, deadline)
-            case admin_requests.Replace(targets, force):
+            case requests.Replace(targets, force):
                 self._joint_change.replace_as_leader(targets, deadline, force=force)
-            case admin_requests.PlanMove():
+            case requests.PlanMove():
                 self.addresses.commit_plan(command, deadline)
 
     def _mark_for_promotion(self, member_id: str, deadline: float) -> None:
@@ -361,9 +359,7 @@ class Membership:
             and known.incarnation == request.incarnation
             and known.address != request.address
         ):
-            move = admin_requests.Move(
-                known.id, known.incarnation, request.address, request.http_address
-            )
+            move = requests.Move(known.id, known.incarnation, request.address, request.http_address)
             self.addresses.on_announcement(move, deadline, forwarded=request.forwarded)
 
     def on_remove(self, request: RemoveRequest, timeout_seconds: float) -> RemoveResponse:
@@ -379,7 +375,7 @@ class Membership:
         """Handle a forwarded admin request or an address announcement."""
         deadline = time.monotonic() + FORWARDED_TIMEOUT_SHARE * timeout_seconds
         try:
-            if isinstance(request.operation, admin_requests.Move):
+            if isinstance(request.operation, requests.Move):
                 self.addresses.on_announcement(
                     request.operation, deadline, forwarded=request.forwarded
                 )

@@ -18,7 +18,7 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.node.membership.probe import probe_members
+from anchor.node.membership.coordinator import probe_members
 from anchor.raft import RejectedError
 from anchor.replica.errors import UNSUPPORTED_PROTOCOL, MembershipError
 from anchor.settings import NEWEST_PROTOCOL

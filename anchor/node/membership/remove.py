@@ -10,8 +10,7 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.node.membership.coordinator import call_leader
-from anchor.node.membership.probe import probe_members
+from anchor.node.membership.coordinator import call_leader, probe_members
 from anchor.raft import Role
 from anchor.replica.errors import LAST_VOTER, QUORUM_WOULD_BE_LOST, MembershipError
 from anchor.system.plurals import counted

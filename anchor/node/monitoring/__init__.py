@@ -1,5 +1,5 @@
 """``/status`` (``status.py``), ``/metrics`` (``metrics.py``) and ``/readyz`` (``health.py``).
 
-These reports read a ``NodeView``. ``stats.py`` owns the measurements, and ``catalog.py`` defines
-every metric.
+These reports read a ``NodeView``. ``stats.py`` owns the measurements, and ``load_report.py`` has
+the report for ``/top``.
 """

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.node.bootstrap.initial_voters import describe_join_state
+from anchor.node.membership.join import describe_join_state
 from anchor.node.membership.views import role_of
-from anchor.node.witness.status import leaderless_reason
+from anchor.node.witness_status import leaderless_reason
 from anchor.raft import FreeSpace
 from anchor.replica.errors import WrongCluster
 from anchor.system.plurals import counted

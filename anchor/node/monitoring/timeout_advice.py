@@ -79,8 +79,8 @@ class TimeoutAdvisor:
         return self._warn_once(
             advised,
             f"{slowest} takes {round_trips_ms[slowest]:.0f}ms to respond, too long for an "
-            f"--election-timeout of {format_flag_duration(self._own_ms)}: set it to {advised} on all "
-            "members",
+            f"--election-timeout of {format_flag_duration(self._own_ms)}: set it to {advised} on "
+            "all members",
         )
 
     def _check_peer_timeouts(self, different: Mapping[str, int]) -> str:

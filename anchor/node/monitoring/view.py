@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, NamedTuple
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.archive.archiver import Archiver
-    from anchor.node.backups.scheduler import BackupScheduler
+    from anchor.backup.continuous.archiver import Archiver
+    from anchor.backup.scheduled.scheduler import BackupScheduler
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
     from anchor.node.events import Events
     from anchor.node.membership.membership import Membership
     from anchor.node.monitoring.apply_stall import ApplyStall
     from anchor.node.monitoring.stats import NodeStats
     from anchor.node.monitoring.timeout_advice import TimeoutAdvisor
-    from anchor.node.monitoring.timing import TimedMachine
+    from anchor.node.recorders.timing import TimedMachine
     from anchor.node.snapshots.snapshots import SnapshotManager
     from anchor.node.watch.fan_out import WatchHub
     from anchor.raft import Raft

@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any
 from anchor.replica.errors import RequestTimeout
 from anchor.system.budget import ReclaimingBudget
 from anchor.system.cgroup_limits import memory_bytes
-from anchor.system.request_context import current_requester
+from anchor.system.request_trace import current_requester
 from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from types import TracebackType
 
     from anchor.node.reads.snapshot import ReadSnapshot
-    from anchor.system.request_context import Requester
+    from anchor.system.request_trace import Requester
 
 INLINE_BYTES = 64 << 10
 """A response with at most this many bytes of records is built at once, outside of any budget."""

@@ -14,9 +14,9 @@ from anchor.system.yielding import Yielder
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
-    from anchor.node.read_guard import ReadGuard
+    from anchor.backup.files.file_format import BackupHeader
+    from anchor.node.work_loop import ReadGuard
     from anchor.storage import DataDirectory
-    from anchor.storage.backup.file_format import BackupHeader
 
 _BATCH_RECORDS, _BATCH_BYTES = 256, 64 << 10
 

@@ -21,6 +21,7 @@ from anchor.node.consistency import Consistency
 from anchor.node.reads.caches import KEEP_SECONDS, ReadCaches
 from anchor.node.reads.context import MAX_WAIT_SECONDS, SPARE_BYTES, check_cancelled
 from anchor.node.reads.counting import RangeCounter
+from anchor.node.reads.downloads import BackupStream, Downloads
 from anchor.node.reads.history import PAGE_SECONDS, HistoryView
 from anchor.node.reads.listing import (
     EntryStream,
@@ -35,12 +36,10 @@ from anchor.node.reads.listing import (
 )
 from anchor.node.reads.sessions import sessions_from
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
-from anchor.node.snapshots.backups import BackupStream, Downloads
 from anchor.replica.errors import Compacted, FutureRevision
 from anchor.storage.state.view import StateView, scan_keys
 from anchor.system import aligned_timers
-from anchor.system.request_context import current_requester
-from anchor.system.request_trace import Queueing
+from anchor.system.request_trace import Queueing, current_requester
 from anchor.system.yielding import Slots, Yielder
 
 if TYPE_CHECKING:

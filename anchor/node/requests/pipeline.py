@@ -32,11 +32,11 @@ from anchor.system.request_trace import delivery
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.bootstrap.single_node import SingleNodeGuard
     from anchor.node.dependencies import NodeDependencies
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
+    from anchor.node.membership.single_node import SingleNodeGuard
     from anchor.node.monitoring.apply_stall import ApplyStall
-    from anchor.node.monitoring.requests import RequestStats
+    from anchor.node.monitoring.stats import RequestStats
     from anchor.node.requests.completions import Completion
     from anchor.node.requests.renewals import Renewals
     from anchor.node.requests.request import OnDone, Request, WriteRequest

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from anchor.storage.log.sizes import max_log_bytes
+from anchor.storage.log.rocks_log import max_log_bytes
 
 if TYPE_CHECKING:
     from anchor.raft import Configuration

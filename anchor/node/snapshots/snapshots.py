@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 import gevent
 from gevent.lock import BoundedSemaphore
 
-from anchor.node.monitoring.histograms import Histogram
+from anchor.node.recorders.timing import Histogram
 from anchor.node.snapshots.compaction import Thresholds, stagger_of
 from anchor.replica.errors import Stopping
 from anchor.storage import CorruptionError, DiskFullError, StorageError
-from anchor.storage.log.sizes import max_log_bytes
+from anchor.storage.log.rocks_log import max_log_bytes
 from anchor.system import aligned_timers
 
 if TYPE_CHECKING:

@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from gevent import get_hub
 
 from anchor.fsm import RevokedChanges
-from anchor.node.diagnostics.load.watchers import LaggingStreams
+from anchor.node.recorders.watchers import LaggingStreams
 from anchor.node.watch.splitting import PAYLOAD_BYTES, in_payloads, size_of
 from anchor.replica.errors import Compacted, Stopping
 from anchor.system.yielding import MIN_SLEEP_SECONDS

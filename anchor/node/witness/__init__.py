@@ -6,13 +6,11 @@ operators choose the location. A node creates its ``WitnessService`` only when i
 ===============  ===================================================================================
 ``service.py``   the entry point; adds the witness of ``--witness``, and resumes interrupted changes
 ``driver.py``    performs the core's reads and swaps in the background
-``memory.py``    keeps the newest record seen in the data directory, to detect a rollback
-``lost_writes``  stops a node whose own disk was rolled back, if the record proves that
+``memory.py``    keeps the newest record seen, to detect a rollback of it or of the node's disk
 ``reporter.py``  emits an event when the state changes
-``status.py``    the ``witness`` field of ``/status``
 ``changes.py``   as leader, adds, replaces, resets and removes the witness
 ``vetting.py``   checks that every voter can use a location
-``slot.py``      keeps a store open between calls
+``write_check``  tests regularly that the storage accepts writes
 ``stores/``      the kinds of storage
 ===============  ===================================================================================
 """

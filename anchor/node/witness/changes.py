@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 
 from gevent.lock import Semaphore
 
-from anchor.node.membership.probe import probe_members
+from anchor.node.membership.coordinator import probe_members
 from anchor.node.witness.reporter import UNTRUSTED
 from anchor.node.witness.stores import WitnessError
 from anchor.node.witness.vetting import record_in
@@ -38,17 +38,17 @@ from anchor.replica.errors import (
     WITNESS_UNREACHABLE,
     MembershipError,
 )
-from anchor.transport.admin_requests import WitnessAction
+from anchor.transport.requests import WitnessAction
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.node.membership.coordinator import ChangeCoordinator
-    from anchor.node.witness.slot import StoreSlot
+    from anchor.node.witness.driver import StoreSlot
     from anchor.node.witness.stores import Stored
     from anchor.node.witness.vetting import Vetting
     from anchor.raft import Configuration
-    from anchor.transport.admin_requests import ChangeWitness
+    from anchor.transport.requests import ChangeWitness
 
 
 def pending_location(configuration: Configuration, flag_location: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from anchor.node.witness.status import holders_of, is_current, state_of, waiting_reason
+from anchor.node.witness_status import holders_of, is_current, state_of, waiting_reason
 from anchor.raft import WitnessState
 from anchor.system.quorum import WITNESS_ADVICE, WitnessStatus
 

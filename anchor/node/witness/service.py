@@ -19,15 +19,13 @@ from gevent.pool import Group
 from anchor.node.membership.coordinator import call_leader
 from anchor.node.membership.membership import FORWARDED_TIMEOUT_SHARE
 from anchor.node.witness.changes import WitnessChanges, check_protocol, pending_location
-from anchor.node.witness.driver import WitnessDriver
-from anchor.node.witness.lost_writes import reason_to_stop
-from anchor.node.witness.memory import Seen, WitnessMemory
+from anchor.node.witness.driver import StoreSlot, WitnessDriver
+from anchor.node.witness.memory import Seen, WitnessMemory, reason_to_stop
 from anchor.node.witness.reporter import WitnessReporter
-from anchor.node.witness.slot import StoreSlot
-from anchor.node.witness.status import lost_survivor_advice, witness_status
 from anchor.node.witness.stores import WitnessError
 from anchor.node.witness.vetting import Vetting, record_in
 from anchor.node.witness.write_check import WriteCheck
+from anchor.node.witness_status import lost_survivor_advice, witness_status
 from anchor.raft import WitnessRecord, WitnessState
 from anchor.replica.errors import (
     CHANGE_IN_PROGRESS,
@@ -41,13 +39,13 @@ from anchor.storage import StorageError
 from anchor.system import aligned_timers
 from anchor.system.quorum import PENDING
 from anchor.transport import AdminRequest, AdminResponse
-from anchor.transport.admin_requests import ChangeWitness, WitnessAction
+from anchor.transport.requests import ChangeWitness, WitnessAction
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from anchor.node.dependencies import NodeDependencies
-    from anchor.node.diagnostics.inspection import Inspection
+    from anchor.node.inspection import Inspection
     from anchor.node.membership.coordinator import ChangeCoordinator
     from anchor.node.work_loop import WorkLoop
     from anchor.raft import Member

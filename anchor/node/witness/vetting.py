@@ -22,8 +22,8 @@ from anchor.replica.errors import (
 )
 
 if TYPE_CHECKING:
-    from anchor.node.diagnostics.inspection import Document, Inspection
-    from anchor.node.witness.slot import StoreSlot
+    from anchor.node.inspection import Document, Inspection
+    from anchor.node.witness.driver import StoreSlot
     from anchor.node.witness.stores import Stored
     from anchor.raft import Raft
 

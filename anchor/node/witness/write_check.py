@@ -18,7 +18,7 @@ from anchor.raft import WitnessState
 from anchor.system.quorum import MAX_WITNESS_LATENCY_SECONDS
 
 if TYPE_CHECKING:
-    from anchor.node.witness.slot import StoreSlot
+    from anchor.node.witness.driver import StoreSlot
     from anchor.node.witness.stores import WitnessStore
     from anchor.raft import Raft
 

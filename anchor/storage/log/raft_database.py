@@ -7,7 +7,9 @@ family that has lost its newest writes is therefore behind the count in the sync
 
 from __future__ import annotations
 
+import os
 import struct
+import zlib
 from typing import TYPE_CHECKING, NamedTuple
 
 from rocksdict import ReadOptions, WriteBatch
@@ -15,8 +17,7 @@ from rocksdict import ReadOptions, WriteBatch
 from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError, SyncError, translate
 from anchor.storage.log.kernel_sync import KernelSync
-from anchor.storage.log.sync_receipt import encode_receipt, find_receipts, tag_of
-from anchor.storage.rocksdb_files.current_log import CurrentLog
+from anchor.storage.rocksdb_files.write_ahead_log import CurrentLog
 from anchor.system.fsync import complete_sync
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ pack_index = _INDEX.pack
 _LAST_INDEX = 2**64 - 2
 _LOG_COUNT = pack_index(2**64 - 1)  # an index that no entry reaches
 _STABLE_COUNT = b"writes"
-_RECEIPT = _LOG_COUNT + b"synced"  # in the log family: see anchor.storage.log.sync_receipt
+_RECEIPT = _LOG_COUNT + b"synced"  # in the log family: see anchor.storage.log.raft_database
 
 
 class WriteCounts(NamedTuple):
@@ -272,3 +273,41 @@ def _kernel_sync() -> KernelSync | None:
         return KernelSync()
     except OSError:
         return None
+
+
+# --------------------------------------------------------------------- sync receipt
+# Sync receipts: records in the write-ahead log that state which earlier writes were durable.
+#
+# The sync mark is never synced itself, so after a power cut it can be half a minute old. The first
+# write after each sync therefore carries a receipt for that sync. A receipt that survives behind a
+# hole proves that the hole is in synced data, at no extra fsync.
+#
+# Record boundaries are unknown behind a hole, so receipts are found by searching for a random tag.
+# The tag never leaves the database, which keeps a client's value from passing as a receipt.
+# Releases that do not know receipts never read their key.
+
+TAG_BYTES = 8
+
+_FIELDS = struct.Struct(f">{TAG_BYTES}sQQ")  # tag, writes to the log, writes to the stable state
+_CHECKSUM = struct.Struct(">I")
+
+
+def tag_of(receipt: bytes | None) -> bytes:
+    """Return the tag of a database's last receipt, or a new tag if it has none."""
+    return receipt[:TAG_BYTES] if receipt else os.urandom(TAG_BYTES)
+
+
+def encode_receipt(tag: bytes, counts: tuple[int, int]) -> bytes:
+    """Return a receipt which states that the writes up to these counts are durable."""
+    fields = _FIELDS.pack(tag, *counts)
+    return fields + _CHECKSUM.pack(zlib.crc32(fields))
+
+
+def find_receipts(content: bytes, tag: bytes) -> Iterator[tuple[int, int]]:
+    """Yield the write counts of each intact receipt in a possibly damaged write-ahead log."""
+    position = content.find(tag)
+    while 0 <= position <= len(content) - _FIELDS.size:
+        _, log, stable = _FIELDS.unpack_from(content, position)
+        if content.startswith(encode_receipt(tag, (log, stable)), position):
+            yield log, stable
+        position = content.find(tag, position + 1)

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left, bisect_right
+from collections import deque
 from typing import TYPE_CHECKING
 
-from anchor.raft import Entry, EntryKind, HardState, LogError
+from anchor.raft import Compacted, Entry, EntryKind, HardState, LogError, Unavailable
 from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError
 from anchor.storage.log import stable
-from anchor.storage.log.checks import check_append, check_drop, check_install, check_read
 from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, pack_index
-from anchor.storage.log.sizes import LogSizes
 from anchor.system.failpoints import point
 from anchor.system.plurals import counted
 
@@ -305,3 +304,111 @@ class RocksLog:
 
 def _configuration_key(index: int) -> bytes:
     return stable.CONFIGURATION_PREFIX + pack_index(index)
+
+
+# --------------------------------------------------------------------- checks
+# Checks the arguments of log operations.
+
+
+def check_append(first_index: int, last_index: int, entries: Sequence[Entry]) -> None:
+    """Raise ValueError unless ``entries`` are consecutive and leave no gap in the log."""
+    start = entries[0].index
+    if not first_index <= start <= last_index + 1:
+        raise ValueError(f"entry {start} does not fit a log from {first_index} to {last_index}")
+    previous = entries[0]
+    for entry in entries[1:]:
+        if entry.index != previous.index + 1 or entry.term < previous.term:
+            raise ValueError(
+                f"entry {entry.index} of term {entry.term} cannot follow "
+                f"entry {previous.index} of term {previous.term}"
+            )
+        previous = entry
+
+
+def check_read(first_index: int, last_index: int, low: int, high: int) -> None:
+    """Raise Compacted or Unavailable unless the log has all of [low, high]."""
+    if low < first_index:
+        raise Compacted(f"entry {low} is compacted; the log starts at {first_index}")
+    if high > last_index:
+        raise Unavailable(f"entry {high} does not exist; the log ends at {last_index}")
+
+
+def check_drop(
+    first_index: int, last_index: int, snapshot: SnapshotMetadata | None, index: int
+) -> None:
+    """Raise ValueError unless a snapshot covers all entries up to ``index``."""
+    if not first_index <= index <= last_index:
+        raise ValueError(f"entry {index} is not in a log from {first_index} to {last_index}")
+    if snapshot is None or index > snapshot.last_included_index:
+        raise ValueError(f"entry {index} cannot be dropped: no snapshot includes it")
+
+
+def check_install(compacted_index: int, snapshot: SnapshotMetadata) -> None:
+    """Raise ValueError unless the snapshot covers all entries that are already compacted."""
+    if snapshot.last_included_index < compacted_index:
+        raise ValueError(
+            f"a snapshot up to {snapshot.last_included_index} cannot replace "
+            f"entries compacted up to {compacted_index}"
+        )
+
+
+# --------------------------------------------------------------------- sizes
+# Estimates the size of the log after a given entry, to decide when to compact it.
+
+_MARK_BYTES = 64 << 10
+
+FREE_SPACE_DIVISOR = 8  # the log may use 1/N of the free space above the reserve
+MIN_LOG_BYTES = 1 << 20
+
+
+def max_log_bytes(spare_bytes: int) -> int:
+    """Return the size limit of the log for this much free space above the reserve.
+
+    A log that grew into the reserve would cause writes to be rejected needlessly.
+    """
+    return max(MIN_LOG_BYTES, spare_bytes // FREE_SPACE_DIVISOR)
+
+
+class LogSizes:
+    """Records the log's last index every 64 KiB, which takes a few KiB of memory in total."""
+
+    def __init__(self) -> None:
+        self._marks: deque[tuple[int, int]]  # (index, total bytes up to and including it)
+        self._last_index: int
+        self._total_bytes: int
+        self.reset()
+
+    def appended(self, first_index: int, last_index: int, size_bytes: int) -> None:
+        """Count appended entries, which replace any existing ones from ``first_index`` on."""
+        if first_index <= self._last_index:
+            while len(self._marks) > 1 and self._marks[-1][0] >= first_index:
+                self._marks.pop()
+            self._total_bytes = self._marks[-1][1]  # too low by less than one mark interval
+        self._total_bytes += size_bytes
+        self._last_index = last_index
+        if self._total_bytes - self._marks[-1][1] >= _MARK_BYTES:
+            self._marks.append((last_index, self._total_bytes))
+
+    def dropped(self, last_index: int) -> None:
+        """Drop the marks of the entries up to ``last_index``."""
+        while len(self._marks) > 1 and self._marks[1][0] <= last_index:
+            self._marks.popleft()
+
+    def reset(self) -> None:
+        self._marks = deque([(0, 0)])
+        self._last_index = self._total_bytes = 0
+
+    def bytes_after(self, index: int) -> int:
+        """Return the bytes after this entry, overestimated by up to one mark interval."""
+        for marked_index, size_bytes in reversed(self._marks):
+            if marked_index <= index:
+                return self._total_bytes - size_bytes
+        return self._total_bytes - self._marks[0][1]
+
+    def first_after(self, size_bytes: int, last_index: int) -> int:
+        """Return the lowest index that is at most ``size_bytes`` before ``last_index``."""
+        end_bytes = self._total_bytes - self.bytes_after(last_index)
+        for marked_index, marked_bytes in self._marks:
+            if marked_bytes >= end_bytes - size_bytes:
+                return min(marked_index, last_index)
+        return last_index

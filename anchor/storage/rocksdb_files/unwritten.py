@@ -13,9 +13,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.storage.rocksdb_files.crc32c import masked_crc, prefix_with_masked_crc
 from anchor.storage.rocksdb_files.manifest import current_manifest, live_logs, read_manifest
-from anchor.storage.rocksdb_files.record_file import BLOCK_BYTES, FULL, HEADER, LAST, records
+from anchor.storage.rocksdb_files.record_file import (
+    BLOCK_BYTES,
+    FULL,
+    HEADER,
+    LAST,
+    masked_crc,
+    prefix_with_masked_crc,
+    records,
+)
 from anchor.storage.rocksdb_files.write_ahead_log import BATCH_HEADER
 
 if TYPE_CHECKING:

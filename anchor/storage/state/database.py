@@ -7,20 +7,26 @@ together.
 
 from __future__ import annotations
 
+import shutil
 from typing import TYPE_CHECKING
 from weakref import WeakSet
 
-from rocksdict import ReadOptions, WriteBatch
+from rocksdict import Cache, ReadOptions, WriteBatch
 
 from anchor.fsm.encoding.records import CONFIGURATION_KEY, KEY_PREFIX
 from anchor.fsm.store import ChangesWithGaps
 from anchor.storage import rocks
-from anchor.storage.errors import translate
+from anchor.storage.errors import CorruptionError, StorageError, translate, translate_os
+from anchor.storage.rocksdb_files.manifest import current_manifest, read_manifest
 from anchor.storage.state import separation
-from anchor.storage.state.cache import StateCache
-from anchor.storage.state.checkpoint import make_checkpoint
-from anchor.storage.state.large_records import LargeRecords
-from anchor.storage.state.separation import AFTER_BODIES, BODY_PREFIX, MIN_SEPARATED_BYTES, is_stub
+from anchor.storage.state.separation import (
+    AFTER_BODIES,
+    BODY_PREFIX,
+    MIN_SEPARATED_BYTES,
+    LargeRecords,
+    is_stub,
+)
+from anchor.system.cgroup_limits import memory_bytes
 from anchor.system.failpoints import point
 
 if TYPE_CHECKING:
@@ -262,3 +268,103 @@ class RocksState:
         handles = [self._rocks]
         del self._rocks
         rocks.close(self.path, handles)
+
+
+# --------------------------------------------------------------------- cache
+# Sizes the state's block cache, which holds uncompressed blocks.
+
+_MEBIBYTE = 1 << 20
+_MIN_BYTES = 64 * _MEBIBYTE
+_MAX_BYTES = 1024 * _MEBIBYTE
+_MEMORY_SHARE = 384  # The machine may run other programs, and its page cache holds the tables too.
+_RECORD_BYTES = 128
+"""Cache space per small record: about 60 bytes, plus the third that cannot always be filled."""
+
+
+class StateCache:
+    """RocksDB's block cache for a state, sized by the machine's memory and the number of records.
+
+    The cache matters for small records, where a miss verifies and decompresses a whole block. A
+    large record has its own block and is read almost as fast from the page cache, whose memory the
+    kernel can reclaim. A few hundred large records would fill this cache, so their size does not
+    count.
+    """
+
+    def __init__(self) -> None:
+        self._limit_bytes = _limit_bytes()
+        self._base_bytes = max(memory_bytes() // _MEMORY_SHARE, _MIN_BYTES)
+        # A clock cache records a hit in the entry itself, whereas an LRU cache touches three
+        # entries. Its table is allocated up front for the expected block size: 16 MiB for the
+        # largest cache. Real blocks are smaller, so only two thirds to nine tenths of the cache can
+        # be filled. Using the rest would cost every node another 16 MiB.
+        self.cache = Cache.new_hyper_clock_cache(self._limit_bytes, 8 << 10)
+        self.resize(0)
+
+    def resize(self, records: int) -> None:
+        """Resize the cache for this many records.
+
+        Non-blocking; excess blocks are evicted gradually.
+        """
+        wanted = max(records * _RECORD_BYTES, self._base_bytes)
+        self.cache.set_capacity(min(wanted, self._limit_bytes))
+
+
+def _limit_bytes() -> int:
+    """Return a sixteenth of the available memory, but between 16 MiB and 1 GiB."""
+    return min(max(memory_bytes() // 16, 16 * _MEBIBYTE), _MAX_BYTES)
+
+
+# --------------------------------------------------------------------- checkpoint
+# Copies a live database using hard links, in milliseconds regardless of its size.
+#
+# Without hard links the tables are copied (:mod:`anchor.storage.hard_links`), and compactions may
+# replace some before the copy is done. A retry keeps what was copied and adds only the new tables.
+#
+# RocksDB's own checkpoint syncs several times while the binding holds the GIL, which would freeze
+# the whole node on a busy disk.
+#
+# This method is equally safe. A manifest is append-only, and lists a table only once that is
+# durable. The current manifest and its tables are therefore the database as of its last flush or
+# compaction.
+
+
+def make_checkpoint(database: Path, copy: Path, linker: TableLinker) -> None:
+    """Create ``copy`` with all flushed data of the database. Blocking, GIL released.
+
+    Writes may continue meanwhile. The copy is not synced. Raises StorageError.
+    """
+    files_before: set[Path] = set()
+    try:
+        copy.mkdir(mode=0o700)
+        while True:
+            try:
+                _copy(database, copy, linker)
+            except CorruptionError:
+                # Compactions delete tables and manifests concurrently, so retry. A file is really
+                # missing only if the directory is unchanged between two attempts.
+                files = set(database.iterdir())
+                if files == files_before:
+                    raise
+                files_before = files
+            else:
+                return
+    except OSError as error:
+        raise translate_os(error, copy) from None
+
+
+def _copy(database: Path, copy: Path, linker: TableLinker) -> None:
+    """Copy the manifest and link its tables. Raises CorruptionError if a file is missing."""
+    manifest = current_manifest(database)
+    try:
+        shutil.copyfile(manifest, copy / manifest.name)
+        parsed = read_manifest(copy / manifest.name)
+        if parsed is None:
+            raise StorageError(f"{manifest}: has an unknown field")
+        names = {f"{number:06d}.sst" for number in parsed.tables}
+        for file in copy.iterdir():  # left by an earlier attempt
+            if file.name not in {manifest.name, *names}:
+                file.unlink()
+        linker.share((database / name for name in sorted(names)), copy)
+    except FileNotFoundError as error:
+        raise CorruptionError(error.filename, "is missing") from None
+    (copy / "CURRENT").write_text(f"{manifest.name}\n", "ascii")

@@ -24,12 +24,6 @@ from anchor.transport.codec.header import (
     envelope,
     header,
 )
-from anchor.transport.codec.inspection import (
-    decode_inspect,
-    decode_inspect_response,
-    encode_inspect,
-    encode_inspect_response,
-)
 from anchor.transport.codec.messages import (
     decode_append,
     decode_append_response,
@@ -49,6 +43,8 @@ from anchor.transport.codec.requests import (
     decode_forward_response,
     decode_identification,
     decode_identify,
+    decode_inspect,
+    decode_inspect_response,
     decode_join,
     decode_join_response,
     decode_remove,
@@ -58,6 +54,8 @@ from anchor.transport.codec.requests import (
     encode_forward_response,
     encode_identification,
     encode_identify,
+    encode_inspect,
+    encode_inspect_response,
     encode_join,
     encode_join_response,
     encode_proposal,

@@ -11,7 +11,8 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 from anchor.transport import raft_pb2
-from anchor.transport.admin_requests import (
+from anchor.transport.codec.header import Header, Malformed, parse
+from anchor.transport.requests import (
     AdminRequest,
     AdminResponse,
     ChangeWitness,
@@ -23,10 +24,9 @@ from anchor.transport.admin_requests import (
     Transfer,
     WitnessAction,
 )
-from anchor.transport.codec.header import Header, Malformed, parse
 
 if TYPE_CHECKING:
-    from anchor.transport.admin_requests import AdminOperation
+    from anchor.transport.requests import AdminOperation
 
 _TARGET_FIELD_TYPES = {"id": str, "address": str, "http_address": str, "voter": bool}
 _Wire = raft_pb2.OrderRequest

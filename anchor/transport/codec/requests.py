@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 from anchor.raft.peer_acks import AckedState
 from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 from anchor.transport import forward_pb2, raft_pb2
-from anchor.transport.admin_requests import AdminRequest
 from anchor.transport.codec.admin_requests import decode_json_operation
 from anchor.transport.codec.header import (
     PROTOCOL_VERSION,
@@ -21,10 +20,13 @@ from anchor.transport.codec.header import (
     parse,
 )
 from anchor.transport.requests import (
+    AdminRequest,
     CompareDigest,
     ForwardRequest,
     ForwardResponse,
     Identification,
+    InspectRequest,
+    InspectResponse,
     JoinRequest,
     JoinResponse,
     RemoveRequest,
@@ -306,3 +308,35 @@ def decode_digest(wire: bytes) -> tuple[Header, bytes | None]:
     """Decode a digest; None means that it is unknown."""
     response = parse(raft_pb2.CompareDigestResponse, wire)
     return response.header, response.digest if response.known else None
+
+
+# --------------------------------------------------------------------- inspection
+# Encoding of the request for a member's diagnostic report. The reports themselves are opaque.
+
+
+def encode_inspect(header: Header, request: InspectRequest) -> bytes:
+    """Encode a request for a report."""
+    return raft_pb2.InspectRequest(
+        header=header, topic=request.topic, parameters=request.parameters
+    ).SerializeToString()
+
+
+def decode_inspect(wire: bytes) -> tuple[Header, InspectRequest]:
+    """Decode a request for a report. Raises Malformed."""
+    request = parse(raft_pb2.InspectRequest, wire)
+    return request.header, InspectRequest(request.topic, request.parameters)
+
+
+def encode_inspect_response(response: InspectResponse) -> bytes:
+    """Encode a report, or the reason why there is none."""
+    return raft_pb2.InspectResponse(
+        document=response.document,
+        error_code=response.error_code,
+        error_detail=response.error_detail,
+    ).SerializeToString()
+
+
+def decode_inspect_response(wire: bytes) -> InspectResponse:
+    """Decode a report, or the reason why there is none. Raises Malformed."""
+    response = parse(raft_pb2.InspectResponse, wire)
+    return InspectResponse(response.document, response.error_code, response.error_detail)

@@ -12,10 +12,9 @@ from typing import TYPE_CHECKING, TypeVar
 
 import gevent
 
-from anchor.http2.grpc_status import STOPPING
+from anchor.http2.grpc_framing import STOPPING
 from anchor.raft.errors import InvalidMessage
 from anchor.transport import codec
-from anchor.transport.admin_requests import AdminRequest
 from anchor.transport.codec import Malformed
 from anchor.transport.errors import BindFailed, PortInUse
 from anchor.transport.incoming.snapshot_service import SnapshotService
@@ -28,6 +27,7 @@ from anchor.transport.incoming.streams import (
 )
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.peer_auth import Rejection, RejectionLog, check_certificate, verified_envelope
+from anchor.transport.requests import AdminRequest
 from anchor.transport.rpc import Method, RpcServer, ServerCall, Status
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ import gevent
 
 from anchor.settings import split_address
 from anchor.transport.rpc import CallFailed
-from anchor.transport.rpc.dialing import connect
+from anchor.transport.rpc.client import connect
 
 
 class ProbeResult(Enum):

@@ -13,9 +13,9 @@ handshakes.
 
 from __future__ import annotations
 
-from anchor.http2.grpc_status import CallFailed, Status
+from anchor.http2.grpc_framing import CallFailed, Status
+from anchor.transport.rpc.call import OutboxSender
 from anchor.transport.rpc.client import ClientCall, Connector
-from anchor.transport.rpc.outbox_sender import OutboxSender
 from anchor.transport.rpc.server import Method, RpcServer, ServerCall
 
 __all__ = [

@@ -8,23 +8,23 @@ call on the connection.
 from __future__ import annotations
 
 import logging
+import time
 from collections import deque
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
 
 import gevent
 from gevent.event import AsyncResult
 
 from anchor.http2 import frames
 from anchor.http2.connection import Stream
-from anchor.http2.grpc_framing import PREFIX_BYTES, MessageAssembler, prefix_of
-from anchor.http2.grpc_status import CallFailed, Status
-from anchor.transport.rpc.window import ReceiveWindow
+from anchor.http2.grpc_framing import PREFIX_BYTES, CallFailed, MessageAssembler, Status, prefix_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from anchor.http2.connection import Http2Connection
     from anchor.http2.headers import Headers
+    from anchor.transport.outbox import Outbox
 
 _LOGGER = logging.getLogger("anchor.transport")
 _MIN_BYTES_PER_SECOND = 8 << 10  # the lowest rate at which a message may arrive
@@ -247,3 +247,97 @@ _RESET_STATUS = {
 
 def noop() -> None:
     """Do nothing. This is the default callback."""
+
+
+# --------------------------------------------------------------------- window
+# Sizes a stream's receive window to what the link delivers in half a second.
+#
+# Data in flight delays the sender's later frames on the same connection, including the pings of a
+# peer that uses only one. So the window starts small and doubles with each update for as long as
+# the observed rate would fill it in less time. On a fast link it reaches its maximum quickly.
+
+INITIAL_WINDOW_BYTES = (
+    64 << 10
+)  # at least the default, which applies before SETTINGS (RFC 9113 §6.9.2)
+_TARGET_SECONDS = 0.5
+# Updates also show the sender that its peer is alive, so a link that has slowed gets them earlier.
+_SLOW_UPDATE_BYTES, _SLOW_UPDATE_SECONDS = 64 << 10, 0.05
+
+
+class ReceiveWindow:
+    """The receive window of one call. Call ``credit`` whenever ``is_update_due``."""
+
+    __slots__ = ("_credited_at", "_max_bytes", "_size_bytes", "update_bytes")
+
+    def __init__(self, max_bytes: int) -> None:
+        self._max_bytes = max_bytes
+        self._size_bytes = INITIAL_WINDOW_BYTES
+        self._credited_at = 0.0
+        self.update_bytes = INITIAL_WINDOW_BYTES // 4
+
+    def is_update_due(self, consumed_bytes: int) -> bool:
+        """Return whether this many consumed bytes are worth a WINDOW_UPDATE."""
+        return consumed_bytes > self.update_bytes or (
+            consumed_bytes > _SLOW_UPDATE_BYTES
+            and time.monotonic() - self._credited_at > _SLOW_UPDATE_SECONDS
+        )
+
+    def credit(self, consumed_bytes: int) -> int:
+        """Return the WINDOW_UPDATE increment for this many consumed bytes, including any growth."""
+        now = time.monotonic()
+        elapsed_seconds, self._credited_at = now - self._credited_at, now
+        if consumed_bytes * _TARGET_SECONDS <= self._size_bytes * elapsed_seconds:
+            return consumed_bytes
+        growth_bytes = max(0, min(self._size_bytes, self._max_bytes - self._size_bytes))
+        self._size_bytes += growth_bytes
+        self.update_bytes = self._size_bytes // 4  # each update costs both ends a system call
+        return consumed_bytes + growth_bytes
+
+
+# --------------------------------------------------------------------- outbox sender
+# Sends the items of an outbox on a call, subject to backpressure.
+
+T = TypeVar("T")
+
+
+class OutboxSender(Generic[T]):
+    """Sends the items of an outbox, and calls ``finish`` once that is closed and empty.
+
+    While the call is writable, the producer's greenlet sends each item itself. Otherwise items
+    accumulate in the outbox, which may merge or drop them.
+    """
+
+    def __init__(
+        self,
+        call: Call,
+        outbox: Outbox[T],
+        encode: Callable[[T], bytes],
+        finish: Callable[[], None],
+    ) -> None:
+        self._call = call
+        self._outbox = outbox
+        self._encode = encode
+        self._finish = finish
+        self._finished = False
+        outbox.listener = call.on_writable = self.drain
+        outbox.try_send = self._try_send
+
+    def _try_send(self, item: T) -> bool:
+        """Send an item without queueing it. Return False if the call is not writable."""
+        call = self._call
+        if not call.is_writable:
+            return False
+        call.send(self._encode(item))
+        return True
+
+    def drain(self) -> None:
+        """Send queued items while the call is writable."""
+        call, outbox = self._call, self._outbox
+        while call.is_writable:
+            item = outbox.pop()
+            if item is None:
+                break
+            call.send(self._encode(item))
+        if outbox.closed and not outbox and not self._finished:
+            self._finished = True
+            self._finish()

@@ -12,8 +12,14 @@ from gevent.pool import Group
 from gevent.socket import socket as Socket  # noqa: N812 - a class
 
 from anchor.http2.frames import CANCEL, END_STREAM, INADEQUATE_SECURITY, NO_ERROR
-from anchor.http2.grpc_framing import RESPONSE_HEADERS, timeout_seconds, trailers
-from anchor.http2.grpc_status import STOPPING, CallFailed, Status
+from anchor.http2.grpc_framing import (
+    RESPONSE_HEADERS,
+    STOPPING,
+    CallFailed,
+    Status,
+    timeout_seconds,
+    trailers,
+)
 from anchor.security.handshakes import HANDSHAKE_TIMEOUT_SECONDS
 from anchor.system.acceptor import Acceptor
 from anchor.system.listening import listen

@@ -10,14 +10,13 @@ from urllib.parse import quote_from_bytes, urlencode
 from anchor.client import Client, Unreachable
 from anchor.client.connections import Request
 from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor
-from anchor.client.entries import entry_of
+from anchor.client.entries import bytes_of, entry_of, seconds_left_in
 from anchor.client.sync_io import run_sync
+from anchor.system.units import format_short_duration
 from anchor.tui.model.key_history import KeyVersion, version_of
-from anchor.tui.model.locks import LockPage, parse_locks
-from anchor.tui.model.ttl import KeyExpiry, parse_expiry
 
 if TYPE_CHECKING:
-    from collections.abc import Generator
+    from collections.abc import Generator, Iterator, Mapping
 
     from anchor.client import Entry
     from anchor.client.connections import Response
@@ -88,3 +87,91 @@ class DashboardClient(Client):
     def _read(self, key: bytes, query: str = "") -> Response:
         path = f"/kv/{quote_from_bytes(key, safe='/')}{query}"
         return self._call(Request("GET", path).with_headers(Accept="application/json"), None)
+
+
+# --------------------------------------------------------------------- ttl
+# A key's expiry, counted down locally from the last response.
+#
+# A client can renew the key's session without any visible change, so the expiry is read again after
+# half of the remaining time.
+
+MIN_RECHECK_SECONDS = 1.0
+
+
+class KeyExpiry(NamedTuple):
+    """The cause of a key's expiry, as text, and the seconds left unless it is renewed."""
+
+    cause: str
+    seconds_left: float
+
+    def after(self, seconds: float) -> KeyExpiry:
+        """Return the expiry as it will be after this many seconds."""
+        return self._replace(seconds_left=self.seconds_left - seconds)
+
+    def __str__(self) -> str:
+        return f"expires in {format_short_duration(self.seconds_left)}  {self.cause}"
+
+
+def parse_expiry(document: Mapping[str, Any]) -> KeyExpiry | None:
+    """Parse a key's expiry, or None if it has none. Raises KeyError, TypeError or ValueError."""
+    if "ends" not in document:
+        return None
+    ends = document["ends"]
+    cause = (
+        f"session {ends['session']}"
+        if "session" in ends
+        else f"ttl {format_short_duration(ends['ttl_seconds'])}"
+    )
+    return KeyExpiry(cause, float(ends["seconds_left"]))
+
+
+def recheck_delay(seconds_left: float) -> float:
+    """Return the seconds until the expiry should be read again."""
+    return max(MIN_RECHECK_SECONDS, seconds_left / 2)
+
+
+# --------------------------------------------------------------------- locks
+# Parses the response of ``/locks``.
+
+
+class LockEntry(NamedTuple):
+    """A holder of a lock, or one of its waiters.
+
+    ``label`` is the value that the client stored, or None if it is long. ``token`` is the fencing
+    token. ``seconds_left`` is the time until its session expires unless it is renewed.
+    """
+
+    lock: bytes
+    holds: bool
+    label: bytes | None
+    token: int
+    seconds_left: float
+    key: bytes
+
+
+class LockPage(NamedTuple):
+    """The queue entries of some locks, grouped by lock."""
+
+    entries: tuple[LockEntry, ...]
+    has_more: bool = False
+
+
+def parse_locks(document: Mapping[str, Any]) -> LockPage:
+    """Parse a response; raises KeyError, TypeError or ValueError."""
+    entries = (entry for lock in document["locks"] for entry in _queue_of(lock))
+    return LockPage(tuple(entries), document["next"] is not None)
+
+
+def _queue_of(lock: Mapping[str, Any]) -> Iterator[LockEntry]:
+    name = bytes_of(lock["name"], lock["name_encoding"])
+    holders = lock.get("holders") or [lock["holder"]]  # earlier releases list only one
+    for position, entry in enumerate((*holders, *lock["waiting"])):
+        value = entry["value"]
+        yield LockEntry(
+            lock=name,
+            holds=position < len(holders),
+            label=None if value is None else bytes_of(value, entry["encoding"]),
+            token=int(entry["token"]),
+            seconds_left=seconds_left_in(entry) or 0.0,
+            key=bytes_of(entry["key"], entry["key_encoding"]),
+        )

@@ -7,9 +7,8 @@ from typing import TYPE_CHECKING
 from anchor.system.plurals import counted
 from anchor.system.units import format_short_duration
 from anchor.tui.model.cluster import Cluster, Health
-from anchor.tui.widgets.canvas import Style
+from anchor.tui.widgets.canvas import Style, clip
 from anchor.tui.widgets.charts import NUMERALS
-from anchor.tui.widgets.text import clip
 
 if TYPE_CHECKING:
     from anchor.tui.model.view_model import ViewModel

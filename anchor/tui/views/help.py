@@ -6,9 +6,8 @@ from typing import TYPE_CHECKING
 
 from anchor.tui.commands import COMMANDS
 from anchor.tui.views.overview_panels import halves
-from anchor.tui.widgets.canvas import Style
+from anchor.tui.widgets.canvas import Style, clip
 from anchor.tui.widgets.cursor import SCROLL_STEPS
-from anchor.tui.widgets.text import clip
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

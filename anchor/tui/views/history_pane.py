@@ -12,9 +12,8 @@ from anchor.tui.model.key_history import (
     read_versions_before,
     version_of,
 )
-from anchor.tui.widgets.canvas import Style
+from anchor.tui.widgets.canvas import UNKNOWN, Style, clip, format_count
 from anchor.tui.widgets.table import Column, draw_table, fit_columns
-from anchor.tui.widgets.text import UNKNOWN, clip, format_count
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -11,7 +11,7 @@ import math
 from bisect import bisect_left
 from typing import TYPE_CHECKING
 
-from anchor.tui.model.ttl import recheck_delay
+from anchor.tui.model.client import recheck_delay
 from anchor.tui.widgets.cursor import Cursor
 
 if TYPE_CHECKING:

@@ -8,11 +8,10 @@ from anchor.system.units import format_short_duration, format_short_size
 from anchor.tui.views.key_list import DELIMITER, KeyList, parent_of
 from anchor.tui.views.overview_panels import TWO_COLUMN_WIDTH, halves
 from anchor.tui.views.value_pane import ValuePane
-from anchor.tui.widgets.canvas import Style
+from anchor.tui.widgets.canvas import Style, clip
 from anchor.tui.widgets.confirm import ConfirmDialog
 from anchor.tui.widgets.cursor import SCROLL_STEPS
 from anchor.tui.widgets.line_input import LineInput
-from anchor.tui.widgets.text import clip
 
 if TYPE_CHECKING:
     from anchor.client import Client, ListedKey

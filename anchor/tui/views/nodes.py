@@ -4,12 +4,32 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.views.node_detail import draw_node
-from anchor.tui.views.overview import draw_cluster, first_member_row
+from anchor.system.plurals import counted
+from anchor.system.units import format_short_duration, format_short_size
+from anchor.tui.views.overview import (
+    GLYPHS,
+    draw_cluster,
+    first_member_row,
+    last_contact,
+    role_text,
+    round_trip,
+    state_text,
+    witness_state,
+)
+from anchor.tui.views.overview_panels import TWO_COLUMN_WIDTH, draw_rates, halves
+from anchor.tui.widgets.canvas import UNKNOWN, Style, clip, format_count, or_unknown, width_of
+from anchor.tui.widgets.table import Column, draw_table
 
 if TYPE_CHECKING:
+    import datetime as dt
+    from collections.abc import Callable, Sequence
+
+    from anchor.tui.model.cluster import Member
+    from anchor.tui.model.status import Peer, Status
+    from anchor.tui.model.view_model import ViewModel
     from anchor.tui.views.context import Hint, ViewContext
     from anchor.tui.widgets.canvas import Canvas
+    from anchor.tui.widgets.table import Text
 
 
 class ClusterView:
@@ -69,3 +89,148 @@ class NodeView:
 
     def hints(self) -> list[Hint]:
         return [("1-9", "node"), ("Tab", "next"), ("Esc", "back")]
+
+
+# --------------------------------------------------------------------- node detail
+# Draws the node screen: one member's log, machine, requests and view of its peers.
+
+Detail = tuple[str, str]
+
+SPACED_MIN_HEIGHT = 16
+LABEL_CELLS = 12
+MAX_CHART_ROWS = 4
+
+
+def draw_node(canvas: Canvas, model: ViewModel, member_id: str) -> None:
+    """Draw everything known about a member, most important first."""
+    member = model.cluster.member(member_id)
+    if member is None:
+        canvas.put(0, 0, "No member is known yet", Style.FAINT)
+        return
+    gap = int(canvas.height >= SPACED_MIN_HEIGHT)
+    _draw_heading(canvas, member)
+    y = 1 + gap
+    status = member.status
+    if status is None:
+        canvas.put(0, y, f"It does not respond at {member.endpoint or 'any address'}", Style.FAINT)
+        return
+    y += _draw_details(canvas.part(0, y, canvas.width, canvas.height - y), status, model.clock)
+    y += gap
+    peer_rows = 1 + len(status.peers)
+    free_rows = canvas.height - y - peer_rows - gap
+    if free_rows >= 2:
+        rows = min(MAX_CHART_ROWS, free_rows)
+        member_rates = model.rates.for_member(member_id)
+        draw_rates(canvas.part(0, y, canvas.width, rows), member_rates, model.now)
+        y += rows + gap
+    _draw_peers(canvas.part(0, y, canvas.width, canvas.height - y), status)
+    if member.unreachable_seconds is not None:
+        canvas.part(0, 1, canvas.width, canvas.height).fade()
+
+
+def _draw_heading(canvas: Canvas, member: Member) -> None:
+    x = canvas.put(0, 0, *GLYPHS[member.state]) + 1
+    x = canvas.put(x, 0, clip(member.id, 24), Style.STRONG) + 2
+    x = canvas.put(x, 0, *role_text(member)) + 2
+    x = canvas.put(x, 0, *state_text(member)) + 2
+    if member.status is not None:
+        addresses = f"clients {member.status.http_address}  nodes {member.status.address}"
+        if x + width_of(addresses) <= canvas.width:
+            canvas.put_right(canvas.width, 0, addresses, Style.FAINT)
+
+
+# --------------------------------------------------------------------- details
+
+
+def _draw_details(canvas: Canvas, status: Status, clock: dt.datetime) -> int:
+    """Draw the details in one or two columns, and return the number of rows used."""
+    groups = (("LOG", _log_details(status, clock)), ("MACHINE", _machine_details(status)))
+    if canvas.width >= TWO_COLUMN_WIDTH:
+        for column, (heading, details) in zip(halves(canvas), groups, strict=True):
+            column.put(0, 0, heading, Style.FAINT)
+            _draw_column(column.part(0, 1, column.width, column.height), details)
+        return 1 + max(len(details) for _, details in groups)
+    details = [detail for _, details in groups for detail in details]
+    _draw_column(canvas, details)
+    return len(details)
+
+
+def _draw_column(canvas: Canvas, details: Sequence[Detail]) -> None:
+    for y, (label, text) in enumerate(details):
+        canvas.put(0, y, label, Style.FAINT)
+        canvas.put(LABEL_CELLS, y, clip(text, canvas.width - LABEL_CELLS))
+
+
+def _log_details(status: Status, clock: dt.datetime) -> list[Detail]:
+    taken = status.snapshot_time
+    return [
+        ("committed", format_count(status.commit_index)),
+        ("applied", format_count(status.applied_index)),
+        ("last entry", format_count(status.last_log_index)),
+        ("first entry", format_count(status.first_log_index)),
+        (
+            "snapshot",
+            f"up to {format_count(status.snapshot_index)}" if status.snapshot_index else "none",
+        ),
+        (
+            "taken",
+            f"{format_short_duration((clock - taken).total_seconds())} ago" if taken else UNKNOWN,
+        ),
+        ("term", format_count(status.term)),
+        *([("witness", witness_state(status.witness))] if status.witness else []),
+    ]
+
+
+def _machine_details(status: Status) -> list[Detail]:
+    disk = status.disk
+    quota = f" of {format_short_size(disk.quota_bytes)} allowed" if disk.quota_bytes else ""
+    protocol = "" if status.protocol_version is None else f", protocol {status.protocol_version}"
+    return [
+        (
+            "data",
+            UNKNOWN
+            if disk.used_bytes is None
+            else f"about {format_short_size(disk.used_bytes)}{quota}",
+        ),
+        ("disk used", or_unknown(format_short_size, disk.directory_bytes)),
+        ("disk free", or_unknown(format_short_size, disk.free_bytes)),
+        ("in reserve", or_unknown(format_short_size, disk.reserve_bytes)),
+        ("sessions", format_count(status.sessions)),
+        ("version", f"{status.version or UNKNOWN}{protocol}"),
+        ("up for", or_unknown(format_short_duration, status.uptime_seconds)),
+        ("cluster", status.cluster_id or UNKNOWN),
+        *_certificate_details(status.certificate_days_left),
+    ]
+
+
+def _certificate_details(days_left: float | None) -> list[Detail]:
+    if days_left is None:
+        return []
+    days = counted(round(days_left), "day")
+    return [("certificate", f"expires in {days}" if days_left > 0 else "expired")]
+
+
+# --------------------------------------------------------------------- peers
+
+
+def _draw_peers(canvas: Canvas, status: Status) -> None:
+    """Draw the other members as this one sees them."""
+    peers = status.peers
+
+    def texts(cell: Callable[[Peer], str]) -> list[Text]:
+        return [(cell(peer), Style.PLAIN if peer.is_connected else Style.FAINT) for peer in peers]
+
+    connected = {True: ("yes", Style.PLAIN), False: ("no", Style.BAD), None: (UNKNOWN, Style.FAINT)}
+    columns = [
+        Column("PEER", texts(lambda peer: peer.id), 99, align_right=False, max_width=16),
+        Column("ROLE", texts(lambda peer: peer.role), 80, align_right=False),
+        Column(
+            "CONNECTED", [connected[peer.is_connected] for peer in peers], 90, align_right=False
+        ),
+        Column("MATCH", texts(lambda peer: format_count(peer.match_index)), 70),
+        Column("SEEN", texts(last_contact), 60, min_width=5),
+        Column("RTT", texts(round_trip), 50, min_width=6),
+        Column("PEER ADDR", texts(lambda peer: peer.address), 20, align_right=False),
+        Column("CLIENT ADDR", texts(lambda peer: peer.http_address), 30, align_right=False),
+    ]
+    draw_table(canvas, columns)

@@ -8,10 +8,9 @@ from anchor.system.units import format_short_duration, format_short_latency, for
 from anchor.tui.model.cluster import MemberState
 from anchor.tui.views.health_banner import ROWS, draw_banner
 from anchor.tui.views.overview_panels import panels_for
-from anchor.tui.widgets.canvas import Style
+from anchor.tui.widgets.canvas import UNKNOWN, Style, clip, format_count, or_unknown
 from anchor.tui.widgets.charts import HEADROOM, sparkline
 from anchor.tui.widgets.table import Column, draw_table
-from anchor.tui.widgets.text import UNKNOWN, clip, format_count, or_unknown
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

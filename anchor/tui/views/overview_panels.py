@@ -8,10 +8,9 @@ from typing import TYPE_CHECKING
 
 from anchor.system.units import format_short_latency
 from anchor.tui.model.rates import p99_columns, rate_columns, total_of
-from anchor.tui.views.event_list import draw_events, without_duplicates
-from anchor.tui.widgets.canvas import Style
+from anchor.tui.views.events import draw_events, without_duplicates
+from anchor.tui.widgets.canvas import UNKNOWN, Style, clip, format_count, or_unknown
 from anchor.tui.widgets.charts import HEADROOM, bar, chart, sparkline
-from anchor.tui.widgets.text import UNKNOWN, clip, format_count, or_unknown
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.widgets.canvas import Style
+from anchor.tui.widgets.canvas import Style, clip
 from anchor.tui.widgets.line_input import LineInput
-from anchor.tui.widgets.text import clip
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.reports.lines import Style as LineStyle
-from anchor.tui.widgets.canvas import Canvas, Style
-from anchor.tui.widgets.text import cells_of, escape, width_of
+from anchor.tui.widgets.canvas import Canvas, Style, cells_of, escape, width_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -5,8 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.tui.widgets.canvas import Style
-from anchor.tui.widgets.text import clip, escape, width_of
+from anchor.tui.widgets.canvas import Style, clip, escape, width_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

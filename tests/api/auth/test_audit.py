@@ -19,7 +19,7 @@ from anchor.node.events import Events
 from anchor.replica.errors import Unauthenticated
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.credentials import DAY_SECONDS, Credentials
-from anchor.system.request_context import client_address
+from anchor.system.request_trace import client_address
 from tests.api.auth.secured_app import SecuredApp
 from tests.api.fakes import FakeStore
 from tests.security.pki import create_pki, files_in

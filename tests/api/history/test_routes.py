@@ -7,7 +7,7 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.history.cursors import ASCENDING, DESCENDING, DIFFERENCES, encode_cursor
+from anchor.api.kv.history import ASCENDING, DESCENDING, DIFFERENCES, encode_cursor
 from anchor.fsm import BumpRevision, Compact, DeleteRange, Lifetime, Transaction, Write
 from anchor.node.reads.history import Cursor
 from tests.api.fakes import FakeStore

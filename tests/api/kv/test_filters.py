@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from anchor.node.reads import filters
+from anchor.node.reads import listing
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import Permissions, prefix_range, single_key_range
 from tests.api.auth.secured_app import SecuredApp
@@ -52,7 +52,7 @@ def test_contains_matches_anywhere_in_the_key_and_ignores_case(app: SecuredApp) 
 def test_a_search_does_bounded_work_per_page(
     app: SecuredApp, monkeypatch: pytest.MonkeyPatch, bound: str, value: int
 ) -> None:
-    monkeypatch.setattr(filters, bound, value)
+    monkeypatch.setattr(listing, bound, value)
     assert pages(app, "admin", "contains=key") == [[], ["b/Key"], [], ["d/key", "d/keys"]]
 
 
@@ -82,6 +82,6 @@ def test_readable_applies_to_an_older_revision(app: SecuredApp) -> None:
 def test_the_cursor_of_a_search_is_never_a_hidden_key(
     app: SecuredApp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(filters, "SEARCH_KEYS", 1)
+    monkeypatch.setattr(listing, "SEARCH_KEYS", 1)
     page = app.request("some", "GET", "/kv?readable=true&contains=secret").json
     assert (page["entries"], page["next"]) == ([], "a/2")

@@ -9,7 +9,7 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.fsm.locks import MAX_VALUE_BYTES
+from anchor.fsm.listing import MAX_VALUE_BYTES
 from tests.api.fakes import FakeStore
 from tests.api.kv.support import open_session, put
 

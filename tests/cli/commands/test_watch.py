@@ -16,8 +16,7 @@ import pytest
 from anchor.cli.commands.watch import CHANGED, CommandRunner, PendingChanges
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
-from anchor.cli.process.event_queue import EventQueue
-from anchor.cli.process.reaper import Reaper
+from anchor.cli.process.children import EventQueue, Reaper
 from anchor.client import Change, Client, Compacted
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import FakeNode, Reply, json_reply

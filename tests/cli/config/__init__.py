@@ -1,1 +1,1 @@
-"""Tests of anchor.cli.config."""
+"""Tests of anchor.cli.options."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.cli.commands.snapshot import RunSnapshot
-from anchor.cli.config import address_checks
+from anchor.cli.options import address_checks
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunCluster, RunNode
 from anchor.settings import CredentialFiles, Settings

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.config.loader import read_file
-from anchor.cli.config.options import NODE_OPTIONS
+from anchor.cli.options.loader import read_file
+from anchor.cli.options.options import NODE_OPTIONS
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.cli.config import value_types
+from anchor.cli.options import value_types
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,7 @@ import random
 
 import pytest
 
-from anchor.cli.history.diff_view import value_lines
-from anchor.cli.history.line_diff import hunks
+from anchor.cli.history.diff_view import hunks, value_lines
 from anchor.client import Entry
 from anchor.reports.lines import Style
 

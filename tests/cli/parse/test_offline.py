@@ -8,7 +8,7 @@ import pytest
 
 from anchor.cli.commands.recover import RunRecover
 from anchor.cli.commands.snapshot import RunSnapshot
-from anchor.cli.config.value_types import members
+from anchor.cli.options.value_types import members
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import Plan, Show, UsageErrors
 

@@ -5,8 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from anchor.cli.undo.plan import is_skipped
-from anchor.cli.undo.target import differences
+from anchor.cli.undo.plan import differences, is_skipped
 from anchor.client import Key
 from tests.cli.undo.keys import agreeing_after, at_batch, load, newest, state
 from tests.waiting import eventually

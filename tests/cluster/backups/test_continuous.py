@@ -4,12 +4,11 @@ import http.client
 import socket
 from urllib.parse import urlsplit
 
+from anchor.backup.archive.segments import decode_segment, parse_segment_name
+from anchor.backup.locations import age, open_location
+from anchor.backup.locations.backups import list_full_backups
 from anchor.fsm import Write, decode_batch
 from anchor.raft import EntryKind
-from anchor.storage.archive.segment_names import parse_segment_name
-from anchor.storage.archive.segments import decode_segment
-from anchor.storage.locations import age, open_location
-from anchor.storage.locations.backups import list_full_backups
 from tests.cluster.backups.support import archive_of, await_archived, endpoints, run_cli
 from tests.cluster.harness.relay import Relay
 from tests.cluster.harness.writers import Writers

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from anchor.storage.locations import open_location
-from anchor.storage.locations.backups import list_full_backups
+from anchor.backup.locations import open_location
+from anchor.backup.locations.backups import list_full_backups
 from anchor.testing import Node, ServerError
 from tests.cli.processes import run
 from tests.seaweedfs import WRITER, use_environment

@@ -12,10 +12,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from anchor.backup.files.file_format import BackupError, BackupReader
 from anchor.client import Client, Compacted
 from anchor.fsm import decode_value
-from anchor.storage.backup.file_format import BackupError
-from anchor.storage.backup.reader import BackupReader
 from tests.cluster.backups.support import endpoints, run_cli
 from tests.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
 from tests.ports import free_ports

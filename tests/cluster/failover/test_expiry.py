@@ -6,7 +6,7 @@ import json
 import time
 from typing import TYPE_CHECKING
 
-from anchor.fsm.apply.lease_grace import GRACE_MS
+from anchor.fsm.apply.context import GRACE_MS
 from tests.cluster.harness.sessions import open_session
 from tests.cluster.processes import Cluster, NodeProcess
 from tests.stopwatch import Stopwatch

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from anchor.bench.latencies import Latencies
+from anchor.bench.engine import Latencies
 from anchor.bench.plan import DEFAULT_MAX_BYTES, Plan, within_room
 
 MIB = 1 << 20

@@ -3,10 +3,9 @@
 from anchor.cli.local_cluster import node_arguments
 from anchor.cli.parse.launch import describe_launch
 from anchor.cli.parse.parser import parse_command_line
-from anchor.node.diagnostics.doctor import examination
-from anchor.node.diagnostics.doctor.cluster import Cluster
-from anchor.node.diagnostics.doctor.report import UNKNOWN_LAUNCH
-from anchor.node.diagnostics.inspection import Report
+from anchor.diagnostics.doctor import examination
+from anchor.diagnostics.doctor.cluster import Cluster
+from anchor.node.inspection import Report
 
 IDS = ("node1", "node2", "node3")
 
@@ -34,7 +33,12 @@ def healthy_report(member_id="node1", member_ids=("node1", "node2", "node3"), la
         "archive": None, "version": "0.3.0", "protocol_version": 5, "uptime_seconds": 100.0,
     }  # fmt: skip
     options = {"id": member_id, "dir": f"/data/{member_id}"}
-    process = {**UNKNOWN_LAUNCH, "options": options, "settings": {}}
+    process = {
+        "deployment": "process",
+        "program": ["anchor.pyz"],
+        "options": options,
+        "settings": {},
+    }
     return {
         "status": status, "unready": {}, "voters": list(member_ids), "voters_outgoing": [],
         "is_flapping": False, "directory": options["dir"], "fsync_seconds": 0.001,

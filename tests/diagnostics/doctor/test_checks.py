@@ -6,11 +6,11 @@ from dataclasses import replace
 import pytest
 
 from anchor.cli.parse.parser import parse_command_line
-from anchor.node.diagnostics.doctor import examination
-from anchor.node.diagnostics.doctor.checks import CHECKS
-from anchor.node.diagnostics.doctor.cluster import Cluster
-from anchor.node.diagnostics.doctor.deployments import deployment_of
-from anchor.node.diagnostics.doctor.findings import Result
+from anchor.diagnostics.doctor import examination
+from anchor.diagnostics.doctor.checks import CHECKS
+from anchor.diagnostics.doctor.cluster import Cluster
+from anchor.diagnostics.doctor.deployments import deployment_of
+from anchor.diagnostics.doctor.findings import Result
 from tests.cluster.processes import ROOT
 from tests.diagnostics.doctor.fixing import commands_in, plans_of
 from tests.diagnostics.doctor.reports import (

@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from anchor.security import pki_directory
-from anchor.security.certificates import CERTIFICATE_DAYS
+from anchor.security.pki_directory import CERTIFICATE_DAYS
 from tests.cluster.backups.support import await_archived, endpoints, run_cli
 from tests.cluster.harness.clocks import HostClock
 from tests.cluster.harness.secure import new_token, request_as, running_secure_cluster

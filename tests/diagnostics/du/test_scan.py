@@ -13,14 +13,13 @@ import pytest
 from anchor.fsm import KEY_PREFIX, StateMachine
 from anchor.fsm.encoding.records import FORMAT_WITH_REVISIONS, pack_header_with_revisions
 from anchor.node.consistency import Consistency
-from anchor.node.diagnostics.du.meter import MAX_SCANS, UsageMeter, UsageQuery
-from anchor.node.diagnostics.du.tally import Child
-from anchor.node.read_guard import ReadGuard
+from anchor.node.reads.usage import MAX_SCANS, Child, UsageMeter, UsageQuery
+from anchor.node.work_loop import ReadGuard
 from anchor.replica.errors import RequestTimeout
 from anchor.security.permissions import contains_key, intersect_ranges, prefix_range
 from anchor.storage import DataDirectory
 from anchor.storage.file_usage import measure_files
-from anchor.system.request_context import current_requester
+from anchor.system.request_trace import current_requester
 from tests.scale import scaled
 
 HEADER = pack_header_with_revisions(FORMAT_WITH_REVISIONS, 1, 1, 1, 1, 1)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from anchor.__main__ import main
 from anchor.fsm import StateMachine
-from anchor.node.batching import wan_pipelining
+from anchor.node.requests import wan_pipelining
 
 _apply, _sleep = StateMachine.apply, time.sleep  # gevent's replacement would not block
 

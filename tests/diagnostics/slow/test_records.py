@@ -9,10 +9,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.node.diagnostics.inspection import MAX_DOCUMENT_BYTES
-from anchor.node.diagnostics.slow.log import MAX_REQUESTS, SlowLog, SlowRequest
-from anchor.node.diagnostics.slow.recorder import MAX_PER_SECOND, SlowRecorder
-from anchor.node.diagnostics.slow.timeline import MAX_CHANGES, Timeline
+from anchor.node.inspection import MAX_DOCUMENT_BYTES
+from anchor.node.recorders.slow_requests import (
+    MAX_PER_SECOND,
+    MAX_REQUESTS,
+    SlowLog,
+    SlowRecorder,
+    SlowRequest,
+)
+from anchor.node.recorders.timeline import MAX_CHANGES, Timeline
 from anchor.settings import MAX_KEY_BYTES
 from anchor.system.request_trace import Queueing, Trace, current_trace, delivery
 from anchor.system.yielding import Slots

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.grpc.pings import PROBE_PAYLOAD
+from anchor.etcd.grpc.connection import PROBE_PAYLOAD
 from tests.api.serving import serving
 from tests.etcd.grpc.fake_server import FakeGrpcServer
 from tests.etcd.grpc.raw_client import (

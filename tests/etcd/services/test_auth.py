@@ -26,7 +26,7 @@ from anchor.security.access_policy import CALL_REQUIREMENTS, NO_CALLER, current_
 from anchor.security.passwords import hash_password, verify_password
 from anchor.security.permissions import Permissions
 from anchor.security.users import USER
-from anchor.system.request_context import spawn_with_context
+from anchor.system.request_trace import spawn_with_context
 from tests.api.auth.secured_app import SecuredApp
 from tests.api.serving import serving
 from tests.etcd.servers import program

@@ -6,7 +6,7 @@ from operator import attrgetter
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.responses import descending
+from anchor.etcd.responses import sorting
 from anchor.fsm import reads
 from anchor.node.reads import queries, snapshot
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService
@@ -64,8 +64,8 @@ def test_ranges_agree_with_a_model_at_every_revision(node, monkeypatch, needs_sc
         monkeypatch.setattr(reads, "MAX_RANGE_KEYS", 5)
         monkeypatch.setattr(queries, "_MAX_STEPS_AT_ONCE", 1)
         monkeypatch.setattr(snapshot, "MAX_UNDONE_REVISIONS", 1)
-        monkeypatch.setattr(descending, "MAX_WINDOW_KEYS", 8)
-        monkeypatch.setattr(descending, "MAX_WINDOW_BYTES", 3000)
+        monkeypatch.setattr(sorting, "MAX_WINDOW_KEYS", 8)
+        monkeypatch.setattr(sorting, "MAX_WINDOW_BYTES", 3000)
     service, rng = BufferingService(node), random.Random(needs_scans)
     keys, state, states = [b"r/%03d" % number for number in range(400)], {}, {}
     emptied = service.delete_range(pb.DeleteRangeRequest(key=b"r/", range_end=b"r0"))

@@ -9,13 +9,13 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import EtcdError
-from anchor.etcd.locks.queues import Queues
+from anchor.etcd.locks.service import Queues
 from anchor.etcd.responses import large
-from anchor.etcd.services import range_blocks, range_queue
+from anchor.etcd.services import range as ranges
 from anchor.fsm import batches, reads
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
-from anchor.node.reads import context, creation_order, range_cache, snapshot
+from anchor.node.reads import caches, context, range_cache, snapshot
 from anchor.node.reads.context import SPARE_BYTES, ReadContext
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService
 from tests.etcd.services.support import delete, put
@@ -104,10 +104,10 @@ class Model:
 def test_cached_ranges_and_queues_agree_with_a_model(node, service, monkeypatch, seed):
     monkeypatch.setattr(batches, "BATCH_BYTES", 3000)
     monkeypatch.setattr(reads, "MIN_SCAN_KEYS", 3)
-    monkeypatch.setattr(range_blocks, "MIN_CACHED_KEYS", 2)
+    monkeypatch.setattr(ranges, "MIN_CACHED_KEYS", 2)
     monkeypatch.setattr(range_cache, "MAX_JOINED_KEYS", 8)
-    monkeypatch.setattr(range_queue, "MIN_INDEXED_KEYS", 2)
-    monkeypatch.setattr(creation_order, "MAX_DELETED_KEYS", 3)
+    monkeypatch.setattr(ranges, "MIN_INDEXED_KEYS", 2)
+    monkeypatch.setattr(caches, "MAX_DELETED_KEYS", 3)
     monkeypatch.setattr(expiry, "MAX_DELETED_AT_ONCE", AttachedKeys(8, 1 << 20))
     if seed % 2:
         monkeypatch.setattr(reads, "MAX_RANGE_KEYS", 12)

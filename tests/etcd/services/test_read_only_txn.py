@@ -14,7 +14,7 @@ from anchor.etcd.service import EtcdService
 from anchor.etcd.services.txn_request import to_transaction
 from anchor.fsm import MAX_SCANNED_KEYS, encode_command, encode_put
 from anchor.node.consistency import Consistency
-from anchor.node.reads.transaction import evaluate_read_only
+from anchor.node.read_only_txn import evaluate_read_only
 from anchor.replica.errors import Compacted
 from anchor.security.access_policy import NO_CALLER, current_caller
 from tests.api.auth.secured_app import SecuredApp

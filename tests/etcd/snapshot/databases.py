@@ -6,13 +6,13 @@ import hashlib
 import struct
 from contextlib import closing
 
+from anchor.backup.files.restore import InitialMember
 from anchor.cli.archive import etcd_snapshot
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.snapshot.bbolt import fnv_1a
 from anchor.fsm import KEY_PREFIX, Expiry, StateMachine, decode_value
 from anchor.settings import Settings
 from anchor.storage import DataDirectory
-from anchor.storage.backup.restore import InitialMember
 from tests.fsm.stores import DictStore
 
 PAGE = 1024

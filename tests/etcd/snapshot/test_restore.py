@@ -7,7 +7,7 @@ import io
 import bcrypt
 import pytest
 
-from anchor.etcd.snapshot import summary
+from anchor.etcd.snapshot import reader as summary
 from anchor.etcd.snapshot.errors import SnapshotError
 from anchor.etcd.snapshot.reader import SnapshotReader
 from anchor.etcd.snapshot.snapshot_pb2 import Lease, Role, User

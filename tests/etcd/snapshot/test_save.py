@@ -11,7 +11,7 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.node.snapshots.backups import MAX_BACKUPS
+from anchor.node.reads.downloads import MAX_BACKUPS
 from tests.cluster.harness.secure import make_secure, new_token, request_as, running_secure_cluster
 from tests.cluster.processes import Cluster, command
 from tests.etcd.servers import program, running_etcd

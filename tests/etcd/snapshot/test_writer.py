@@ -10,24 +10,24 @@ import gevent
 import pytest
 from gevent.event import Event
 
+from anchor.backup.files.file_format import BackupReader
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.services import maintenance
-from anchor.etcd.snapshot import bbolt_writer, embedded, sorting
+from anchor.etcd.snapshot import bbolt_writer, embedded, writer
 from anchor.etcd.snapshot.bbolt import Database
 from anchor.etcd.snapshot.reader import SnapshotReader
 from anchor.etcd.snapshot.snapshot_pb2 import Role
 from anchor.etcd.snapshot.snapshot_pb2 import User as EtcdUser
-from anchor.etcd.snapshot.users_out import auth_buckets
+from anchor.etcd.snapshot.writer import auth_buckets
 from anchor.fsm import StateMachine, no_history_suffix
 from anchor.fsm.apply.expiry import MAX_DELETED_AT_ONCE
 from anchor.node.consistency import Consistency
-from anchor.node.snapshots.backups import MAX_BACKUPS
+from anchor.node.reads.downloads import MAX_BACKUPS
 from anchor.replica.auto_compaction import AutoCompactor
 from anchor.replica.errors import NoLeader, Removed, RequestTimeout, Stalled
 from anchor.security.permissions import Permissions, prefix_range, single_key_range
 from anchor.security.users import Accounts, User
-from anchor.storage.backup.reader import BackupReader
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, running_node
 from tests.waiting import run_until
 
@@ -52,7 +52,7 @@ def service(node):
 @pytest.fixture
 def tiny_runs(monkeypatch):
     for name, size in {"RUN_BYTES": 4096, "BLOCK_BYTES": 512, "MEMORY_BYTES": 1024}.items():
-        monkeypatch.setattr(sorting, name, size)
+        monkeypatch.setattr(writer, name, size)
 
 
 def save(service, on_message=lambda: None):

@@ -9,7 +9,7 @@ import gevent
 import pytest
 
 from anchor.etcd.context import ServiceContext
-from anchor.etcd.watch import fragments
+from anchor.etcd.watch import events
 from anchor.etcd.watch import service as under_test
 from anchor.etcd.watch.service import WatchService
 from anchor.node.watch import fan_out, unsynced
@@ -114,7 +114,7 @@ def test_each_watch_receives_exactly_its_events(seed: int, monkeypatch: pytest.M
     rng = random.Random(FIRST_SEED + seed)
     monkeypatch.setattr(under_test, "MAX_UNSENT_BYTES", rng.choice([1, 200, 64 << 10]))
     monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", rng.choice([1, 64 << 10]))
-    monkeypatch.setattr(fragments, "RESPONSE_BYTES", rng.choice([1, 32 << 10]))
+    monkeypatch.setattr(events, "RESPONSE_BYTES", rng.choice([1, 32 << 10]))
     monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", rng.choice([1, 16 << 20]))
     monkeypatch.setattr(fan_out, "SENDING_SECONDS", rng.choice([-1.0, 0.002]))
     node = MemoryNode()

@@ -10,7 +10,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import Code
-from anchor.etcd.watch import fragments
+from anchor.etcd.watch import events as watch_events
 from anchor.etcd.watch import service as under_test
 from anchor.etcd.watch.service import WatchService
 from anchor.fsm import (
@@ -208,8 +208,8 @@ def test_revision_is_never_split_across_responses(
 def test_large_revision_is_fragmented_on_request(
     node: MemoryNode, watch_service: WatchService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fragments, "FRAGMENT_BYTES", 250)
-    monkeypatch.setattr(fragments, "RESPONSE_BYTES", 100)
+    monkeypatch.setattr(watch_events, "FRAGMENT_BYTES", 250)
+    monkeypatch.setattr(watch_events, "RESPONSE_BYTES", 100)
     with open_watch_stream(watch_service) as client:
         client.create(b"a", b"b", fragment=True)
         client.create(b"a", b"b")
@@ -242,7 +242,7 @@ def test_long_history_arrives_in_small_responses_of_whole_revisions(
         assert len(responses) > 2
         for response in responses:
             assert len(response.events) % 2 == 0
-            assert response.ByteSize() <= fragments.RESPONSE_BYTES + 100
+            assert response.ByteSize() <= watch_events.RESPONSE_BYTES + 100
             assert response.header.revision == response.events[-1].kv.mod_revision
 
 

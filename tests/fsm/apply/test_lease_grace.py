@@ -15,7 +15,7 @@ from anchor.fsm import (
     check_batch,
     encode_batch,
 )
-from anchor.fsm.apply.lease_grace import GRACE_MS
+from anchor.fsm.apply.context import GRACE_MS
 from anchor.raft import Entry
 from tests.fsm.entries import entry_of
 from tests.replica.replicas import DictStore

@@ -24,7 +24,7 @@ from anchor.fsm import (
     fingerprint_of,
     session_id,
 )
-from anchor.fsm.encoding.cached_results import CACHED_RESULT_FIELDS
+from anchor.fsm.encoding.session_records import CACHED_RESULT_FIELDS
 from tests.fsm.driver import TOKEN, TTL_MS, Driver
 from tests.fsm.entries import entry_of
 

@@ -22,7 +22,7 @@ from anchor.fsm import (
     Write,
 )
 from anchor.fsm.apply.txn import TransactionExecutor
-from anchor.fsm.encoding.transactions import decode_transaction, fill_transaction
+from anchor.fsm.encoding.commands import decode_transaction, fill_transaction
 from anchor.fsm.fsm_pb2 import Comparison as ComparisonMessage
 from anchor.fsm.fsm_pb2 import Operation as OperationMessage
 from anchor.fsm.fsm_pb2 import Transaction as TransactionMessage

@@ -38,7 +38,7 @@ from anchor.fsm import (
 )
 from anchor.fsm.apply import history, txn
 from anchor.fsm.encoding.records import unpack_header
-from anchor.fsm.mvcc import read_ahead, reader
+from anchor.fsm.mvcc import reader
 from anchor.fsm.mvcc.records import encode_changes
 from tests.fsm.entries import BY_CLOCK, entry_of
 from tests.fsm.mvcc.support import Member
@@ -275,7 +275,7 @@ def test_overlapping_ranges_delete_each_key_once() -> None:
 def test_the_value_of_a_change_is_found_however_distant_the_next_change_is(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(read_ahead, "MAX_BUFFER_BYTES", 1)  # an entry
+    monkeypatch.setattr(reader, "MAX_BUFFER_BYTES", 1)  # an entry
     monkeypatch.setattr(reader, "MAX_CACHE_BYTES", 2000)  # two or three entries
     member = Member()
     member.execute(Write(b"a", b"1"), Write(b"a", b"2"), Write(b"gone", b"1"), Write(b"b", b"1"))
@@ -463,7 +463,7 @@ def test_a_watch_can_start_at_the_current_revision_without_any_history(
 
 
 def test_two_readers_can_replay_from_distant_revisions(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(read_ahead, "READ_CHANGES", 1)
+    monkeypatch.setattr(reader, "READ_CHANGES", 1)
     member = Member()
     for _ in range(5):
         member.put(*(b"%d" % number for number in range(5)))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm.mvcc import read_ahead
-from anchor.fsm.mvcc.read_ahead import ReadAhead
+from anchor.fsm.mvcc import reader
+from anchor.fsm.mvcc.reader import ReadAhead
 from anchor.fsm.mvcc.records import encode_changes, history_key
 from tests.fsm.stores import DictStore
 
@@ -34,7 +34,7 @@ def test_finds_the_next_change_in_the_same_or_a_later_entry(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Entries that the reader has passed are evicted."""
-    monkeypatch.setattr(read_ahead, "FIRST_READ_CHANGES", 1)  # an entry at a time
+    monkeypatch.setattr(reader, "FIRST_READ_CHANGES", 1)  # an entry at a time
     store = store_of([(2, b"a"), (3, b"b"), (4, b"a")], [(5, b"b")], [(6, b"a")])
     buffer = ReadAhead(store.iterate, 1)
     assert [revision_after(buffer, b"a", revision) for revision in (1, 2, 3)] == [2, 4, 4]
@@ -54,8 +54,8 @@ def test_reads_history_that_is_appended_later() -> None:
 
 def test_the_buffer_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """A more distant change is not found until earlier entries have been evicted."""
-    monkeypatch.setattr(read_ahead, "FIRST_READ_CHANGES", 1)
-    monkeypatch.setattr(read_ahead, "MAX_BUFFER_BYTES", 1000)  # two entries
+    monkeypatch.setattr(reader, "FIRST_READ_CHANGES", 1)
+    monkeypatch.setattr(reader, "MAX_BUFFER_BYTES", 1000)  # two entries
     store = store_of(*([(revision, b"%d" % revision)] for revision in range(2, 20)))
     buffer = ReadAhead(store.iterate, 1)
     assert [revision_after(buffer, b"9", 1) for _ in range(5)] == [None] * 5

@@ -36,8 +36,7 @@ from anchor.fsm import (
     wall_suffix,
 )
 from anchor.fsm.encoding.batches import MAX_WALL_US
-from anchor.fsm.mvcc.records import decode_changes, history_key
-from anchor.fsm.mvcc.stamps import Stamps
+from anchor.fsm.mvcc.records import Stamps, decode_changes, history_key
 from tests.fsm.entries import entry
 from tests.fsm.purging import purging_all_sessions
 from tests.fsm.stores import DictStore, stamp_of

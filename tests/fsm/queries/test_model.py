@@ -26,7 +26,6 @@ from anchor.fsm.queries import (
     HistorySource,
     read_changes,
     read_differences,
-    record,
     source,
     window,
 )
@@ -167,7 +166,7 @@ def test_queries_agree_with_the_model(seed, search, monkeypatch):
         monkeypatch.setattr(HistorySource, "race", run_one(search == "chains"))
     monkeypatch.setattr(source, "TURN_COST", rng.choice((1, 30)))
     monkeypatch.setattr(source, "MAX_CACHED_RECORDS", 2)
-    monkeypatch.setattr(record, "STEP_CHANGES", 3 if seed % 2 else 12)
+    monkeypatch.setattr(source, "STEP_CHANGES", 3 if seed % 2 else 12)
     monkeypatch.setattr("anchor.fsm.apply.history.RECORD_CHANGES", 1 if seed % 2 else 250)
     monkeypatch.setattr(source, "MAX_KEPT_CHANGES_BYTES", 2000)
     monkeypatch.setattr(window, "WINDOW_BYTES", rng.choice((500, 5000)))

@@ -32,8 +32,8 @@ from anchor.transport import (
     SnapshotManifest,
     SnapshotPosition,
     TargetMember,
-    admin_requests,
     codec,
+    requests,
 )
 from tests.fuzzing.targets.batches import FORWARDED
 from tests.raft.harness import Cluster, configuration
@@ -52,12 +52,12 @@ NAMES: dict[type[Message], str] = {
     RequestVoteResponse: "vote_response",
     TimeoutNow: "timeout_now",
 }
-ADMIN_REQUESTS: list[admin_requests.AdminOperation] = [
-    admin_requests.Promote("n4"),
-    admin_requests.Transfer(),
-    admin_requests.Replace((TargetMember("n4", "h:1", "h:2", voter=True),), force=True),
-    admin_requests.Move("n4", 9, "h:1", "h:2"),
-    admin_requests.PlanMove("n2", "h:3"),
+ADMIN_REQUESTS: list[requests.AdminOperation] = [
+    requests.Promote("n4"),
+    requests.Transfer(),
+    requests.Replace((TargetMember("n4", "h:1", "h:2", voter=True),), force=True),
+    requests.Move("n4", 9, "h:1", "h:2"),
+    requests.PlanMove("n2", "h:3"),
 ]
 
 

@@ -14,19 +14,19 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.storage import StorageError
-from anchor.storage.backup.file_format import (
+from anchor.backup.files.file_format import (
     END,
     END_PART,
     PART_CHECKSUM,
     PART_HEAD,
     PREAMBLE,
     BackupError,
+    BackupReader,
     _Framing,
     encode_backup,
 )
-from anchor.storage.backup.reader import BackupReader
-from anchor.storage.backup.restore import InitialMember, restore
+from anchor.backup.files.restore import InitialMember, restore
+from anchor.storage import StorageError
 from tests.fuzzing.target import Target, kind_of, require
 from tests.fuzzing.targets.batches import machine
 from tests.storage.backup.samples import HEADER

@@ -15,8 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.security import pki_directory
 from anchor.security.admin_hash import read_admin_hash
-from anchor.security.client_hello import prefers_x25519
-from anchor.security.credentials import BadCredentials, load
+from anchor.security.credentials import BadCredentials, load, prefers_x25519
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, CA_KEY_FILE, NODE_FILES
 from anchor.security.passwords import hash_password, login_token
 from anchor.security.permissions import Permissions, prefix_range, single_key_range

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from anchor.cli.commands.install import RunInstall
 from anchor.cli.commands.recover import MEMBERS_OPTION
 from anchor.cli.commands.secure import SECURE_OPTIONS
-from anchor.cli.config.options import (
+from anchor.cli.options.options import (
     DASHBOARD_OPTIONS,
     NODE_OPTIONS,
     SUBCOMMAND_OPTIONS,

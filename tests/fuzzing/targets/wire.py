@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from anchor.node.bootstrap.removal_check import parse_report
+from anchor.node.membership.removal_check import parse_report
 from anchor.raft import Message
 from anchor.storage import checked_file
 from anchor.transport import (
@@ -17,8 +17,8 @@ from anchor.transport import (
     ForwardRequest,
     Identification,
     SnapshotManifest,
-    admin_requests,
     codec,
+    requests,
 )
 from tests.fuzzing.mutators.choices import Choices
 from tests.fuzzing.support import recording
@@ -96,9 +96,9 @@ def _files(manifest: SnapshotManifest) -> set[str]:
     return {"files"}
 
 
-def _handle_admin_request(request: admin_requests.AdminOperation) -> set[str]:
+def _handle_admin_request(request: requests.AdminOperation) -> set[str]:
     """Check that a response that quotes the request can be encoded."""
-    if isinstance(request, admin_requests.Replace):
+    if isinstance(request, requests.Replace):
         texts = [f"{each.id} {each.address} {each.http_address}" for each in request.targets]
     else:
         texts = [request.member_id]

@@ -12,7 +12,7 @@ ARCHIVE = (
     Mutant(
         "archive-continues-another-history",
         "a node that was rolled back appends to the history that it has abandoned",
-        "node/archive/continuity.py",
+        "backup/continuous/timeline.py",
         "    if is_contradicted or Verdict.OTHER in",
         "    return Verdict.SAME\n    if Verdict.OTHER in",
         Tested(f"{_TIMELINES}::test_rolled_back_node_starts_a_timeline[ahead]"),
@@ -28,7 +28,7 @@ ARCHIVE = (
     Mutant(
         "archive-head-skips-holes",
         "entries count as archived although the segment before them is missing",
-        "storage/archive/survey.py",
+        "backup/archive/survey.py",
         "if name.first_index <= index + (head is not None or not is_needed):",
         "if name.first_index:",
         Tested(f"{_FAILURES}::test_recorded_gap_is_filled_by_a_node_that_has_the_entries"),
@@ -36,7 +36,7 @@ ARCHIVE = (
     Mutant(
         "older-backup-closes-gap",
         "a gap counts as closed by a full backup that precedes it",
-        "storage/archive/survey.py",
+        "backup/archive/survey.py",
         " or backups[-1].log_index < gap.log_index",
         "",
         Tested(f"{_FAILURES}::test_one_gap_is_recorded_if_no_node_has_the_entries"),
@@ -44,7 +44,7 @@ ARCHIVE = (
     Mutant(
         "user-changes-wait-a-minute",
         "a change without a revision, such as a revoked token, misses the archive's 10 s",
-        "node/archive/backlog.py",
+        "backup/continuous/backlog.py",
         " or mark.changed_index > head.log_index",
         "",
         Tested(f"{_ARCHIVER}::test_changes_without_a_revision_do_not_wait"),

@@ -8,7 +8,7 @@ ATTRIBUTION = (
     Mutant(
         "failed-write-takes-the-blame",
         "a change is attributed to an earlier command that changed nothing",
-        "fsm/mvcc/stamps.py",
+        "fsm/mvcc/records.py",
         "made + bisect_right(self._made_before, made)",
         "made",
         Tested(_STAMPS + "test_commands_that_change_nothing_do_not_shift_the_authors"),
@@ -24,7 +24,7 @@ ATTRIBUTION = (
     Mutant(
         "corrected-clock-hides-history",
         "after a change under a clock that was behind, earlier times give the current state",
-        "replica/wall_clock.py",
+        "replica/leader_clock.py",
         "if since_ms is not None:",
         "if False:",
         Tested(

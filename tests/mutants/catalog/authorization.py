@@ -103,7 +103,7 @@ AUTHORIZATION = (
     Mutant(
         "command-without-a-rule",
         "a command without an access rule is open to every user",
-        "api/auth/authorized_store.py",
+        "api/auth/authorized_requests.py",
         "elif not isinstance(command, OpenSession | CloseSession | KeepAlive):",
         "elif isinstance(command, Compact):",
         Tested(
@@ -136,7 +136,7 @@ AUTHORIZATION = (
     Mutant(
         "condition-without-read-permission",
         "a write-only user can learn whether a key exists, and its ETag",
-        "api/auth/authorized_store.py",
+        "api/auth/authorized_requests.py",
         "if condition is not None:",
         "if False:",
         Tested("tests/api/auth/test_routes.py::test_a_conditional_write_needs_read_permission"),
@@ -219,7 +219,7 @@ AUTHORIZATION = (
     Mutant(
         "read-returned-after-revocation",
         "a read returns data whose permission was revoked while it waited",
-        "api/auth/authorized_store.py",
+        "api/auth/authorized_requests.py",
         "has_changed = version != self._records.access_version",
         "has_changed = False",
         Tested(

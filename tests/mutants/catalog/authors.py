@@ -10,7 +10,7 @@ AUTHORS = (
     Mutant(
         "address-as-author",
         "a write that the event loop submits is attributed to the address instead of the user",
-        "api/auth/authorized_store.py",
+        "api/auth/authorized_requests.py",
         "author_tag(caller.name, message)",
         "author_tag(host, message)",
         Tested(

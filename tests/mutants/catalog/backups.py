@@ -10,7 +10,7 @@ BACKUPS = (
     Mutant(
         "retention-trusts-dates",
         "segments are kept for the backup with the oldest date, so a misdated one loses its own",
-        "node/backups/retention.py",
+        "backup/scheduled/retention.py",
         "min(indexes, default=inf)",
         "next(iter(indexes), inf)",
         Tested(f"{_TESTS}test_misdated_backup_keeps_its_segments"),
@@ -18,7 +18,7 @@ BACKUPS = (
     Mutant(
         "retention-ignores-unfinished-backups",
         "a backup that another node is writing loses its segments",
-        "node/backups/retention.py",
+        "backup/scheduled/retention.py",
         "[*listing.files, *listing.in_progress]",
         "listing.files",
         Tested(f"{_TESTS}test_backup_that_another_node_is_writing_keeps_its_segments[directory]"),

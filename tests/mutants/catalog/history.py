@@ -185,7 +185,7 @@ HISTORY = (
     Mutant(
         "history-keeps-revoked-permission",
         "a query of the history returns keys whose permission was revoked while it waited",
-        "api/auth/authorized_history.py",
+        "api/auth/authorized_reads.py",
         "used, allowed = allowed, find_allowed()",
         "used = allowed",
         Tested(

@@ -139,7 +139,7 @@ MEMBERSHIP = (
     Mutant(
         "second-cluster-bootstrapped",
         "a first node that lost its disk bootstraps a second cluster although peers contact it",
-        "node/bootstrap/single_node.py",
+        "node/membership/single_node.py",
         "if claim is None:\n        return Step.BOOTSTRAP",
         "if claim is None or has_listened:\n        return Step.BOOTSTRAP",
         Tested(
@@ -151,7 +151,7 @@ MEMBERSHIP = (
     Mutant(
         "second-cluster-serves",
         "a cluster bootstrapped by mistake keeps accepting writes, which will be lost",
-        "node/bootstrap/single_node.py",
+        "node/membership/single_node.py",
         "return self._clock() - claim.received_at < self._claim_ttl_seconds",
         "return self._clock() < claim.received_at",
         Tested(
@@ -172,7 +172,7 @@ MEMBERSHIP = (
     Mutant(
         "lost-disk-replaced-early",
         "a lost disk is replaced while another member lacks entries that it helped to commit",
-        "node/membership/auto_replace.py",
+        "node/membership/add.py",
         "return max(raft.commit_index, 0 if progress is None else progress.match_index)",
         "return 0",
         Tested(
@@ -184,7 +184,7 @@ MEMBERSHIP = (
         "bootstrap-with-one-voter",
         "the bootstrapping node is the only voter, so it acknowledges writes that no other "
         "node has",
-        "node/bootstrap/expect.py",
+        "node/membership/bootstrap_expect.py",
         "Configuration(members, frozenset(members), protocol_version=protocol)",
         "Configuration({deps.local_member.id: deps.local_member}, frozenset({deps.local_"
         "member.id}))",
@@ -195,7 +195,7 @@ MEMBERSHIP = (
     Mutant(
         "restored-node-writes-alone",
         "a restored node acknowledges writes before the expected members vote",
-        "node/bootstrap/initial_voters.py",
+        "node/membership/join.py",
         "is_growing = self._directory.identity.restored or (",
         "is_growing = (",
         Tested(

@@ -18,7 +18,7 @@ OWNERSHIP = (
     Mutant(
         "write-options-unauthorized",
         "the options of a write, such as its session, are not authorized",
-        "api/auth/authorized_store.py",
+        "api/auth/authorized_requests.py",
         "return request.key.startswith(caller.writes) and (",
         "return request.key.startswith(caller.writes) or (",
         Tested(_TESTS + "test_only_the_owner_or_an_admin_may_use_a_session"),
@@ -42,7 +42,7 @@ OWNERSHIP = (
     Mutant(
         "lagging-node-uses-old-lease",
         "a lagging node reports a lease as missing because an earlier one with its number is gone",
-        "api/auth/authorized_store.py",
+        "api/auth/authorized_requests.py",
         "was_stale = check.resolved_locally and",
         "was_stale = False and",
         Tested(_TESTS + "test_a_lagging_node_checks_the_current_owner_of_a_reused_number"),

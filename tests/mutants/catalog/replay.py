@@ -18,7 +18,7 @@ REPLAY = (
     Mutant(
         "replay-ignores-the-digest",
         "a segment with other entries and a valid checksum is restored",
-        "storage/replay/rebuild.py",
+        "backup/replay/rebuild.py",
         "if digest == segment.digest:",
         "if True:",
         Tested(
@@ -30,7 +30,7 @@ REPLAY = (
     Mutant(
         "gap-revives-tokens",
         "a token that was revoked during a gap is valid after a restore",
-        "storage/replay/tokens.py",
+        "backup/replay/restore.py",
         "for backup in _later_backups(catalog, state):",
         "for backup in ():",
         Tested(_TESTS + "test_restore.py::test_tokens_that_were_revoked_later_stay_revoked"),
@@ -38,7 +38,7 @@ REPLAY = (
     Mutant(
         "restore-reuses-revisions",
         "with a clock that is behind, a restored cluster repeats archived revisions",
-        "storage/backup/force_new_cluster.py",
+        "backup/files/force_new_cluster.py",
         "if used_revision:",
         "if False:",
         Tested(

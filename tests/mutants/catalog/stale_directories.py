@@ -131,7 +131,7 @@ STALE_DIRECTORIES = (
     Mutant(
         "stale-check-only-at-start",
         "a peer that was down at start-up never reports a stale directory",
-        "node/bootstrap/stale_directory.py",
+        "node/membership/stale_directory.py",
         "            if lost_state:\n",
         "            if not others:\n",
         Tested(

@@ -16,7 +16,7 @@ STORAGE = (
     Mutant(
         "sync-of-one-log-of-two",
         "data in an earlier write-ahead log is reported as durable after syncing only the newest",
-        "storage/rocksdb_files/current_log.py",
+        "storage/rocksdb_files/write_ahead_log.py",
         "self._first <= number + 1 and",
         "self._first and",
         Tested(

@@ -1,1 +1,1 @@
-"""Tests of anchor.node.archive."""
+"""Tests of anchor.backup.continuous."""

@@ -6,24 +6,22 @@ from contextlib import ExitStack
 from datetime import UTC, datetime
 from types import SimpleNamespace
 
+from anchor.backup.archive.segments import GapRecord, decode_segment, parse_segment_name
+from anchor.backup.continuous import worker
+from anchor.backup.continuous.archiver import Archiver
+from anchor.backup.continuous.timeline import Peers
+from anchor.backup.continuous.uploader import Uploader
+from anchor.backup.locations import LocationError, Problem
+from anchor.backup.locations.backups import Position, backup_name
+from anchor.backup.locations.directory import DirectoryLocation
+from anchor.backup.scheduled.host import BackupOptions
+from anchor.backup.scheduled.location_memory import BackupFailures, LocationMemory
 from anchor.fsm import LIMITS_GRACE_SUFFIX, StateMachine, clock_suffix, revisions_suffix
 from anchor.fsm.encoding.batches import wall_suffix
-from anchor.node.archive import worker
-from anchor.node.archive.archiver import Archiver
-from anchor.node.archive.timeline import Peers
-from anchor.node.archive.uploader import Uploader
-from anchor.node.backups.failures import BackupFailures
-from anchor.node.backups.host import BackupOptions
-from anchor.node.backups.location_memory import LocationMemory
 from anchor.node.events import Events
 from anchor.node.snapshots.compaction import Thresholds
 from anchor.node.snapshots.snapshots import SnapshotManager
 from anchor.raft import Entry, EntryKind
-from anchor.storage.archive.segment_names import parse_segment_name
-from anchor.storage.archive.segments import GapRecord, decode_segment
-from anchor.storage.locations import LocationError, Problem
-from anchor.storage.locations.backups import Position, backup_name
-from anchor.storage.locations.directory import DirectoryLocation
 from anchor.system.child_process import WorkerError
 from tests.fsm.entries import payload, put
 from tests.storage.builders import configuration, opened

@@ -2,8 +2,8 @@
 
 import pytest
 
+from anchor.backup.continuous import backlog
 from anchor.fsm import OpenSession, SetAccess, encode_batch, encode_command
-from anchor.node.archive import backlog
 from tests.node.archive.harness import Cluster
 
 

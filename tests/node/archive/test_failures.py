@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from anchor.node.archive.continuity import FINGERPRINT_ENTRIES
+from anchor.backup.continuous.timeline import FINGERPRINT_ENTRIES
 from tests.node.archive.harness import Cluster
 
 LARGE = b"x" * 100_000

@@ -5,13 +5,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from anchor.backup.continuous import timeline
+from anchor.backup.locations import open_location
+from anchor.backup.replay import LATEST, Archive, Target, state_at
+from anchor.backup.replay.choice import AmbiguousError
+from anchor.backup.scheduled.scheduler import REMOTE_LIST_INTERVAL_SECONDS
 from anchor.fsm import Write
-from anchor.node.archive import timeline
-from anchor.node.backups.scheduler import REMOTE_LIST_INTERVAL_SECONDS
 from anchor.raft import EntryKind
-from anchor.storage.locations import open_location
-from anchor.storage.replay import LATEST, Archive, Target, state_at
-from anchor.storage.replay.choice import AmbiguousError
 from tests.node.archive import harness
 from tests.node.archive.model.run import Run
 from tests.node.archive.model.world import World

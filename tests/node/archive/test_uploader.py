@@ -7,12 +7,11 @@ from contextlib import suppress
 
 import pytest
 
-from anchor.node.archive import uploader as uploader_module
-from anchor.node.archive.uploader import Uploader
-from anchor.node.backups.host import BackupOptions
-from anchor.storage.archive.segment_names import gap_name
-from anchor.storage.archive.segments import GapRecord
-from anchor.storage.archive.survey import Head
+from anchor.backup.archive.segments import GapRecord, gap_name
+from anchor.backup.archive.survey import Head
+from anchor.backup.continuous import uploader as uploader_module
+from anchor.backup.continuous.uploader import Uploader
+from anchor.backup.scheduled.host import BackupOptions
 from anchor.system.child_process import WorkerError
 from tests.node.archive.harness import CLUSTER
 

@@ -1,1 +1,1 @@
-"""Tests of anchor.node.backups."""
+"""Tests of anchor.backup.scheduled."""

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.backups.directory import BackupListing, list_backups, marker_name
-from anchor.storage.locations.backups import backup_name
+from anchor.backup.locations.backups import backup_name
+from anchor.backup.scheduled.directory import BackupListing, list_backups, marker_name
 
 if TYPE_CHECKING:
     from pathlib import Path

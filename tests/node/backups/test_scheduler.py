@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any, cast
 import gevent
 import pytest
 
-from anchor.node.backups import launcher, scheduler
-from anchor.node.backups.directory import list_backups
-from anchor.node.backups.host import BackupOptions
-from anchor.node.backups.scheduler import BackupScheduler
+from anchor.backup.scheduled import launcher, scheduler
+from anchor.backup.scheduled.directory import list_backups
+from anchor.backup.scheduled.host import BackupOptions
+from anchor.backup.scheduled.scheduler import BackupScheduler
 from anchor.system import child_process
 from tests.node.snapshots.harness import Member
 from tests.seaweedfs import WRITER
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from anchor.node.backups.directory import BackupListing
+    from anchor.backup.scheduled.directory import BackupListing
 
 pytestmark = pytest.mark.system
 

@@ -1,1 +1,1 @@
-"""Tests of :mod:`anchor.node.batching`."""
+"""Tests of :mod:`anchor.node.requests.group_commit`."""

@@ -6,8 +6,8 @@ import gevent
 import pytest
 from gevent import socket
 
-from anchor.node.batching import idle_flush
-from anchor.node.batching.idle_flush import MAX_WAIT_SECONDS, IdleFlushPolicy
+from anchor.node.requests import group_commit
+from anchor.node.requests.group_commit import MAX_IDLE_WAIT_SECONDS, IdleFlushPolicy
 from anchor.replica.batch_policy import ImmediatePolicy
 
 
@@ -38,7 +38,9 @@ def queue() -> Queue:
 
 
 def test_requests_that_have_already_arrived_join_the_round(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(idle_flush, "MAX_WAIT_SECONDS", 60.0)  # independent of the machine's speed
+    monkeypatch.setattr(
+        group_commit, "MAX_IDLE_WAIT_SECONDS", 60.0
+    )  # independent of the machine's speed
     queue = Queue()
     near, far = socket.socketpair()
 
@@ -77,7 +79,7 @@ def test_the_wait_is_bounded_if_the_loop_is_never_idle(queue: Queue) -> None:
             queue.add(count)
             iterations.clear()
             while queue.waiting:
-                gevent.sleep(MAX_WAIT_SECONDS / 10)
+                gevent.sleep(MAX_IDLE_WAIT_SECONDS / 10)
             assert len(iterations) > 10
     assert queue.rounds == [2, 3]
     watcher.stop()

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.batching.policy import QUIET_SECONDS, GroupCommitPolicy
+from anchor.node.requests.group_commit import QUIET_SECONDS, GroupCommitPolicy
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from anchor.node.batching.wan_pipelining import (
+from anchor.node.requests.forwarding import MAX_REQUEST_BYTES, MAX_TRACKED_PROPOSALS
+from anchor.node.requests.wan_pipelining import (
     MAX_ROUNDS,
     MIN_INTERVAL_SECONDS,
     IntervalPolicy,
     WanPipelining,
 )
-from anchor.node.requests.forwarding import MAX_REQUEST_BYTES, MAX_TRACKED_PROPOSALS
 from anchor.raft import Configuration, Member
 from anchor.replica.batch_policy import ImmediatePolicy
 from anchor.replica.writes import MAX_ROUND_BYTES

@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.bootstrap.expect import (
+from anchor.node.dependencies import JoinOptions
+from anchor.node.events import Events
+from anchor.node.membership.bootstrap_expect import (
     LOG_DELAY_SECONDS,
     DiscoveryResult,
     ExpectBootstrap,
@@ -20,8 +22,6 @@ from anchor.node.bootstrap.expect import (
     resolve_peer,
     select_address_family,
 )
-from anchor.node.dependencies import JoinOptions
-from anchor.node.events import Events
 from anchor.node.startup import _resume_bootstrap
 from anchor.node.sync import Signal
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role

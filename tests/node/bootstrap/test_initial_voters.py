@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from anchor.node.bootstrap.initial_voters import BootstrapState
 from anchor.node.dependencies import JoinOptions
+from anchor.node.membership.join import BootstrapState
 from anchor.raft import Member, NotReady, Raft
 from anchor.storage import DataDirectory
 from tests.raft.harness import Cluster

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, cast
 
 import gevent
 
-from anchor.node.bootstrap import join
-from anchor.node.bootstrap.join import Joiner
 from anchor.node.dependencies import JoinOptions
 from anchor.node.events import Events
+from anchor.node.membership import join
+from anchor.node.membership.join import Joiner
 from anchor.raft import Member
 from anchor.transport import JoinRequest, JoinResponse, Unreachable
 

@@ -9,13 +9,13 @@ from types import SimpleNamespace
 import gevent
 import pytest
 
-from anchor.node.bootstrap.removal_check import (
+from anchor.node.events import Events
+from anchor.node.membership.removal_check import (
     ConfigurationReport,
     RemovalCheck,
     parse_report,
     proves_removal,
 )
-from anchor.node.events import Events
 from anchor.raft import Configuration, Member
 from anchor.transport import Identification, JoinRequest, Unreachable, codec
 from tests.waiting import run_until

@@ -11,11 +11,11 @@ import gevent
 import pytest
 
 from anchor.fsm import encode_batch, encode_put
-from anchor.node.bootstrap import single_node
-from anchor.node.bootstrap.single_node import CLAIM_TTL_SECONDS, SingleNodeGuard, Step, next_step
 from anchor.node.dependencies import JoinOptions
 from anchor.node.events import Events
-from anchor.node.monitoring.timing import TimedMachine
+from anchor.node.membership import single_node
+from anchor.node.membership.single_node import CLAIM_TTL_SECONDS, SingleNodeGuard, Step, next_step
+from anchor.node.recorders.timing import TimedMachine
 from anchor.node.sync import Signal
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft
 from anchor.settings import NEWEST_PROTOCOL

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.bootstrap import stale_directory
-from anchor.node.bootstrap.stale_directory import (
+from anchor.node.events import Events
+from anchor.node.membership import stale_directory
+from anchor.node.membership.stale_directory import (
     StaleDirectoryMonitor,
     check_directory,
     describe_lost_state,
@@ -18,7 +19,6 @@ from anchor.node.bootstrap.stale_directory import (
     peer_addresses,
     warn_about_lost_entries,
 )
-from anchor.node.events import Events
 from anchor.raft import AckedState, Configuration, Entry, EntryKind, HardState, Member
 from anchor.settings import Settings
 from anchor.storage import DataDirectory, StorageError

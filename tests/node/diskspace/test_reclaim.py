@@ -23,8 +23,12 @@ from anchor.fsm import (
     session_id,
 )
 from anchor.node.diskspace import reclaim
-from anchor.node.diskspace.compactor import StateCompactor
-from anchor.node.diskspace.reclaim import CHECK_SECONDS, MAX_WAIT_SECONDS, SpaceReclaimer
+from anchor.node.diskspace.reclaim import (
+    CHECK_SECONDS,
+    MAX_WAIT_SECONDS,
+    SpaceReclaimer,
+    StateCompactor,
+)
 from anchor.node.snapshots import snapshots as snapshots_module
 from anchor.raft import Entry, EntryKind
 from tests.node.snapshots.harness import Member

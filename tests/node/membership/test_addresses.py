@@ -24,7 +24,7 @@ from anchor.transport import (
     Identification,
     JoinRequest,
     Unreachable,
-    admin_requests,
+    requests,
 )
 from tests.replica.replicas import IDS, World
 
@@ -280,7 +280,7 @@ def test_announcement_from_a_non_member_is_rejected(
 ) -> None:
     """The node was removed, or lost its disk, while it was down."""
     leader = cluster.start("n1", "n1:1")
-    move = admin_requests.Move(member_id, incarnation, "n2:9", "")
+    move = requests.Move(member_id, incarnation, "n2:9", "")
     with pytest.raises(MembershipError, match="not a member, or has another data directory"):
         leader.addresses.on_announcement(move, time.monotonic() + 1, forwarded=False)
 

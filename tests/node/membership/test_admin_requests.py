@@ -21,7 +21,7 @@ from anchor.transport import (
     RemoveRequest,
     RemoveResponse,
     TargetMember,
-    admin_requests,
+    requests,
 )
 from tests.node.membership.harness import (
     NEW,
@@ -51,7 +51,7 @@ def with_leader(member_id: str = "n1") -> tuple[World, Replica, Membership]:
 def execute(
     world: World,
     membership: Membership,
-    operation: admin_requests.AdminOperation,
+    operation: requests.AdminOperation,
     deadline: float = 0,
 ) -> None:
     """Execute an admin request on the leader."""
@@ -64,7 +64,7 @@ def test_member_list_is_replaced_through_a_joint_configuration() -> None:
     seen: list[Configuration] = []
     initial = leader.raft.configuration
     targets = (ALL_TARGETS[0], replace(ALL_TARGETS[1], voter=False, http_address="h:1"))
-    operation = admin_requests.Replace(targets, force=False)
+    operation = requests.Replace(targets, force=False)
 
     def record() -> None:
         while True:
@@ -94,7 +94,7 @@ def test_member_list_is_replaced_through_a_joint_configuration() -> None:
 def test_new_member_stays_a_learner_until_it_has_caught_up() -> None:
     """n4 never responds, so the voters stay unchanged."""
     world, leader, membership = with_leader()
-    operation = admin_requests.Replace((*ALL_TARGETS[:2], N4))
+    operation = requests.Replace((*ALL_TARGETS[:2], N4))
     with pytest.raises(RequestTimeout, match="n4"):
         execute(world, membership, operation, time.monotonic() + 0.2)
     configuration = leader.raft.committed_configuration
@@ -107,7 +107,7 @@ def test_new_member_stays_a_learner_until_it_has_caught_up() -> None:
 def test_other_changes_are_rejected_meanwhile_but_the_new_members_join_succeeds() -> None:
     """The new member participates only after it gets that response."""
     world, _, membership = with_leader()
-    operation = admin_requests.Replace((*ALL_TARGETS[:2], N4))
+    operation = requests.Replace((*ALL_TARGETS[:2], N4))
     replacing = gevent.spawn(membership._execute, operation, time.monotonic() + 0.5)
     joining = JoinRequest("n4", "host:4", "", 44, forwarded=True)
     run_during(world, lambda: gevent.sleep(0.1))
@@ -115,7 +115,7 @@ def test_other_changes_are_rejected_meanwhile_but_the_new_members_join_succeeds(
         lambda: membership.on_remove(RemoveRequest("n2", forwarded=True), 1.0),
         lambda: membership.on_join(replace(joining, member_id="n5", address="x:4"), 1.0),
         lambda: membership.on_admin_request(_forwarded(operation), 1.0),
-        lambda: membership.on_admin_request(_forwarded(admin_requests.Promote("n4")), 1.0),
+        lambda: membership.on_admin_request(_forwarded(requests.Promote("n4")), 1.0),
     ):
         response = run_during(world, call)
         assert response.error_code == "change_in_progress"  # type: ignore[attr-defined]
@@ -125,7 +125,7 @@ def test_other_changes_are_rejected_meanwhile_but_the_new_members_join_succeeds(
         run_during(world, replacing.get)
 
 
-def _forwarded(operation: admin_requests.AdminOperation) -> AdminRequest:
+def _forwarded(operation: requests.AdminOperation) -> AdminRequest:
     return AdminRequest(operation, forwarded=True)
 
 
@@ -142,7 +142,7 @@ def test_invalid_target_list_changes_nothing(targets: tuple[TargetMember, ...], 
     world, leader, membership = with_leader()
     index = leader.raft.last_log_index
     with pytest.raises(MembershipError) as caught:
-        execute(world, membership, admin_requests.Replace(targets))
+        execute(world, membership, requests.Replace(targets))
     assert caught.value.code == code
     assert leader.raft.last_log_index == index
 
@@ -153,19 +153,17 @@ def test_change_that_would_lose_the_quorum_needs_force() -> None:
     world.cut = {"n3"}
     targets = (ALL_TARGETS[0], ALL_TARGETS[2])
     with pytest.raises(MembershipError) as caught:
-        execute(world, membership, admin_requests.Replace(targets))
+        execute(world, membership, requests.Replace(targets))
     assert (caught.value.code, caught.value.status) == ("quorum_would_be_lost", 409)
     with pytest.raises(RequestTimeout):
-        execute(
-            world, membership, admin_requests.Replace(targets, force=True), time.monotonic() + 0.1
-        )
+        execute(world, membership, requests.Replace(targets, force=True), time.monotonic() + 0.1)
     assert leader.raft.configuration.voters == {"n1", "n3"}
 
 
 def test_leader_that_is_not_a_target_transfers_to_a_remaining_voter() -> None:
     """The new leader completes the change."""
     world, _, membership = with_leader("n1")
-    operation = admin_requests.Replace((ALL_TARGETS[1], ALL_TARGETS[2]))
+    operation = requests.Replace((ALL_TARGETS[1], ALL_TARGETS[2]))
     with pytest.raises(Exception, match="not the leader"):
         execute(world, membership, operation)
     leader = world.leader()
@@ -182,7 +180,7 @@ def test_replacement_is_rejected_while_another_change_is_uncommitted() -> None:
         replace(initial, voters=initial.voters - {"n3"}, learners=frozenset({"n3"}))
     )
     with pytest.raises(MembershipError) as caught:
-        membership._execute(admin_requests.Replace(tuple(ALL_TARGETS[:2])), soon())
+        membership._execute(requests.Replace(tuple(ALL_TARGETS[:2])), soon())
     assert (caught.value.code, caught.value.retryable) == ("change_in_progress", True)
 
 
@@ -203,7 +201,7 @@ def test_new_leader_waits_to_learn_whether_the_last_change_is_committed() -> Non
     old.raft.transfer_leadership("n2")
     world.run()
     assert new.configuration_index > new.commit_index
-    operation = _forwarded(admin_requests.Replace(tuple(ALL_TARGETS)))
+    operation = _forwarded(requests.Replace(tuple(ALL_TARGETS)))
     request = gevent.spawn(membership_of(world, "n2").on_admin_request, operation, 5.0)
     gevent.sleep(0.05)
     world.slow_disks = set()
@@ -223,12 +221,12 @@ def test_learner_is_promoted_only_after_a_promote_request() -> None:
     marks = [leader.raft.committed_configuration.members["n4"].promote]
     with pytest.raises(MembershipError, match="promote"):
         membership._adder.wait_for_role(join_request(), soon())
-    execute(world, membership, admin_requests.Promote("n4"))
+    execute(world, membership, requests.Promote("n4"))
     marks.append(leader.raft.committed_configuration.members["n4"].promote)
     assert marks == [False, True]
-    execute(world, membership, admin_requests.Promote("n2"))  # already a voter
+    execute(world, membership, requests.Promote("n2"))  # already a voter
     with pytest.raises(MembershipError) as caught:
-        execute(world, membership, admin_requests.Promote("n9"))
+        execute(world, membership, requests.Promote("n9"))
     assert (caught.value.code, caught.value.status) == ("not_a_member", 404)
 
 
@@ -244,10 +242,10 @@ def test_joining_again_does_not_demote_a_voter() -> None:
 
 def test_leadership_is_transferred_to_the_named_or_any_voter() -> None:
     world, _, membership = with_leader("n1")
-    execute(world, membership, admin_requests.Transfer("n3"))
+    execute(world, membership, requests.Transfer("n3"))
     assert world.leader().raft.id == "n3"
-    execute(world, membership_of(world, "n3"), admin_requests.Transfer("n3"))
-    execute(world, membership_of(world, "n3"), admin_requests.Transfer())
+    execute(world, membership_of(world, "n3"), requests.Transfer("n3"))
+    execute(world, membership_of(world, "n3"), requests.Transfer())
     assert world.leader().raft.id != "n3"
 
 
@@ -265,7 +263,7 @@ def test_transfer_to_an_ineligible_member_is_rejected(
     world, leader, membership = with_leader("n1")
     world.cut = cut
     with pytest.raises(MembershipError) as caught:
-        execute(world, membership, admin_requests.Transfer(target))
+        execute(world, membership, requests.Transfer(target))
     assert (caught.value.code, caught.value.status) == (code, status)
     assert leader.raft.transferring_to is None
 
@@ -276,9 +274,9 @@ def test_failed_transfer_is_reported_and_blocks_others_meanwhile() -> None:
     leader.raft.transfer_leadership("n2")
     world.wire.clear()  # the message is lost
     with pytest.raises(MembershipError) as caught:
-        membership._execute(admin_requests.Transfer("n3"), soon())
+        membership._execute(requests.Transfer("n3"), soon())
     assert (caught.value.code, caught.value.retryable) == ("transfer_in_progress", True)
-    waiting = gevent.spawn(membership._execute, admin_requests.Transfer("n2"), soon())
+    waiting = gevent.spawn(membership._execute, requests.Transfer("n2"), soon())
     gevent.sleep(0.02)
     for _ in range(60):
         leader.tick(1)
@@ -298,9 +296,9 @@ def test_leadership_is_not_transferred_to_a_member_with_a_full_disk() -> None:
     world, leader, membership = with_leader("n1")
     fill_disks(world, "n3")
     with pytest.raises(MembershipError, match="the disk of n3 is full") as caught:
-        execute(world, membership, admin_requests.Transfer("n3"))
+        execute(world, membership, requests.Transfer("n3"))
     assert caught.value.code == "transfer_failed"
-    execute(world, membership, admin_requests.Transfer())
+    execute(world, membership, requests.Transfer())
     assert world.leader().raft.id == "n2"
     assert leader.raft.role is not Role.LEADER
 
@@ -375,7 +373,7 @@ def test_concurrent_removal_of_a_target_fails_the_replacement() -> None:
         patch.setattr(membership.coordinator, "commit_change", remove_first)
         new_targets = (*targets[:2], replace(targets[2], voter=False))
         with pytest.raises(MembershipError) as caught:
-            execute(world, membership, admin_requests.Replace(new_targets, force=True))
+            execute(world, membership, requests.Replace(new_targets, force=True))
     assert caught.value.code == "change_in_progress"
 
 
@@ -447,7 +445,7 @@ def test_operator_add_fails_for_a_wiped_member_but_not_for_one_that_is_down() ->
 def test_forwarded_admin_request_is_not_forwarded_again() -> None:
     world, _, _ = with_leader("n1")
     with pytest.raises(NoLeader, match=r"n2 is not the leader \(leader: n1\)"):
-        membership_of(world, "n2")._submit(admin_requests.Transfer(), soon(), forwarded=True)
+        membership_of(world, "n2")._submit(requests.Transfer(), soon(), forwarded=True)
 
 
 def test_matches_targets_compares_members_addresses_and_roles() -> None:

@@ -6,14 +6,14 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from anchor.node.backups.failures import BackupFailures
-from anchor.node.backups.host import BackupOptions
+from anchor.backup.scheduled.host import BackupOptions
+from anchor.backup.scheduled.location_memory import BackupFailures
 from anchor.node.events import Events
 from anchor.node.monitoring.health import Check, run_checks
 from anchor.node.monitoring.metrics import Family, collect_metrics
 from anchor.node.monitoring.stats import NodeStats
-from anchor.node.monitoring.timing import TimedMachine
-from anchor.storage.log.sizes import LogSizes
+from anchor.node.recorders.timing import TimedMachine
+from anchor.storage.log.rocks_log import LogSizes
 from tests.replica.replicas import DictStore, World
 
 if TYPE_CHECKING:

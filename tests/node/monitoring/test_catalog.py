@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from anchor.node.monitoring.catalog import METRICS, SECTIONS
-from anchor.node.monitoring.histograms import Histogram
+from anchor.node.monitoring.metrics import METRICS, SECTIONS
+from anchor.node.recorders.timing import Histogram
 from tests.diagnostics.doctor.reports import witness_field
 from tests.node.monitoring.fake_node import FakeNode
 

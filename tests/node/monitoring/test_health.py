@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from anchor.node.monitoring.apply_lag import MAX_ROUND_SECONDS, ApplyLag
+from anchor.node.monitoring.stats import MAX_ROUND_SECONDS, ApplyLag
 from anchor.raft import Configuration, Member, Role
 from anchor.settings import VERSION
 from tests.node.monitoring.fake_node import FakeNode

@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from anchor.node.monitoring.histograms import RECENT_SECONDS, Histogram, RecentQuantiles
+from anchor.node.recorders.timing import RECENT_SECONDS, Histogram, RecentQuantiles
 
 
 def test_cumulative_bounds_double_and_are_inclusive() -> None:

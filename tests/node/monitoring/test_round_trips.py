@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from anchor.node.monitoring.round_trips import RoundTrips
+from anchor.node.monitoring.stats import RoundTrips
 from anchor.raft import AppendEntries, AppendEntriesResponse, Entry, EntryKind
 
 

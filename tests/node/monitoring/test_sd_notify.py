@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 import gevent
 
+from anchor.node import sd_notify
 from anchor.node.events import Events
-from anchor.node.monitoring import sd_notify
 from anchor.node.monitoring.health import Check
-from anchor.node.monitoring.sd_notify import notify_until_stopped
+from anchor.node.sd_notify import notify_until_stopped
 
 if TYPE_CHECKING:
     import pytest

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from anchor.node.events import Events
-from anchor.node.monitoring.timing import (
+from anchor.node.recorders.timing import (
     WARNING_INTERVAL_SECONDS,
     CommitTimer,
     LoopLag,

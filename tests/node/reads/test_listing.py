@@ -8,8 +8,8 @@ import gevent
 import pytest
 
 from anchor.fsm import ListedKey, ListQuery
+from anchor.node.reads.downloads import MAX_BACKUPS, Downloads
 from anchor.node.reads.listing import PAGE_BYTES, KeysView, ReadPosition, page_of, read_page
-from anchor.node.snapshots.backups import MAX_BACKUPS, Downloads
 from anchor.replica.errors import Overloaded, Stopping
 from anchor.storage import StorageError
 from anchor.system import yielding

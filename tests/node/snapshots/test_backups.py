@@ -9,10 +9,10 @@ import gevent
 import gevent.event
 import pytest
 
-from anchor.node.snapshots.backups import MAX_BACKUPS, Downloads
+from anchor.backup.files.file_format import BackupReader
+from anchor.node.reads.downloads import MAX_BACKUPS, Downloads
 from anchor.replica.errors import NoLeader, Overloaded
 from anchor.storage import StorageError
-from anchor.storage.backup.reader import BackupReader
 from tests.storage.builders import opened
 from tests.storage.snapshots.support import grow
 

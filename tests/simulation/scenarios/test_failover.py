@@ -14,7 +14,7 @@ from unittest.mock import patch
 
 import pytest
 
-from anchor.node.leader_probe import LeaderProbe
+from anchor.node.failure_detection import LeaderProbe
 from tests.simulation.scenarios.scenario import scripted
 
 TIMEOUT_MS = 1000.0

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.bootstrap.single_node import LISTEN_SECONDS
+from anchor.node.membership.single_node import LISTEN_SECONDS
 from anchor.raft import Configuration, Member, NotReady
 from tests.simulation.faults.admin import ChangeMembers, Join, with_learners
 from tests.simulation.faults.lost_disk import propose_replacement

@@ -11,10 +11,9 @@ from http.client import HTTPMessage
 from typing import TYPE_CHECKING, cast
 from urllib.parse import parse_qs
 
-from anchor.api.http.key_path import parse_key
-from anchor.api.http.query import parse_duration
 from anchor.api.http.responses import Problem, json_response, not_found, ok
 from anchor.api.http.revision_header import revision_header
+from anchor.api.http.target import parse_duration, parse_key
 from anchor.api.kv import listing
 from anchor.api.kv.transaction_parser import TransactionParser
 from anchor.api.kv.transactions import operation_results

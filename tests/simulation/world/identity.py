@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.node.bootstrap.single_node import Step, next_step
+from anchor.node.membership.single_node import Step, next_step
 from anchor.raft import (
     AppendEntriesResponse,
     InstallSnapshotResponse,

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, cast
 
 from anchor.fsm import StateMachine
 from anchor.fsm.mvcc.recent_changes import RecentChanges
-from anchor.node.batching.wan_pipelining import IntervalPolicy, WanPipelining
-from anchor.node.bootstrap.single_node import LISTEN_SECONDS, Step
 from anchor.node.consistency import Consistency
-from anchor.node.leader_probe import LeaderProbe
+from anchor.node.failure_detection import LeaderProbe
 from anchor.node.membership.promotion import promote
+from anchor.node.membership.single_node import LISTEN_SECONDS, Step
 from anchor.node.monitoring.apply_stall import ApplyStall
 from anchor.node.requests.forwarding import Forwarding
+from anchor.node.requests.wan_pipelining import IntervalPolicy, WanPipelining
 from anchor.node.snapshots.compaction import Thresholds, stagger_of
 from anchor.node.startup import LEASE_SHARE
 from anchor.node.watch.fan_out import WatchHub

@@ -1,1 +1,1 @@
-"""Tests of anchor.storage.archive."""
+"""Tests of anchor.backup.archive."""

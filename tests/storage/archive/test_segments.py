@@ -7,13 +7,20 @@ from hashlib import sha256
 
 import pytest
 
+from anchor.backup.archive import segments
+from anchor.backup.archive.segments import (
+    Segment,
+    SegmentError,
+    SegmentName,
+    decode_segment,
+    encode_segment,
+    parse_segment_name,
+    segments_after,
+)
+from anchor.backup.archive.writer import COMPRESSED_BYTES_PER_SECOND, ArchiveWriter
+from anchor.backup.locations import open_location
 from anchor.fsm.encoding.batches import wall_suffix
 from anchor.raft import Entry, EntryKind
-from anchor.storage.archive import segments
-from anchor.storage.archive.segment_names import SegmentName, parse_segment_name, segments_after
-from anchor.storage.archive.segments import Segment, SegmentError, decode_segment, encode_segment
-from anchor.storage.archive.writer import COMPRESSED_BYTES_PER_SECOND, ArchiveWriter
-from anchor.storage.locations import open_location
 
 CLUSTER = "14c106c31a7f7c87030707f4439562a5"
 NAME = SegmentName(CLUSTER[:8], 1_234_567, 1_234_566, 900, 1500, 1000, 2000)

@@ -1,1 +1,1 @@
-"""Tests of ``anchor.storage.backup``."""
+"""Tests of ``anchor.backup.files``."""

@@ -5,12 +5,11 @@ from __future__ import annotations
 import io
 from typing import TYPE_CHECKING
 
+from anchor.backup.files.file_format import BackupHeader, BackupReader, encode_backup
+from anchor.backup.files.restore import InitialMember
+from anchor.backup.files.writer import Backup
 from anchor.fsm import StateMachine
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member
-from anchor.storage.backup.file_format import BackupHeader, encode_backup
-from anchor.storage.backup.reader import BackupReader
-from anchor.storage.backup.restore import InitialMember
-from anchor.storage.backup.writer import Backup
 from tests.fsm.entries import command, put
 from tests.storage.builders import configuration, opened
 

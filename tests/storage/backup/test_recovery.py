@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from anchor.backup.files import restore
+from anchor.backup.files.recovery import examine, recover, validate_members
 from anchor.fsm import SetAccess, StateMachine
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
 from anchor.settings import NEWEST_PROTOCOL
@@ -21,8 +23,6 @@ from anchor.storage import (
     RocksLog,
     StorageError,
 )
-from anchor.storage.backup import restore
-from anchor.storage.backup.recovery import examine, recover, validate_members
 from tests.fsm.entries import command, entry_of, put
 from tests.storage.backup.samples import ADDRESSES, follower, three_members
 from tests.storage.builders import copy_at_rest, opened

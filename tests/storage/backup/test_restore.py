@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from anchor.backup.files import restore as restoring
+from anchor.backup.files.file_format import BackupError, encode_backup
+from anchor.backup.files.restore import restore
 from anchor.fsm import SetAccess, StateMachine
 from anchor.fsm.encoding.records import CONFIGURATION_KEY, encode_configuration
 from anchor.raft import Configuration, EntryKind, HardState, Member
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import DataDirectory, ForeignDirectoryError, StorageError
-from anchor.storage.backup import restore as restoring
-from anchor.storage.backup.file_format import BackupError, encode_backup
-from anchor.storage.backup.restore import restore
 from anchor.storage.hard_links import TableLinker
 from tests.fsm.entries import entry_of
 from tests.storage.backup.samples import INITIAL, backup_of, drained, reader
@@ -24,7 +24,7 @@ from tests.storage.snapshots.support import grow
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from anchor.storage.backup.reader import BackupReader
+    from anchor.backup.files.file_format import BackupReader
 
 
 @pytest.fixture

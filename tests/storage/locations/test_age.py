@@ -9,8 +9,8 @@ import threading
 
 import pytest
 
-from anchor.cli.config import backup_types
-from anchor.storage.locations import age
+from anchor.backup.locations import age
+from anchor.cli.options import value_types
 from tests.storage.locations.keys import age_program, new_identity
 
 CONTENT = random.Random(1).randbytes(200_000)
@@ -83,8 +83,6 @@ def test_invalid_identity_file_is_not_quoted(tmp_path, text):
 def test_keys_and_files_of_the_standard_tool_are_accepted(tmp_path):
     keygen, identity = age_program("age-keygen"), tmp_path / "key"
     subprocess.run([keygen, "-o", identity], check=True)
-    (public,) = backup_types.recipients(
-        subprocess.check_output([keygen, "-y", identity], text=True)
-    )
+    (public,) = value_types.recipients(subprocess.check_output([keygen, "-y", identity], text=True))
     encrypted = subprocess.check_output([age_program(), "-r", public], input=CONTENT)
     assert b"".join(age.decrypt([encrypted], age.load_identities(identity))) == CONTENT

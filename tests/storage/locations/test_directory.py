@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from anchor.storage.locations import LocationError, Problem, open_location
+from anchor.backup.locations import LocationError, Problem, open_location
 
 
 def failing(number):
@@ -30,7 +30,7 @@ def test_missing_directory_is_not_created(tmp_path):
     [(errno.ENOSPC, Problem.FULL), (errno.EROFS, Problem.DENIED), (errno.EIO, Problem.DOWN)],
 )
 def test_failed_sync_is_classified_and_leaves_no_file(tmp_path, monkeypatch, number, problem):
-    monkeypatch.setattr("anchor.storage.locations.directory.sync", failing(number))
+    monkeypatch.setattr("anchor.backup.locations.directory.sync", failing(number))
     with pytest.raises(LocationError) as caught:
         open_location(tmp_path).create("a", [b"x"])
     assert caught.value.problem is problem

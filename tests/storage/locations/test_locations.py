@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from anchor.storage.locations import LocationError, Problem, open_location
-from anchor.storage.locations.s3 import PART_BYTES
+from anchor.backup.locations import LocationError, Problem, open_location
+from anchor.backup.locations.s3 import PART_BYTES
 
 
 @pytest.fixture(params=["directory", pytest.param("s3", marks=pytest.mark.system)])

@@ -9,8 +9,8 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
+from anchor.backup.locations import LocationError, Problem, open_location
 from anchor.security.s3_config import S3Config
-from anchor.storage.locations import LocationError, Problem, open_location
 from tests.seaweedfs import READER, WRITER, use_environment
 
 
@@ -89,7 +89,7 @@ def test_web_server_is_recognized(responses):
 
 @pytest.mark.parametrize("operation", ["create", "read", "list", "delete"])
 def test_server_that_is_down_or_silent(monkeypatch, operation):
-    monkeypatch.setattr("anchor.storage.locations.s3.RETRIES", 0)
+    monkeypatch.setattr("anchor.backup.locations.s3.RETRIES", 0)
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
         port = server.getsockname()[1]
@@ -97,7 +97,7 @@ def test_server_that_is_down_or_silent(monkeypatch, operation):
         reason = f"the server refuses connections (http://127.0.0.1:{port})"
         assert failure("s3://bucket/a", operation) == (Problem.DOWN, reason)
         server.listen()
-        monkeypatch.setattr("anchor.storage.locations.s3.IDLE_SECONDS", 0.05)
+        monkeypatch.setattr("anchor.backup.locations.s3.IDLE_SECONDS", 0.05)
         assert "does not respond" in failure("s3://bucket/a", operation)[1]
 
 
@@ -171,7 +171,7 @@ def test_invalid_settings_are_named_without_secrets(variables, message):
 
 @pytest.mark.parametrize("quirk", ["object lock", "conflicts", "rate limit", "404 for deletions"])
 def test_a_server_with_a_quirk_stores_and_deletes(mock_s3, monkeypatch, quirk):
-    monkeypatch.setattr("anchor.storage.locations.s3_bucket.CONFLICT_PAUSES_SECONDS", (0.001,) * 4)
+    monkeypatch.setattr("anchor.backup.locations.s3_bucket.CONFLICT_PAUSES_SECONDS", (0.001,) * 4)
     mock_s3.quirks = {quirk}
     location = open_location("s3://bucket/a")
     assert [location.create(name, [b"x"]) for name in "aab"] == [True, False, True]

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from anchor.raft import EntryKind, HardState
-from anchor.storage.log.checks import check_append, check_drop, check_install, check_read
+from anchor.storage.log.rocks_log import check_append, check_drop, check_install, check_read
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

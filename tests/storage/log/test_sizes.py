@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.storage.log.sizes import LogSizes
+from anchor.storage.log.rocks_log import LogSizes
 
 MARK_BYTES = 64 << 10
 

@@ -2,17 +2,17 @@
 
 from datetime import UTC, datetime
 
+from anchor.backup.archive.segments import GapRecord
+from anchor.backup.archive.writer import ArchiveWriter
+from anchor.backup.files.file_format import encode_backup
+from anchor.backup.files.restore import InitialMember
+from anchor.backup.files.writer import backup_header
+from anchor.backup.locations import age, open_location
+from anchor.backup.locations.backups import Position, backup_name
+from anchor.backup.replay import Archive, Target, state_at
 from anchor.fsm import SetAccess, Write
 from anchor.fsm.mvcc.clock_runs import to_ms
-from anchor.storage.archive.segments import GapRecord
-from anchor.storage.archive.writer import ArchiveWriter
-from anchor.storage.backup.file_format import encode_backup
-from anchor.storage.backup.restore import InitialMember
-from anchor.storage.backup.writer import backup_header
-from anchor.storage.locations import age, open_location
-from anchor.storage.locations.backups import Position, backup_name
 from anchor.storage.log.stable import Identity
-from anchor.storage.replay import Archive, Target, state_at
 from tests.fsm.random_log import START_SECONDS, Original, backup_records
 
 MEMBER = InitialMember("new", "127.0.0.1:1", "127.0.0.1:2", "c" * 32)

@@ -6,11 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from anchor.storage.archive.segment_names import parse_segment_name
-from anchor.storage.archive.segments import decode_segment, encode_segment
-from anchor.storage.locations import age
-from anchor.storage.replay import LATEST, Archive, ArchiveError, Target, restore_archive, state_at
-from anchor.storage.replay.verify import verify
+from anchor.backup.archive.segments import decode_segment, encode_segment, parse_segment_name
+from anchor.backup.locations import age
+from anchor.backup.replay import LATEST, Archive, ArchiveError, Target, restore_archive, state_at
+from anchor.backup.replay.verify import verify
 from tests.storage.locations.keys import new_identity
 from tests.storage.replay.archives import MEMBER, Archived, alter, at, value_at
 

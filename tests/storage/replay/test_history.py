@@ -2,9 +2,9 @@
 
 import pytest
 
+from anchor.backup.replay import LATEST, Archive, ArchiveError, Target
+from anchor.backup.replay.history import read_log
 from anchor.fsm import BumpRevision, Compact, Write
-from anchor.storage.replay import LATEST, Archive, ArchiveError, Target
-from anchor.storage.replay.history import read_log
 from tests.storage.replay.archives import at
 
 

@@ -4,10 +4,10 @@ import random
 
 import pytest
 
+from anchor.backup.replay import Archive, ArchiveError, Target, state_at
 from anchor.fsm import BumpRevision, Write
 from anchor.fsm.encoding.records import APPLIED_KEY
 from anchor.fsm.mvcc.timeline import Timeline
-from anchor.storage.replay import Archive, ArchiveError, Target, state_at
 from tests.fsm.random_log import KEYS, START_SECONDS, backup_records
 from tests.scale import scaled
 from tests.storage.replay.archives import Archived, alter, at, value_at

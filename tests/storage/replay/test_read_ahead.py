@@ -4,9 +4,9 @@ import threading
 
 import pytest
 
-from anchor.storage.locations import LocationError, Problem
-from anchor.storage.replay import Archive, state_at
-from anchor.storage.replay.read_ahead import MAX_OBJECT_BYTES, ReadAhead
+from anchor.backup.locations import LocationError, Problem
+from anchor.backup.replay import Archive, state_at
+from anchor.backup.replay.archive import MAX_OBJECT_BYTES, ReadAhead
 from tests.storage.replay.archives import at
 
 

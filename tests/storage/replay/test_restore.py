@@ -4,10 +4,10 @@ from contextlib import closing
 
 import pytest
 
+from anchor.backup.replay import LATEST, Archive, Target, restore_archive
 from anchor.fsm import BumpRevision, SetAccess, StateMachine, Write, decode_batch
 from anchor.storage.directory import DataDirectory
 from anchor.storage.errors import ForeignDirectoryError
-from anchor.storage.replay import LATEST, Archive, Target, restore_archive
 from tests.fsm.random_log import START_SECONDS, backup_records
 from tests.storage.replay.archives import MEMBER, Archived, alter
 

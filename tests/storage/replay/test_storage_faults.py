@@ -2,16 +2,16 @@
 
 import pytest
 
-from anchor.storage.locations import LocationError, Problem, open_location
-from anchor.storage.replay import Archive, retries, state_at
-from anchor.storage.replay.verify import verify
+from anchor.backup.locations import LocationError, Problem, open_location
+from anchor.backup.replay import Archive, retries, state_at
+from anchor.backup.replay.verify import verify
 
 
 @pytest.fixture
 def pauses(monkeypatch):
     seconds = []
     monkeypatch.setattr(retries, "time", type("Time", (), {"sleep": seconds.append}))
-    monkeypatch.setattr("anchor.storage.locations.s3.RETRIES", 0)
+    monkeypatch.setattr("anchor.backup.locations.s3.RETRIES", 0)
     return seconds
 
 

@@ -98,7 +98,7 @@ def test_full_disk_is_distinguished_from_an_io_error(
     def fail(*_: object) -> int:
         raise OSError(code, os.strerror(code))
 
-    monkeypatch.setattr("anchor.storage.snapshots.staging.os.write", fail)
+    monkeypatch.setattr("anchor.storage.snapshots.store.os.write", fail)
     with pytest.raises(StorageError) as caught:
         fill(source, staging)
     assert isinstance(caught.value, DiskFullError) == (code != errno.EIO)

@@ -14,7 +14,7 @@ import pytest
 from anchor.fsm import StateMachine, Write
 from anchor.storage import CorruptionError, RocksState, StorageError
 from anchor.storage.rocksdb_files import manifest
-from anchor.storage.state import cache, checkpoint
+from anchor.storage.state import database
 from anchor.system import cgroup_limits
 from tests.fsm.entries import command, entry_of, put
 from tests.scale import scaled
@@ -139,13 +139,13 @@ def test_checkpoint_retries_if_a_table_was_replaced_and_names_a_lost_one(
         state.flush()
 
     def read_and_compact(path: Path) -> object:
-        monkeypatch.setattr(checkpoint, "read_manifest", manifest.read_manifest)
+        monkeypatch.setattr(database, "read_manifest", manifest.read_manifest)
         parsed = manifest.read_manifest(path)
         state.compact()
         eventually("the old tables are gone", lambda: len(list(state.path.glob("*.sst"))) == 1)
         return parsed
 
-    monkeypatch.setattr(checkpoint, "read_manifest", read_and_compact)
+    monkeypatch.setattr(database, "read_manifest", read_and_compact)
     state.checkpoint(tmp_path / "checkpoint", table_linker())
     copy = RocksState(tmp_path / "checkpoint", read_only=True)
     assert list(copy.iterate(b"")) == [(b"a", b"2"), (b"b", b"2")]
@@ -190,8 +190,8 @@ def test_missing_state_is_not_created_by_opening(tmp_path: Path) -> None:
 def test_cache_capacity_follows_the_record_count_and_not_their_size(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cache, "_MIN_BYTES", 1000)
-    monkeypatch.setattr(cache, "_MEMORY_SHARE", 2**60)
+    monkeypatch.setattr(database, "_MIN_BYTES", 1000)
+    monkeypatch.setattr(database, "_MEMORY_SHARE", 2**60)
     state = RocksState(tmp_path / "state", create=True)
     assert _cache_capacity(state) == 1000
     state.write({b"%d" % number: bytes(10_000) for number in range(100)})
@@ -224,7 +224,7 @@ def test_cache_is_limited_to_a_sixteenth_of_the_containers_memory(
     ("memory_gib", "cached_mib"), [(0.5, 32), (24, 64), (96, 256), (512, 1024)]
 )
 def test_cache_grows_with_the_machines_memory(tmp_path, monkeypatch, memory_gib, cached_mib):
-    monkeypatch.setattr(cache, "memory_bytes", lambda: int(memory_gib * 2**30))
+    monkeypatch.setattr(database, "memory_bytes", lambda: int(memory_gib * 2**30))
     state = RocksState(tmp_path / "state", create=True)
     assert _cache_capacity(state) == cached_mib << 20
     state.close()

@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from anchor.transport.outgoing.link_log import LinkLog
+from anchor.transport.outgoing.link import LinkLog
 
 JOINING = "stream rejected: not in a cluster yet"
 

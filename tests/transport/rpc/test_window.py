@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from anchor.transport.rpc.window import INITIAL_WINDOW_BYTES, ReceiveWindow
+from anchor.transport.rpc.call import INITIAL_WINDOW_BYTES, ReceiveWindow
 
 MAX_BYTES = 5 << 20
 
@@ -19,7 +19,7 @@ def test_window_matches_the_link_rate_within_its_bounds(
     monkeypatch: pytest.MonkeyPatch, bytes_per_second: int, window_bytes: int
 ) -> None:
     now = 100.0
-    monkeypatch.setattr("anchor.transport.rpc.window.time.monotonic", lambda: now)
+    monkeypatch.setattr("anchor.transport.rpc.call.time.monotonic", lambda: now)
     window, open_bytes = ReceiveWindow(MAX_BYTES), INITIAL_WINDOW_BYTES
     for _ in range(1000):
         update_bytes = window.update_bytes
@@ -30,7 +30,7 @@ def test_window_matches_the_link_rate_within_its_bounds(
 
 
 def test_a_large_window_is_updated_early_once_its_link_is_slow(monkeypatch):
-    monkeypatch.setattr("anchor.transport.rpc.window.time", clock := Mock(monotonic=lambda: 1.0))
+    monkeypatch.setattr("anchor.transport.rpc.call.time", clock := Mock(monotonic=lambda: 1.0))
     window = ReceiveWindow(4 << 20)
     for _ in range(10):
         window.credit(window.update_bytes)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from anchor.tui.model.locks import LockEntry
+from anchor.tui.model.client import LockEntry
 from tests.tui.fake_client import FakeClient
 from tests.tui.fake_dashboard import FakeDashboard
 

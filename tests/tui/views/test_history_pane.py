@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from anchor.tui.model.key_history import KEPT_BYTES, PAGE_VERSIONS
-from anchor.tui.widgets.text import UNKNOWN
+from anchor.tui.widgets.canvas import UNKNOWN
 from tests.tui.fake_client import FakeClient
 from tests.tui.fake_dashboard import FakeDashboard
 

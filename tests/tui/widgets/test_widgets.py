@@ -5,12 +5,10 @@ from __future__ import annotations
 import pytest
 
 from anchor.system.units import format_short_size
-from anchor.tui.widgets.canvas import Canvas
+from anchor.tui.views.value_pane import detect_format, format_value
+from anchor.tui.widgets.canvas import UNKNOWN, Canvas, clip, escape, or_unknown, width_of
 from anchor.tui.widgets.charts import bar, chart, sparkline
-from anchor.tui.widgets.editor import Editor
-from anchor.tui.widgets.line_input import LineInput
-from anchor.tui.widgets.text import UNKNOWN, clip, escape, or_unknown, width_of
-from anchor.tui.widgets.value_format import detect_format, format_value
+from anchor.tui.widgets.line_input import Editor, LineInput
 
 
 def test_control_characters_are_escaped() -> None:

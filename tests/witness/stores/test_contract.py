@@ -6,9 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from anchor.backup.locations import open_location
 from anchor.node.witness.stores import probe
 from anchor.node.witness.stores.interface import MAX_RECORD_BYTES
-from anchor.storage.locations import open_location
 from tests.scale import scaled
 from tests.witness.stores.support import backend
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from anchor.node.witness.stores import WitnessError, mounts
+from anchor.node.witness.stores import WitnessError, directory
 from anchor.node.witness.stores.directory import RECORD_DIRECTORY, DirectoryBackend
 from anchor.system import fsync
 
@@ -66,7 +66,7 @@ def append(record, text):
 @pytest.fixture(autouse=True)
 def fstab(tmp_path_factory, monkeypatch):
     path = tmp_path_factory.mktemp("etc") / "fstab"
-    monkeypatch.setattr(mounts, "FSTAB", path)
+    monkeypatch.setattr(directory, "FSTAB", path)
     return path
 
 

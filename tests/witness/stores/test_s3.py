@@ -6,8 +6,8 @@ import threading
 
 import pytest
 
+from anchor.backup.locations import s3_bucket
 from anchor.node.witness.stores import WitnessError
-from anchor.storage.locations import s3_bucket
 from tests.seaweedfs import READER, WRITER, use_environment
 from tests.witness.stores.support import backend
 

@@ -15,7 +15,7 @@ write that raises may still take effect.
 ``store.py``      the node's side: sends each call to a child process
 ``worker.py``     that process
 ``interface.py``  the operations and errors of all backends
-``directory.py``  the backend for a directory; ``mounts.py`` recognizes a missing mount
+``directory.py``  the backend for a directory
 ``s3.py``         the backend for S3
 ``cluster.py``    the backend for another anchor cluster
 ``probing.py``    tests a backend's conditional writes

@@ -24,18 +24,19 @@ import hashlib
 import os
 import re
 import shutil
+import stat
 import time
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.node.witness.stores import mounts
+from anchor.backup.locations.directory import sync_location
 from anchor.node.witness.stores.interface import MAX_RECORD_BYTES, Stored, WitnessError
-from anchor.storage.locations.directory import sync_location
 from anchor.system import fsync, shared_directory
+from anchor.system.fsync import sync_directory
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from pathlib import Path
 
 RECORD_DIRECTORY = "anchor-record"
 RECORD_FILE = "record.json"
@@ -75,7 +76,7 @@ class DirectoryBackend:
 
     def prepare(self) -> None:
         with _translated("create"):
-            mounts.make_directory(self._location)
+            make_directory(self._location)
             self._remove_abandoned()
 
     def identify(self) -> str:
@@ -128,7 +129,7 @@ class DirectoryBackend:
 
     def delete(self) -> None:
         with _translated("write to"):
-            mounts.check_mounted(self._location)
+            check_mounted(self._location)
             if self._root.name in (_list(self._location) or ()):
                 with suppress(FileNotFoundError):
                     _discard(self._root)
@@ -153,7 +154,7 @@ class DirectoryBackend:
                     return stored
                 previous, repeats = names, repeats + 1 if names == previous else 1
                 if repeats == _CONFIRMATIONS:
-                    mounts.check_mounted(self._location)
+                    check_mounted(self._location)
                     return stored
             time.sleep(_PAUSE_SECONDS)
         raise WitnessError("the directory lists files that cannot be opened; check the mount")
@@ -260,3 +261,50 @@ def _translated(verb: str) -> Iterator[None]:
     except OSError as error:
         reason = (error.strerror or str(error)).lower() + _HINTS.get(error.errno or 0, "")
         raise WitnessError(f"cannot {verb} the directory: {reason}") from None
+
+
+# --------------------------------------------------------------------- mounts
+# Recognizes a mount point whose file system is not mounted.
+#
+# It looks like an empty directory. A record in it would be on one host's own disk.
+
+FSTAB = Path("/etc/fstab")
+MOUNTS = Path("/proc/self/mounts")
+
+
+def check_mounted(location: Path) -> None:
+    """Raise WitnessError if fstab(5) has a file system for this path that is not mounted."""
+    try:
+        absent = _mount_points(FSTAB) - _mount_points(MOUNTS)
+    except OSError:
+        return
+    resolved = Path(os.path.realpath(location))
+    for path in (resolved, *resolved.parents[:-1]):
+        if path in absent:
+            raise WitnessError(f"{path} is in {FSTAB} but is not mounted; mount it")
+
+
+def make_directory(location: Path) -> None:
+    """Create the last component of the path, unless its parent may be an unused mount point."""
+    check_mounted(location)
+    if location.exists():
+        return
+    parent = location.parent
+    if not parent.exists() or not (parent.resolve().is_mount() or any(parent.iterdir())):
+        state = "is empty" if parent.exists() else "does not exist"
+        raise WitnessError(f"{parent} {state}; mount the shared storage, or create {location}")
+    with suppress(FileExistsError):
+        shared_directory.make_directory(
+            location, 0o770 if parent.stat().st_mode & stat.S_IWGRP else 0o700
+        )
+    with suppress(OSError):  # not all network file systems support it
+        sync_directory(parent)
+
+
+def _mount_points(table: Path) -> set[Path]:
+    lines = (line.split() for line in table.read_text(errors="replace").splitlines())
+    return {
+        Path(re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), fields[1]))
+        for fields in lines
+        if len(fields) > 1 and not fields[0].startswith("#")
+    }

@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING
 
 from obstore.exceptions import BaseError
 
+from anchor.backup.locations import Problem, s3_bucket
+from anchor.backup.locations.s3_bucket import Bucket, is_missing_key
 from anchor.node.witness.stores.interface import (
     MAX_RECORD_BYTES,
     Stored,
@@ -17,8 +19,6 @@ from anchor.node.witness.stores.interface import (
 )
 from anchor.security.s3_config import S3Config
 from anchor.settings import S3_SCHEME
-from anchor.storage.locations import Problem, s3_errors
-from anchor.storage.locations.s3_bucket import Bucket, is_missing_key
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -91,12 +91,12 @@ class S3Backend:
         try:
             yield
         except (BaseError, OSError, ValueError) as error:
-            status = s3_errors.http_status(error)
+            status = s3_bucket.http_status(error)
             if status == _NOT_IMPLEMENTED:
                 raise UnsafeStorageError(
                     "the storage does not implement conditional writes; use other storage"
                 ) from None
-            problem, reason = s3_errors.classify(error)
+            problem, reason = s3_bucket.classify(error)
             if status == 404 and "NoSuchBucket" not in str(error):
                 reason = _NOT_S3
             if problem is Problem.DOWN and self._config.endpoint:

@@ -5,14 +5,14 @@ from collections import Counter
 from dataclasses import replace
 from typing import NamedTuple
 
+from anchor.backup.archive.timelines import timeline_id
+from anchor.backup.locations import open_location
+from anchor.backup.locations.backups import list_full_backups
+from anchor.backup.replay import LATEST, Archive, Target, state_at
+from anchor.backup.replay.choice import AmbiguousError
+from anchor.backup.replay.verify import verify
 from anchor.fsm import Write
 from anchor.raft import SnapshotMetadata
-from anchor.storage.archive.timelines import timeline_id
-from anchor.storage.locations import open_location
-from anchor.storage.locations.backups import list_full_backups
-from anchor.storage.replay import LATEST, Archive, Target, state_at
-from anchor.storage.replay.choice import AmbiguousError
-from anchor.storage.replay.verify import verify
 from tests.fsm.random_log import backup_records
 from tests.node.archive.model.world import Process, World, keys_in
 

@@ -8,6 +8,20 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 from unittest.mock import patch
 
+from anchor.backup.continuous.archiver import Archiver
+from anchor.backup.continuous.timeline import Peers
+from anchor.backup.files.file_format import encode_backup
+from anchor.backup.files.force_new_cluster import new_cluster_entries
+from anchor.backup.files.writer import backup_header
+from anchor.backup.locations import LocationError, Problem
+from anchor.backup.locations.backups import Position, backup_name
+from anchor.backup.locations.directory import DirectoryLocation
+from anchor.backup.replay.scratch import ScratchState
+from anchor.backup.scheduled.directory import list_backups
+from anchor.backup.scheduled.host import BackupOptions
+from anchor.backup.scheduled.launcher import BackupError
+from anchor.backup.scheduled.location_memory import BackupFailures, LocationMemory
+from anchor.backup.scheduled.retention import delete_unneeded_segments
 from anchor.fsm import (
     KEY_PREFIX,
     LIMITS_GRACE_SUFFIX,
@@ -19,24 +33,9 @@ from anchor.fsm import (
 )
 from anchor.fsm.encoding.batches import wall_suffix
 from anchor.fsm.replay import ReplayMachine
-from anchor.node.archive.archiver import Archiver
-from anchor.node.archive.timeline import Peers
-from anchor.node.backups.directory import list_backups
-from anchor.node.backups.failures import BackupFailures
-from anchor.node.backups.host import BackupOptions
-from anchor.node.backups.launcher import BackupError
-from anchor.node.backups.location_memory import LocationMemory
-from anchor.node.backups.retention import delete_unneeded_segments
 from anchor.node.snapshots.compaction import Thresholds
 from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
-from anchor.storage.backup.file_format import encode_backup
-from anchor.storage.backup.force_new_cluster import new_cluster_entries
-from anchor.storage.backup.writer import backup_header
-from anchor.storage.locations import LocationError, Problem
-from anchor.storage.locations.backups import Position, backup_name
-from anchor.storage.locations.directory import DirectoryLocation
 from anchor.storage.log.stable import Identity
-from anchor.storage.replay.scratch import ScratchState
 from tests.fsm.random_log import START_SECONDS, backup_records
 from tests.fsm.stores import DictStore
 from tests.node.archive.harness import DirectUploader
@@ -335,7 +334,7 @@ class World:
     def patched(self):
         """Replace the wall clock, the temporary database of a replay, and fsync."""
         replacements = {f"anchor.{name}.time": self for name in _WALL_CLOCK_USERS} | {
-            "anchor.storage.replay.rebuild.scratch_store": lambda _: nullcontext(DictStore()),
+            "anchor.backup.replay.rebuild.scratch_store": lambda _: nullcontext(DictStore()),
             "os.fsync": lambda _: None,
         }
         with ExitStack() as stack:

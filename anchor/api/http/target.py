@@ -1,0 +1,107 @@
+"""Decodes the target of a request: the key in its path, and its query."""
+
+from __future__ import annotations
+
+import re
+from urllib.parse import unquote_to_bytes
+
+from anchor.api.http.responses import Problem, bad_request
+
+# --------------------------------------------------------------------- key path
+# Extracts the key from a request target, byte for byte.
+#
+# The raw target from the request line is used, because a router that decodes or normalizes it
+# cannot distinguish ``/`` from ``%2F``. See RFC 9112 §3.2 for the target forms and RFC 3986 §2.1
+# for percent-encoding.
+
+KEY_PREFIX = b"/kv/"
+KEY_ROUTE = "/kv/{key}"
+
+# The characters of RFC 3986 §3.2.2 and of a port. The grammar is not checked.
+HOST = re.compile(rb"[A-Za-z0-9\-._~%!$&'()*+,;=:\[\]]*")
+_ABSOLUTE_FORM = re.compile(rb"[A-Za-z][A-Za-z0-9+.\-]*://[^/?#]*")
+# Integers, because searching for one is ten times as fast as searching for a bytes object.
+_QUERY, _FRAGMENT, _ESCAPE = b"?#%"
+BAD_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2})")
+
+
+def origin_form(target: bytes) -> bytes:
+    """Strip scheme and authority off a target in absolute form."""
+    if target[:1] != b"/" and (absolute := _ABSOLUTE_FORM.match(target)):
+        return target[absolute.end() :] or b"/"
+    return target
+
+
+def parse_key(target: bytes, max_key_bytes: int) -> bytes:
+    """Return the key in an origin-form target under ``/kv/``; raises Problem."""
+    encoded = target[len(KEY_PREFIX) :]
+    if _QUERY in encoded or _FRAGMENT in encoded:
+        raise bad_request("the key contains a reserved character: write ? as %3F and # as %23")
+    if _ESCAPE not in encoded:
+        key = encoded
+    elif BAD_ESCAPE.search(encoded):
+        raise bad_request("a % in the key is not followed by two hexadecimal digits")
+    else:
+        key = unquote_to_bytes(encoded)
+    if not 0 < len(key) <= max_key_bytes:
+        raise key_length_error(key, max_key_bytes)
+    return key
+
+
+def key_length_error(key: bytes, max_key_bytes: int) -> Problem:
+    """Return the error for a key that is empty or too long."""
+    if not key:
+        return bad_request("the key is empty")
+    detail = f"the key has {len(key)} bytes; at most {max_key_bytes} are allowed"
+    return Problem(400, "key_too_large", detail)
+
+
+# --------------------------------------------------------------------- query
+# Parses query strings, and the revisions and durations in them.
+
+_REVISION = re.compile(rb"[0-9]{1,19}")
+_MAX_REVISION = 2**63 - 1
+_SECONDS = re.compile(rb"([0-9]{1,9}(?:\.[0-9]{0,9})?)(ms|s|m|h)?")
+_UNITS = {b"ms": 0.001, b"s": 1.0, None: 1.0, b"m": 60.0, b"h": 3600.0}
+
+
+def parse_revision(text: bytes, name: str) -> int:
+    """Parse a revision; raises Problem."""
+    if not _REVISION.fullmatch(text) or not int(text):
+        raise bad_request(f"{name} is not a positive integer")
+    if int(text) > _MAX_REVISION:
+        raise bad_request(f"{name} is {int(text)}, but no revision is above {_MAX_REVISION}")
+    return int(text)
+
+
+def parse_duration(text: bytes, name: str) -> float:
+    """Parse a duration into seconds, the default unit; raises Problem."""
+    match = _SECONDS.fullmatch(text)
+    if match is None:
+        raise bad_request(f"{name} is not a duration, such as 30s or 5m")
+    return float(match[1]) * _UNITS[match[2]]
+
+
+def parse_choice(parameters: dict[str, bytes], name: str, default: bytes, other: bytes) -> bool:
+    """Return whether a parameter has the other of its two values; raises Problem."""
+    value = parameters.get(name, default)
+    if value not in {default, other}:
+        raise bad_request(f"{name} is not {other.decode()} or {default.decode()}")
+    return value == other
+
+
+def parse_query(query: bytes, known: tuple[str, ...]) -> dict[str, bytes]:
+    """Parse a form-encoded query, in which a plus is a space; raises Problem."""
+    parameters: dict[str, bytes] = {}
+    for field in filter(None, query.split(b"&")):
+        encoded_name, _, value = field.partition(b"=")
+        name = encoded_name.decode("latin-1")
+        if name not in known:
+            detail = f"there is no parameter {name[:40]!r}; there are {', '.join(known)}"
+            raise bad_request(f"{detail}; a ? in a key is written %3F")
+        if name in parameters:
+            raise bad_request(f"the parameter {name} appears twice")
+        if BAD_ESCAPE.search(value):
+            raise bad_request(f"a % in {name} is not followed by two hexadecimal digits")
+        parameters[name] = unquote_to_bytes(value.replace(b"+", b" "))
+    return parameters

@@ -1,0 +1,320 @@
+"""This node's knowledge of its timeline: which one it is, how far it reaches, and who uploads.
+
+A survey takes three listings, which S3 charges for, so the steady state avoids it. The marker names
+the node that uploads, which rewrites it every 10 s and reads it before each upload. While the
+marker is as that node left it, no other node has written. The other nodes ask that node for the
+head, for as long as they see it rewrite the marker in their own location.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from enum import Enum, auto
+from hashlib import sha256
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from anchor.backup.archive.segments import parse_segment_name
+from anchor.backup.archive.survey import Head, Survey
+from anchor.backup.archive.timelines import MARKER_SECONDS, Marker, timeline_id
+from anchor.backup.archive.writer import time_of
+from anchor.fsm.mvcc.clock_runs import MAX_CLAMPED_US, to_ms
+from anchor.system.yielding import Yielder
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from anchor.backup.archive.segments import SegmentName
+    from anchor.backup.continuous.backlog import Backlog
+    from anchor.backup.continuous.uploader import Uploader
+    from anchor.backup.scheduled.location_memory import LocationMemory
+    from anchor.raft import Entry, LogStorage
+    from anchor.storage import DataDirectory
+
+TRUST_SECONDS = 3 * MARKER_SECONDS  # how long a rewritten marker shows that its node uploads
+
+
+class Peers(NamedTuple):
+    """The rest of the cluster. The last two functions block this greenlet for a short time."""
+
+    own_id: str
+    is_caught_up: Callable[[], bool]  # as far as this node knows
+    catch_up: Callable[[], bool]  # applies all that was committed before; False without a quorum
+    report_of: Callable[[str], dict[str, Any]]  # a member's ``Timeline.report``; empty on failure
+
+
+class Timeline:
+    """Calls block this greenlet, and raise WorkerError."""
+
+    def __init__(  # noqa: PLR0913, PLR0917 - only wiring
+        self,
+        directory: DataDirectory,
+        backlog: Backlog,
+        uploader: Uploader,
+        peers: Peers,
+        memory: LocationMemory,
+        clock: Callable[[], float],
+    ) -> None:
+        self._directory = directory
+        self._backlog = backlog
+        self._uploader = uploader
+        self._peers = peers
+        self._memory = memory
+        self._clock = clock
+        self.id = ""  # until one was chosen
+        self.survey = Survey()
+        self.surveyed_at = -math.inf
+        self.is_verified = False  # whether all that the timeline has is from this node's history
+        self.replaced = ""  # the timeline that this one replaces, until this one has been started
+        self.marker: Marker | None = None
+        self.marker_seen_at = -math.inf  # when the marker was last found to be new
+        self.owns_marker = False  # whether this process wrote the marker
+        self.has_uploaded = False  # whether this process uploaded the head
+        self._is_marker_live = False  # whether this node has seen the marker change
+        self._listed_index = 0  # a survey checks the uploads after this entry
+        self._doubtful_index = 0  # entries up to this one could not be compared
+        self._last_number = 0  # of the timelines that were compared
+
+    @property
+    def head(self) -> Head:
+        """The last entry that is known to be archived."""
+        return self.survey.head
+
+    @property
+    def dropped_index(self) -> int:
+        """The earliest head from which this node can continue."""
+        return max(self._backlog.dropped_index, self._doubtful_index + 1)
+
+    @property
+    def is_doubtful(self) -> bool:
+        """Whether this node could not tell if the head is from its history."""
+        return 0 < self.head.log_index <= self._doubtful_index
+
+    def report(self) -> dict[str, object]:
+        """Return what ``follow_uploader`` on another node needs."""
+        is_usable = self.is_verified and not (self.survey.needs_backup or self.is_doubtful)
+        is_usable &= self.survey.restorable == self.head
+        return {"timeline": self.id, "head": self.head} if is_usable else {}
+
+    # ----------------------------------------------------------------- without listings
+
+    def read_marker(self) -> None:
+        """Read the marker. If it is gone, or another process uses this node's ID, trust nothing."""
+        before, marker = self.marker, self._uploader.read_marker(self.id)
+        self._see(marker)
+        if marker != before and (marker is None or marker.node_id == self._peers.own_id):
+            self.is_verified = False
+
+    def follow_uploader(self) -> bool:
+        """Learn the head from the node that uploads; return whether that was possible."""
+        is_recent = self._is_marker_live and self._clock() - self.marker_seen_at < TRUST_SECONDS
+        if self.marker is None or self.owns_marker or not is_recent:
+            return False
+        report = self._peers.report_of(self.marker.node_id)
+        if report.get("timeline") != self.id or (head := Head(*report["head"])) < self.head:
+            return False
+        self.survey, self.surveyed_at = self.survey._replace(head=head), self._clock()
+        self._listed_index, self._doubtful_index = head.log_index, 0
+        return True
+
+    def advance(self, head: Head) -> None:
+        """Record that this node has uploaded up to here."""
+        self.survey, self.has_uploaded = self.survey._replace(head=head), True
+
+    def _see(self, marker: Marker | None) -> None:
+        if marker != self.marker:
+            self._is_marker_live = self.marker is not None
+            self.marker, self.marker_seen_at = marker, self._clock()
+            self.owns_marker = self.has_uploaded = False
+
+    # ----------------------------------------------------------------- surveys
+
+    def refresh(self) -> None:
+        """Survey the timeline. Move to the newest if that has this history, or to a new one."""
+        self.is_verified = False
+        cluster_id, own = self._directory.identity.cluster_id, None
+        if self.id and not self.replaced:
+            if (survey := self._survey(self.id, self._listed_index)) is None:
+                return
+            if (verdict := self._compare(survey)) is not Verdict.OTHER:
+                self._accept(survey, is_verified=verdict is not Verdict.AHEAD)
+                if survey.last_timeline <= self._last_number or not self.is_verified:
+                    return
+                own = self.id
+        number = self._uploader.last_timeline(cluster_id)
+        newest = timeline_id(cluster_id, number)
+        if (survey := self._survey(newest, 0)) is None:
+            return
+        verdict = self._compare(survey)
+        if own and verdict is not Verdict.SAME:  # a copy of this cluster runs beside it
+            self._last_number = number if verdict is Verdict.OTHER else self._last_number
+        elif verdict is Verdict.AHEAD:
+            self.id, self.survey = "", Survey()
+        elif verdict is Verdict.OTHER:
+            self._switch(timeline_id(cluster_id, number + 1), number + 1)
+            self._accept(Survey(), is_verified=True)
+            self.replaced = newest
+        else:
+            self._switch(newest, number)
+            if verdict is Verdict.UNKNOWN and not self._may_continue(survey):
+                self._doubtful_index = survey.head.log_index
+            self._accept(survey, is_verified=True)
+
+    def _may_continue(self, survey: Survey) -> bool:
+        """Return whether a head that cannot be compared may be continued all the same.
+
+        Earlier releases write no marker, and keep no entries before the head.
+        """
+        is_unused = survey.needs_backup and survey.head.log_index == survey.gap_index
+        if survey.marker is None or is_unused:
+            return True
+        return self._peers.report_of(survey.marker.node_id).get("timeline") == self.id
+
+    def _switch(self, timeline: str, last_number: int) -> None:
+        self.id, self.replaced, self._last_number = timeline, "", last_number
+        self.marker, self._doubtful_index = None, 0
+        self.owns_marker = self.has_uploaded = self._is_marker_live = False
+
+    def _survey(self, timeline: str, known_index: int) -> Survey | None:
+        """Return a survey, or None if the location may not be the one that had the archive."""
+        started_at = self._clock()
+        dropped_index = self.dropped_index if timeline == self.id else self._backlog.dropped_index
+        survey = self._uploader.survey(timeline, known_index, dropped_index)
+        self.surveyed_at = self._clock()
+        self._memory.observe(survey.holdings, started_at)
+        return None if self._memory.is_paused else survey
+
+    def _compare(self, survey: Survey) -> Verdict:
+        """Whatever was archived was committed, so a node that has caught up since then has it."""
+        verdict = compare(survey, self._directory.log, self._backlog)
+        if verdict is Verdict.AHEAD and self._peers.catch_up():
+            verdict = compare(survey, self._directory.log, self._backlog)
+            return Verdict.OTHER if verdict is Verdict.AHEAD else verdict
+        return verdict
+
+    def _accept(self, survey: Survey, *, is_verified: bool) -> None:
+        self.has_uploaded &= survey.head == self.head
+        self.survey, self.is_verified = survey, is_verified
+        self._listed_index = survey.head.log_index
+        self._see(survey.marker)
+
+    # ----------------------------------------------------------------- writing the marker
+
+    def write_marker(self, **fields: Any) -> bool:  # noqa: ANN401 - those of ``Marker``
+        """Write the marker for the last applied entry; False if another node was faster."""
+        mark, now_ms = self._backlog.mark(), math.floor(time.time() * 1000)
+        # The histories have differed since this process started, unless it was restarted meanwhile.
+        first = (
+            min(mark.revision, self._backlog.initial_revision + 1)
+            if self.replaced
+            else mark.revision
+        )
+        marker = self.marker or Marker(started_ms=now_ms, start_revision=first)
+        marker = marker._replace(
+            node_id=self._peers.own_id,
+            written_ms=now_ms,
+            parent=marker.parent or self.replaced or self._directory.identity.succeeds,
+            **fields,
+        )
+        if mark.log_index > marker.log_index:
+            own = fingerprint(self._directory.log, mark.log_index)
+            marker = marker._replace(log_index=mark.log_index, fingerprint=own)
+        self.is_verified = False  # in case the write fails, but takes effect
+        if not self._uploader.write_marker(self.id, marker, is_first=self.marker is None):
+            return False
+        self.marker, self.marker_seen_at = marker, self._clock()
+        self.is_verified = self.owns_marker = True
+        return True
+
+    def start_at(self, head: Head) -> None:
+        """Record that this node has written a gap record that ends here."""
+        self.survey, self.replaced = Survey(head, head.log_index), ""
+        self._listed_index, self._doubtful_index = head.log_index, 0
+
+
+# --------------------------------------------------------------------- continuity
+# Decides whether the newest objects of a timeline come from this node's history.
+#
+# Indexes and terms do not identify entries once a disk was rolled back. But the leader writes its
+# wall-clock time into each batch, and two histories never have the same time at the same index. A
+# log that shares one *dated* entry with the timeline shares all earlier ones too. There are two
+# sources of such times, and neither needs the key of an encrypted archive:
+#
+# - A segment's name has the time of its latest entry. The archives of earlier releases have it too.
+# - The marker has the *fingerprint* of an entry: a hash of the entries back to the last dated one.
+#   A node writes it before anything whose name proves too little: a gap record, a full backup, or a
+#   segment that ends with an election's entry or a membership change.
+#
+# The state's digest would not do, because a node that has restarted knows only the newest.
+
+FINGERPRINT_ENTRIES = 16  # at most; the log keeps this many entries before the head
+
+
+class Verdict(Enum):
+    """How a timeline relates to this node's history."""
+
+    SAME = auto()
+    OTHER = auto()
+    AHEAD = auto()  # it has entries that this node has not applied
+    UNKNOWN = auto()  # the log no longer has the entries that would tell
+
+
+def compare(survey: Survey, log: LogStorage, backlog: Backlog) -> Verdict:
+    """Compare a timeline with the applied entries. May yield."""
+    marker, segment = survey.marker, parse_segment_name(survey.last_segment)
+    marker_index = marker.log_index if marker else 0
+    segment_index = segment.last_index if segment else 0
+    if max(marker_index, segment_index, survey.last_start.log_index) > backlog.mark().log_index:
+        return Verdict.AHEAD
+    by_marker = _compare_marker(marker, log) if marker else Verdict.SAME
+    by_segment = _compare_segment(segment, log) if segment else Verdict.SAME
+    is_contradicted = any(map(backlog.contradicts, (survey.head, survey.last_start)))
+    if is_contradicted or Verdict.OTHER in {by_marker, by_segment}:
+        return Verdict.OTHER
+    return by_marker if marker_index >= segment_index else by_segment
+
+
+def fingerprint(log: LogStorage, index: int) -> str:
+    """Return the fingerprint of an entry, or "" if the log lacks some of its entries."""
+    content, first_index = sha256(), max(1, index + 1 - FINGERPRINT_ENTRIES)
+    for entry in _backwards(log, index, first_index):
+        time_us = time_of(entry)
+        content.update(repr((entry.index, entry.term, time_us or entry.payload)).encode())
+        if time_us or entry.index == first_index:
+            return content.hexdigest()[:32]
+    return ""
+
+
+def is_dated(log: LogStorage, index: int) -> bool:
+    """Return whether the log has this entry, and the entry has a wall-clock time."""
+    return any(map(time_of, _backwards(log, index, index)))
+
+
+def _compare_marker(marker: Marker, log: LogStorage) -> Verdict:
+    own = fingerprint(log, marker.log_index)
+    if not own or not marker.fingerprint:
+        return Verdict.UNKNOWN
+    return Verdict.SAME if own == marker.fingerprint else Verdict.OTHER
+
+
+def _compare_segment(name: SegmentName, log: LogStorage) -> Verdict:
+    """Look for the segment's latest time. Later entries may be older by the skew of two leaders."""
+    yielder = Yielder()
+    for entry in _backwards(log, name.last_index, name.first_index):
+        if time_ms := to_ms(time_of(entry)):
+            if time_ms == name.latest_ms:
+                return Verdict.SAME
+            if not 0 < name.latest_ms - time_ms <= to_ms(MAX_CLAMPED_US):
+                return Verdict.OTHER
+        if entry.index == name.first_index:
+            return Verdict.OTHER if name.latest_ms else Verdict.SAME
+        yielder.maybe_yield()
+    return Verdict.UNKNOWN
+
+
+def _backwards(log: LogStorage, last_index: int, first_index: int) -> Iterator[Entry]:
+    """Yield these entries, newest first, for as long as the log has them."""
+    for index in range(last_index, first_index - 1, -1):
+        if not log.first_index() <= index <= log.last_index():
+            return
+        yield log.entries(index, index, 1)[0]

@@ -1,0 +1,254 @@
+"""What the names in a location say: its clusters, and the periods that can be restored."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from itertools import accumulate
+from operator import attrgetter
+from typing import TYPE_CHECKING, NamedTuple
+
+from anchor.backup.archive.segments import parse_segment_name, segment_prefix, segments_after
+from anchor.backup.archive.timelines import Marker, list_timelines, read_marker
+from anchor.backup.locations.backups import list_full_backups, short_id
+from anchor.storage.errors import StorageError
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Iterator, Sequence
+
+    from anchor.backup.archive.segments import SegmentName
+    from anchor.backup.locations import Location
+    from anchor.backup.locations.backups import FullBackup
+
+MAX_LISTED_PERIODS = 6  # in an error message
+
+_EPOCH = datetime.fromtimestamp(0, UTC)
+_MAX_TIME_MS = 253_402_300_799_999  # the end of the year 9999
+
+
+class ArchiveError(StorageError):
+    """The archive cannot supply what was asked for."""
+
+
+class Target(NamedTuple):
+    """A revision or a Unix time. With neither, it is the latest point."""
+
+    revision: int | None = None
+    time_us: int | None = None
+
+    def __str__(self) -> str:
+        if self.time_us is not None:
+            return format_ms(self.time_us // 1000)
+        return "the latest point" if self.revision is None else f"revision {self.revision}"
+
+
+LATEST = Target()
+
+
+class Mark(NamedTuple):
+    """A state in the archive. An ordinary backup's name has neither index nor revision."""
+
+    entry_index: int | None
+    revision: int | None
+    time_ms: int
+
+    def __str__(self) -> str:
+        time = format_ms(self.time_ms)
+        return time if self.revision is None else f"revision {self.revision} ({time})"
+
+
+class Period(NamedTuple):
+    """Every point from ``first`` to ``last`` can be restored."""
+
+    first: Mark
+    last: Mark
+
+    def __str__(self) -> str:
+        return str(self.first) if self.first == self.last else f"{self.first} to {self.last}"
+
+
+def format_ms(time_ms: int) -> str:
+    """Format a Unix time in UTC, as the HTTP API does."""
+    moment = _EPOCH + timedelta(milliseconds=min(time_ms, _MAX_TIME_MS))
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def mark_of(backup: FullBackup) -> Mark:
+    """Return the state that a backup holds."""
+    position = backup.position
+    if position is None:
+        return Mark(None, None, int(backup.started_at * 1000))
+    return Mark(position.index, position.revision, position.time_ms)
+
+
+def index_of(backup: FullBackup) -> int:
+    """Return the last entry in a backup, or 0 if its name does not say."""
+    return 0 if backup.position is None else backup.position.index
+
+
+@dataclass(eq=False)
+class Catalog:
+    """One timeline's objects. Segments continue the ``bases``, which are in the order of the log.
+
+    ``singles`` are the backups that were taken without continuous backup, in the order of time.
+    """
+
+    cluster: str  # the short ID of the timeline
+    bases: list[FullBackup] = field(default_factory=list)
+    singles: list[FullBackup] = field(default_factory=list)
+    segments: list[SegmentName] = field(default_factory=list)
+    marker: Marker | None = None
+    _lowest_firsts: list[int] = field(default_factory=list)  # of the segments from each one on
+
+    def sort(self) -> None:
+        """Call this after adding objects."""
+        self.bases.sort(key=mark_of)
+        self.singles.sort(key=attrgetter("started_at"))
+        self.segments.sort(key=attrgetter("last_index", "first_index"))
+        firsts = (each.first_index for each in reversed(self.segments))
+        self._lowest_firsts = [*accumulate(firsts, min)][::-1]
+
+    @property
+    def backups(self) -> list[FullBackup]:
+        return [*self.singles, *self.bases]
+
+    @property
+    def started_ms(self) -> int:
+        """When the timeline began, even if its first objects have expired; 0 without a backup."""
+        times_ms = [mark_of(each).time_ms for each in self.backups]
+        return min(
+            [*times_ms, self.marker.started_ms] if self.marker and times_ms else times_ms, default=0
+        )
+
+    def quiet_until_ms(self, index: int) -> int:
+        """Return a time until which the state is known not to have changed after an entry, or 0."""
+        marker = self.marker
+        return marker.quiet_ms if marker and marker.quiet_index <= index else 0
+
+    @property
+    def last_index(self) -> int:
+        """The last entry of which the archive knows."""
+        lasts = [each.last_index for each in self.segments[-1:]]
+        return max([0, *lasts, *map(index_of, self.bases[-1:])])
+
+    @property
+    def last_revision(self) -> int:
+        """The highest revision in any name."""
+        revisions = [mark_of(each).revision or 0 for each in self.bases]
+        return max([0, *revisions, *(each.end_revision for each in self.segments)])
+
+    def segments_with(self, index: int) -> list[SegmentName]:
+        """Return the segments that have this entry, the one that reaches furthest first."""
+        position, found = bisect_left(self.segments, index, key=attrgetter("last_index")), []
+        while position < len(self.segments) and self._lowest_firsts[position] <= index:
+            if self.segments[position].first_index <= index:
+                found.append(self.segments[position])
+            position += 1
+        return found[::-1]
+
+    def following(self, segment: SegmentName) -> Iterator[SegmentName]:
+        """Yield the segments that a replay reads after this one, if all are intact."""
+        while found := self.segments_with(segment.last_index + 1):
+            segment = found[0]
+            yield segment
+
+    def next_index(self, index: int) -> int | None:
+        """Return the first entry from ``index`` on that a segment has, or None."""
+        position = bisect_left(self.segments, index, key=attrgetter("last_index"))
+        return max(index, self._lowest_firsts[position]) if position < len(self.segments) else None
+
+    def periods(self, unusable: Container[object] = ()) -> list[Period]:
+        """Return what can be restored if all objects are intact, except the ``unusable`` names."""
+        continuous = [*self._continuous_periods(unusable)]
+        marks = [mark_of(each) for each in self.singles if each.name not in unusable]
+        start_ms = continuous[0].first.time_ms if continuous else _MAX_TIME_MS
+        before = [Period(mark, mark) for mark in marks if mark.time_ms <= start_ms]
+        return before + continuous + [Period(mark, mark) for mark in marks[len(before) :]]
+
+    def _continuous_periods(self, unusable: Container[object]) -> Iterator[Period]:
+        period: Period | None = None
+        for backup in self.bases:
+            mark = mark_of(backup)
+            if backup.name in unusable:
+                continue
+            if period is None or index_of(backup) > (period.last.entry_index or 0):
+                if period is not None:
+                    yield period
+                period = Period(mark, self._end_of_chain(mark, unusable))
+            elif (
+                mark.entry_index == period.last.entry_index
+            ):  # the cluster was idle until this backup
+                period = period._replace(last=max(period.last, mark))
+        if period is not None:
+            yield period
+
+    def _end_of_chain(self, mark: Mark, unusable: Container[object]) -> Mark:
+        while True:
+            following = self.segments_with((mark.entry_index or 0) + 1)
+            segment = next((each for each in following if each not in unusable), None)
+            if segment is None:
+                quiet_ms = self.quiet_until_ms(mark.entry_index or 0)
+                return mark._replace(time_ms=max(mark.time_ms, quiet_ms))
+            revision = max(segment.end_revision, mark.revision or 0)
+            mark = Mark(segment.last_index, revision, segment.latest_ms or mark.time_ms)
+
+    def span(self) -> Period:
+        """Return the first and the last state, whatever is missing between. Needs a backup."""
+        periods = self.periods()
+        last = periods[-1].last
+        if self.segments and last.entry_index is not None and self.last_index > last.entry_index:
+            segment = self.segments[-1]
+            last = Mark(segment.last_index, segment.end_revision, segment.latest_ms or last.time_ms)
+        return Period(periods[0].first, last)
+
+
+def list_catalogs(location: Location) -> list[Catalog]:
+    """List a location. The timelines without a full backup come first, then the others by age.
+
+    The backups are listed last: retention deletes only segments that those do not need.
+    """
+    found: dict[str, Catalog] = {}
+
+    def catalog_of(cluster: str) -> Catalog:
+        return found.get(cluster) or found.setdefault(cluster, Catalog(cluster))
+
+    markers = {timeline: read_marker(location, timeline) for timeline in list_timelines(location)}
+    for stored in location.list("segments/"):
+        if (segment := parse_segment_name(stored.name)) is not None:
+            catalog_of(segment.cluster).segments.append(segment)
+    for backup in list_full_backups(location):
+        catalog = catalog_of(backup.cluster)
+        (catalog.singles if backup.position is None else catalog.bases).append(backup)
+    for catalog in found.values():
+        catalog.marker = markers.get(catalog.cluster)
+        catalog.sort()
+    return sorted(found.values(), key=attrgetter("started_ms"))
+
+
+def recent_catalog(location: Location, timeline: str, index: int) -> Catalog:
+    """List only a timeline's newest backup up to an entry, and the segments after it."""
+    backups = [
+        each for each in list_full_backups(location, timeline) if 0 < index_of(each) <= index
+    ]
+    catalog = Catalog(short_id(timeline), sorted(backups, key=mark_of)[-1:])
+    for backup in catalog.bases:
+        listing = location.list(
+            segment_prefix(timeline), segments_after(timeline, index_of(backup))
+        )
+        catalog.segments += filter(None, (parse_segment_name(each.name) for each in listing))
+    catalog.sort()
+    return catalog
+
+
+def describe_periods(catalogs: Sequence[Catalog], unusable: Container[object] = ()) -> str:
+    """Return the restorable periods for an error message."""
+    texts = [
+        f"{period} of cluster {each.cluster}" if len(catalogs) > 1 else str(period)
+        for each in catalogs
+        for period in each.periods(unusable)
+    ]
+    if len(texts) > MAX_LISTED_PERIODS:
+        omitted = len(texts) - MAX_LISTED_PERIODS + 1
+        texts[1 : 1 + omitted] = [f"{omitted} more that 'snapshot info' shows"]
+    return ", ".join(texts) or "nothing"

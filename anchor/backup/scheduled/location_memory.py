@@ -1,0 +1,177 @@
+"""Tracks the failures of backups, and notices when the location has lost its backups.
+
+A mount point without its file system looks like a new, empty location. So each listing is compared
+with the last one, which the data directory keeps. Retention never deletes the newest backup: the
+location is the same if it has one of the known backups, or a newer one.
+
+Otherwise the node warns until the backups are back or the operator confirms the change. If the path
+now leads to another directory, the node also pauses its backups, which would go to the wrong disk.
+A bucket or directory that was merely emptied gets new backups at once.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import math
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING, NamedTuple
+
+import gevent
+from gevent.lock import Semaphore
+
+from anchor.backup.locations.backups import Holdings
+from anchor.storage.directory import BACKUP_LOCATION_FILE
+from anchor.system.fsync import atomic_write
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from anchor.backup.scheduled.host import EventLog
+    from anchor.storage import DataDirectory
+
+_ADVICE = "If that is intended, run 'backup confirm'"
+_PAUSED = f"backups are paused, because it is another directory than before; mount it. {_ADVICE}"
+_EMPTIED = f"new backups are made, but earlier points cannot be restored. {_ADVICE}"
+
+
+class Remembered(NamedTuple):
+    """The content of the file. ``is_replaced`` means that new backups took the place of these."""
+
+    address: str = ""
+    cluster_id: str = ""
+    holdings: Holdings = Holdings()
+    is_replaced: bool = False
+
+
+def read_remembered(directory: Path) -> Remembered:
+    """Return what a data directory has recorded, or nothing if it cannot be read."""
+    try:
+        address, cluster_id, (names, modified_at, inode), is_replaced = json.loads(
+            (directory / BACKUP_LOCATION_FILE).read_bytes()
+        )
+        holdings = Holdings(tuple(map(str, names)), float(modified_at), int(inode))
+    except (OSError, TypeError, ValueError):
+        return Remembered()
+    return Remembered(str(address), str(cluster_id), holdings, bool(is_replaced))
+
+
+class LocationMemory:
+    """Reports a change as a failure of the step ``location``."""
+
+    def __init__(
+        self,
+        directory: DataDirectory,
+        address: str,
+        failures: BackupFailures,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._directory = directory
+        self._address = address
+        self._failures = failures
+        self._clock = clock
+        self._known = self._saved = read_remembered(directory.path)
+        self._saving = Semaphore()
+        self._known_at = -math.inf
+        self._misses = 0  # listings in a row that lacked the known backups
+        self.is_paused = False  # if so, nothing may be written to the location
+
+    def observe(self, holdings: Holdings, started_at: float) -> None:
+        """Compare a listing that was started at this time of the clock. May block this greenlet."""
+        if started_at < self._known_at:
+            return
+        empty = Remembered(self._address, self._directory.identity.cluster_id)
+        known = self._known if self._known[:2] == empty[:2] else empty
+        is_newer = holdings.modified_at >= known.holdings.modified_at and not known.is_replaced
+        if is_newer or not set(holdings.names).isdisjoint(known.holdings.names):
+            self._accept(empty._replace(holdings=holdings) if holdings.names else empty)
+            return
+        self._misses += 1
+        # One listing can miss both the backup that is created and the one that is deleted.
+        is_certain = self._misses > 1 or known.is_replaced
+        self.is_paused = not is_certain or holdings.inode != known.holdings.inode
+        if is_certain:
+            reason = _PAUSED if self.is_paused else _EMPTIED
+            self._failures.record_failure("location", reason)
+            self._remember(known._replace(is_replaced=known.is_replaced or not self.is_paused))
+
+    def confirm(self) -> bool:
+        """Accept the location as it is now; return whether it had changed."""
+        if has_changed := self._misses > 0:
+            self._accept(Remembered())
+        return has_changed
+
+    def _accept(self, known: Remembered) -> None:
+        self._misses, self.is_paused = 0, False
+        self._failures.record_success("location")
+        self._remember(known)
+
+    def _remember(self, known: Remembered) -> None:
+        if known != self._known:
+            self._known, self._known_at = known, self._clock()
+        with self._saving:
+            if self._known != self._saved:
+                gevent.get_hub().threadpool.apply(self._save, (self._known,))
+
+    def _save(self, known: Remembered) -> None:
+        with suppress(OSError):  # the next listing tries again
+            with atomic_write(self._directory.path / BACKUP_LOCATION_FILE) as file:
+                file.write(json.dumps(known).encode() + b"\n")
+            self._saved = known
+
+
+# --------------------------------------------------------------------- failures
+# Tracks backup failures. Each is logged once and stays on record until its step succeeds.
+
+_MESSAGES = {
+    "folder": "cannot use {location}: {reason}",
+    "backup": "backup failed: {reason}",
+    "command": "the backup succeeded, but the post-backup command failed: {reason}",
+    "retention": "backups succeed, but old ones cannot be deleted from {location}: {reason}",
+    "location": "{location} no longer has this cluster's earlier backups; {reason}",
+}
+STEPS = tuple(_MESSAGES)
+"""What can fail: the listing, the backup, its command, retention, and recognizing the location."""
+
+
+class BackupFailures:
+    """The current backup failures of one node."""
+
+    def __init__(
+        self, events: EventLog, location: str, clock: Callable[[], float] = time.time
+    ) -> None:
+        self._events = events
+        self._location = location
+        self._clock = clock
+        self.current: dict[str, str] = {}  # the message, by step
+        self._logged_reasons: dict[str, str] = {}
+        self.failed_at = dict.fromkeys(STEPS, 0.0)  # Unix time of each step's last failure
+
+    def record_failure(
+        self, step: str, reason: str, output: str = "", *, is_silent: bool = False
+    ) -> None:
+        """Record a failure. It is logged again only if ``reason`` changes; ``output`` may vary."""
+        self.failed_at[step] = self._clock()
+        if self._logged_reasons.get(step) != reason:
+            details = f"{reason}: {output}" if output else reason
+            message = _MESSAGES[step].format(location=self._location, reason=details)
+            self.current[step] = message
+            if not is_silent:
+                self._logged_reasons[step] = reason
+                self._events.emit("snapshot", message, logging.WARNING, backup_step=step)
+
+    def record_success(self, step: str) -> bool:
+        """Clear the step's failure; return whether one was logged."""
+        self.current.pop(step, None)
+        return self._logged_reasons.pop(step, None) is not None
+
+    def clear(self) -> None:
+        """Clear backup and command failures, because this node has nothing left to retry."""
+        for step in ("backup", "command"):
+            self.record_success(step)
+
+    def __str__(self) -> str:
+        """Return all current failures on one line, or an empty string."""
+        return "; ".join(self.current.values())

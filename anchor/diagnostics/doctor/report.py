@@ -1,0 +1,224 @@
+"""What one member tells ``doctor`` about itself. The report has no values and no secrets."""
+
+from __future__ import annotations
+
+import math
+import re
+import tempfile
+import time
+from itertools import pairwise
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import gevent
+
+from anchor.node.monitoring.timeout_advice import ADVISED_ROUND_TRIPS
+from anchor.security.names import CA_KEY_FILE
+from anchor.settings import NEWEST_PROTOCOL
+from anchor.system import fsync
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from anchor.node.node import Node
+    from anchor.security.credentials import Credentials
+    from anchor.settings import Settings
+    from anchor.transport import Transport
+
+TOPIC = "doctor"
+
+
+class Reporter:
+    """The function of the inspection topic."""
+
+    def __init__(
+        self,
+        node: Node,
+        transport: Transport,
+        settings: Settings,
+        credentials: Credentials | None,
+        launch: Mapping[str, Any],
+    ) -> None:
+        self._node = node
+        self._transport = transport
+        self._settings = settings
+        self._credentials = credentials
+        self._launch = launch
+        self._probe: DiskProbe | None = None
+
+    def __call__(self, _parameters: object) -> dict[str, object]:
+        node, settings = self._node, self._settings
+        received_at = time.time()
+        fsync_seconds = self._fsync_seconds()
+        node.check_witness()
+        configuration = node.raft.configuration
+        status = node.status()
+        del status["backup"]  # it can quote the output of --backup-then
+        return {
+            "status": status,
+            "unready": {each.name: each.reason for each in node.health() if not each.passed},
+            "voters": sorted(configuration.voters),
+            "voters_outgoing": sorted(configuration.voters_outgoing),
+            "is_flapping": node.stats.elections.is_flapping,
+            "directory": str(settings.directory.absolute()),
+            "fsync_seconds": fsync_seconds,
+            "disk_stalls": node.replica.disk_stalls,
+            "election_timeout_ms": settings.election_timeout_ms,
+            "min_round_trip_seconds": self._round_trips(),
+            "is_pinned": settings.stay_at_protocol < NEWEST_PROTOCOL,
+            "host": settings.host,
+            "is_permissive": settings.is_permissive,
+            "certificate": self._certificate(),
+            "backup": self._backup(),
+            "is_witness_local": self._is_witness_local(),
+            "launch": self._launch,
+            "received_at": received_at,
+            "responded_at": time.time(),
+        }
+
+    def _round_trips(self) -> dict[str, float]:
+        """Return the estimates. One that looks too long is measured again for the next report.
+
+        Its samples may all be from a moment when a process was busy, such as the start.
+        """
+        estimates = {
+            member_id: seconds
+            for member_id in self._node.raft.configuration.members
+            if (seconds := self._transport.min_rtt_seconds(member_id))
+        }
+        for member_id, seconds in estimates.items():
+            if ADVISED_ROUND_TRIPS * seconds * 1000 > self._settings.election_timeout_ms:
+                self._transport.start_rtt_burst(member_id)
+        return estimates
+
+    def _fsync_seconds(self) -> float | None:
+
+        self._probe = self._probe or DiskProbe(self._settings.directory)
+        return self._probe.median_seconds() if self._node.space.accepts_deletions else None
+
+    def _is_witness_local(self) -> bool:
+        witness = self._node.raft.configuration.witness
+        if witness is None or not witness.location.startswith("/"):
+            return False
+        return is_on_local_disk(witness.location)
+
+    def _certificate(self) -> dict[str, object] | None:
+        if self._credentials is None:
+            return None
+        expiring = self._credentials.current.first_to_expire
+        file = expiring.file.absolute()
+        issuer = file.parent.parent  # where ``secure new`` puts the CA
+        try:
+            has_ca_key = (issuer / CA_KEY_FILE).exists()
+        except OSError:
+            has_ca_key = False
+        return {
+            "days_left": self._credentials.days_left,
+            "is_ca": expiring.is_ca,
+            "file": str(file),
+            "ca_directory": str(issuer) if has_ca_key else None,
+        }
+
+    def _backup(self) -> dict[str, object] | None:
+        scheduler = self._node.backup_scheduler
+        if scheduler.options.location is None:
+            return None
+        newest, failures = scheduler.newest, dict(scheduler.failures.current)
+        if "command" in failures:  # its output may hold credentials
+            failures["command"] = "the --backup-then command fails; the node's log has its output"
+        return {
+            "interval_seconds": scheduler.options.interval_seconds,
+            "age_seconds": None if newest is None else time.time() - newest.started_at,
+            "failures": failures,
+        }
+
+
+# --------------------------------------------------------------------- disk probe
+# Measures fsync latency on demand, so that an idle node reports a slow disk too.
+
+SYNCS = 5
+WAIT_SECONDS = 1.5  # a report does not wait longer for a slow disk
+REUSE_SECONDS = 0.5  # limits the syncs that callers can cause
+_BLOCK = bytes(4096)
+
+
+class DiskProbe:
+    """Appends to an unnamed file in the data directory. At most one measurement runs at a time."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._running: Any = None  # the result of the native thread
+        self._marks: list[float] = []  # the start, and the end of each sync
+        self._finished_at = -math.inf
+
+    def median_seconds(self) -> float | None:
+        """Return the median latency, or None if the file cannot be written. Blocks the greenlet.
+
+        A sync that is still running counts with its time so far.
+        """
+        is_idle = self._running is None or self._running.ready()
+        if is_idle and time.monotonic() - self._finished_at >= REUSE_SECONDS:
+            self._marks = []
+            self._running = gevent.get_hub().threadpool.spawn(self._measure, self._marks)
+        running, marks = self._running, self._marks
+        running.wait(WAIT_SECONDS)
+        times = [*marks] if running.ready() else [*marks, time.monotonic()]
+        durations = sorted(end - start for start, end in pairwise(times))
+        return durations[len(durations) // 2] if durations else None
+
+    def _measure(self, marks: list[float]) -> None:
+        try:
+            with tempfile.TemporaryFile(dir=self._directory, buffering=0) as file:
+                marks.append(time.monotonic())
+                for _ in range(SYNCS):
+                    file.write(_BLOCK)
+                    fsync.sync(file.fileno())
+                    marks.append(time.monotonic())
+        except OSError:  # the disk is full, which another check reports
+            marks.clear()
+        self._finished_at = time.monotonic()
+
+
+# --------------------------------------------------------------------- local disk
+# Tells whether a directory is on one of this host's own disks.
+#
+# It never accesses another kind of file system, because a call to a hung mount cannot be
+# interrupted.
+
+MOUNTS = Path("/proc/self/mounts")
+_LOCAL_FILE_SYSTEMS = frozenset(
+    {"bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "overlay", "tmpfs", "devtmpfs", "xfs",
+     "zfs"}
+)  # fmt: skip
+_MAX_STEPS = 1000  # symbolic links can form a loop
+
+
+def is_on_local_disk(directory: str) -> bool:
+    """Return True only if the directory exists and is certainly local (Linux)."""
+    try:
+        others = _other_mount_points()
+        current, remaining = Path("/"), list(Path(directory).parts)
+        for _ in range(_MAX_STEPS):
+            if not remaining:
+                return current.is_dir()
+            name = remaining.pop(0)
+            path = current.parent if name == ".." else current / name
+            if path in others:
+                return False
+            if path.is_symlink():
+                remaining[:0] = path.readlink().parts
+            else:
+                current = path
+    except OSError:
+        pass
+    return False
+
+
+def _other_mount_points() -> set[Path]:
+    rows = (line.split() for line in MOUNTS.read_text(errors="replace").splitlines())
+    kinds = {row[1]: row[2] for row in rows}  # a later mount hides an earlier one
+    return {
+        Path(re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), point))
+        for point, kind in kinds.items()
+        if kind not in _LOCAL_FILE_SYSTEMS
+    }

@@ -1,1 +1,0 @@
-"""Collects the data of the diagnostics. The routes are in :mod:`anchor.api.diagnostics`."""

@@ -1,0 +1,222 @@
+"""Joins an existing cluster: a new node sends join requests until it is a committed member."""
+
+from __future__ import annotations
+
+import logging
+import random
+import time
+from typing import TYPE_CHECKING
+
+import gevent
+
+from anchor.node.membership.bootstrap_expect import ExpectBootstrap
+from anchor.node.membership.promotion import promotable, promote, promote_together
+from anchor.node.membership.views import role_of
+from anchor.system.plurals import counted
+from anchor.transport import JoinRequest, TransportError
+
+if TYPE_CHECKING:
+    from anchor.node.dependencies import NodeDependencies
+
+_log = logging.getLogger("anchor.membership")
+
+BACKOFF_SECONDS = (0.1, 2.0)
+DISCOVERY_INTERVAL_SECONDS = (0.02, 0.2)  # the interval is reset when the view changes
+WARN_AFTER_SECONDS = 2.0
+RPC_TIMEOUT_SECONDS = 5.0
+
+
+class Joiner:
+    """Sends join requests to the peers. A peer that is not the leader forwards them."""
+
+    def __init__(self, deps: NodeDependencies) -> None:
+        self.reason = ""  # why this node has not been added yet
+        self._deps = deps
+        self._raft = deps.raft
+        self._transport = deps.transport
+        self._directory = deps.directory
+        self._peers = deps.peers
+        local = deps.local_member
+        self._request = JoinRequest(
+            local.id,
+            local.address,
+            local.http_address,
+            local.incarnation,
+            voter=not deps.join_options.learner,
+            replace=deps.join_options.replace,
+            replace_lost=deps.join_options.replace_lost,
+        )
+        self._expect_bootstrap = (
+            ExpectBootstrap(deps) if deps.join_options.bootstrap_expect else None
+        )
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether this node has peers and is not a member.
+
+        A node whose log lists any members is either one of them or was removed, and a removed node
+        must not rejoin automatically. The exception is a rolled-back directory, which has lost its
+        membership.
+        """
+        is_outsider = not self._raft.configuration.members or self._directory.identity.lost_state
+        return bool(self._peers and is_outsider)
+
+    @property
+    def view(self) -> tuple[str, ...]:
+        """The ids of the nodes with which this node would bootstrap a cluster."""
+        return self._expect_bootstrap.view if self._expect_bootstrap is not None else ()
+
+    @property
+    def _is_member(self) -> bool:
+        # An uncommitted configuration could still be overwritten.
+        return self._raft.is_member_of(self._raft.committed_configuration)
+
+    def run(self) -> None:
+        """Send join requests with backoff until this node is a member or has been removed."""
+        if self._expect_bootstrap is None:
+            _log.info("joining the cluster through %s", ", ".join(self._peers))
+        backoff_seconds, max_backoff_seconds = BACKOFF_SECONDS
+        logged: set[str] = set()
+        started_at = time.monotonic()
+        (min_pause, max_pause), view = DISCOVERY_INTERVAL_SECONDS, self.view
+        pause_seconds = min_pause
+        while not self._is_member and not self._raft.is_removed:
+            if not self._discover_cluster():
+                pause_seconds = (
+                    min(max_pause, 1.5 * pause_seconds) if self.view == view else min_pause
+                )
+                view = self.view
+                gevent.sleep(random.uniform(0.5, 1) * pause_seconds)  # noqa: S311
+                started_at = time.monotonic()
+                continue
+            reasons = self._request_join()
+            # Nodes that are started together need a moment, so early failures are not logged.
+            if time.monotonic() - started_at > WARN_AFTER_SECONDS:
+                for detail in sorted(reasons.keys() - logged):
+                    _log.warning("%s", reasons[detail])
+                logged |= reasons.keys()
+            gevent.sleep(random.uniform(backoff_seconds / 2, backoff_seconds))  # noqa: S311
+            backoff_seconds = min(max_backoff_seconds, backoff_seconds * 1.5)
+        if self._directory.identity.lost_state and self._is_member:
+            self._directory.clear_stale()
+
+    def _discover_cluster(self) -> bool:
+        """Return whether a cluster exists, bootstrapping it if this node is the initiator."""
+        if self._expect_bootstrap is None or self._directory.identity.cluster_id:
+            return True
+        exists = self._expect_bootstrap.discover()
+        self.reason = "" if exists else self._expect_bootstrap.reason
+        return exists
+
+    def _request_join(self) -> dict[str, str]:
+        """Try each peer; return log lines by error detail, or an empty dict once accepted.
+
+        All peers forward to the same leader, so identical rejections are reported once.
+        """
+        rejections: dict[str, str] = {}
+        failures: dict[str, str] = {}
+        for peer in (
+            self._peers if self._expect_bootstrap is None else self._expect_bootstrap.others
+        ):
+            try:
+                response = self._transport.join(peer, self._request, RPC_TIMEOUT_SECONDS)
+            except TransportError as error:
+                failures[str(error)] = f"cannot send the join request: {error}"
+                continue
+            if not response.error_code:
+                if not self._directory.identity.cluster_id:
+                    adopt_cluster_id(self._deps, response.cluster_id, response.leader_id)
+                self.reason = ""
+                return {}
+            detail = response.error_detail
+            rejections.setdefault(detail, f"{peer} rejected the join request: {detail}")
+        self.reason = next(iter([*rejections.values(), *failures.values()]), "")
+        return rejections | failures
+
+
+def adopt_cluster_id(deps: NodeDependencies, cluster_id: str, via: str) -> None:
+    """Persist the id of the cluster that has accepted this node."""
+    gevent.get_hub().threadpool.apply(deps.directory.set_cluster_id, (cluster_id,))
+    deps.transport.set_cluster_id(cluster_id)
+    deps.events.emit("membership", f"joined cluster {cluster_id} through {via}")
+
+
+# --------------------------------------------------------------------- initial voters
+# Reports what a bootstrap waits for, and gives a restored cluster all its voters at once.
+#
+# A new cluster starts with all N voters of ``--bootstrap-expect N`` in its first configuration
+# (``bootstrap_expect.py``). A restored cluster cannot: ``snapshot restore`` creates it
+# with one voter, and the other nodes join later. A write that this voter acknowledged alone would
+# be lost with its disk. A restored node that is started with ``--bootstrap-expect N`` therefore
+#
+# 1. rejects proposals, whether they come from its own clients or are forwarded by a learner;
+# 2. leaves the joining nodes learners until N - 1 of them have caught up;
+# 3. promotes them in one configuration change (joint consensus, thesis §4.3).
+#
+# Proposals are accepted once the log holds the final configuration, so a write commits only
+# together with that configuration, on a majority of N. The data directory then records that the
+# restore is finished, and a cluster that is shrunk later does not wait again.
+
+
+class BootstrapState:
+    """The state of this node's bootstrap, derived from its configuration and its directory."""
+
+    def __init__(self, deps: NodeDependencies, joiner: Joiner) -> None:
+        self._raft = deps.raft
+        self._directory = deps.directory
+        self._expect = deps.join_options.bootstrap_expect
+        self._joiner = joiner
+
+    @property
+    def reason(self) -> str:
+        """What this node waits for before it can serve for the first time; empty afterwards."""
+        raft = self._raft
+        if role_of(raft, raft.id) == "joining":
+            return describe_join_state(self._joiner)
+        if raft.rejects_proposals:
+            if raft.configuration.is_joint:
+                return "this node waits for the new voters to confirm their promotion"
+            return (
+                f"this node was restored from a backup and accepts writes once {self._expect} "
+                f"members vote; {counted(1 + len(promotable(raft)), 'of them is', 'of them are')} "
+                "up to date. Start the others with empty data directories, or restart this node "
+                "without --bootstrap-expect"
+            )
+        configuration = raft.configuration
+        may_be_restored = self._expect and configuration.witness is None
+        if may_be_restored and len(configuration.voters) == 1 and raft.is_learner:
+            return (
+                "this node is a learner and waits for its promotion; a restored cluster accepts "
+                f"writes once {self._expect} members vote"
+            )
+        if raft.last_log_index == 1 and raft.leader_id is None:
+            voters = ", ".join(sorted(configuration.voters))
+            return f"this node waits for a majority of {voters} to elect the first leader"
+        return ""
+
+    def configuration_changed(self) -> None:
+        """Decide whether the configuration in force allows writes."""
+        configuration = self._raft.configuration
+        # A joint configuration cannot commit without its outgoing voters.
+        depends_on_one_voter = len(configuration.voters_outgoing or configuration.voters) == 1
+        if self._directory.identity.restored and not depends_on_one_voter:
+            self._directory.finish_restore()
+        # Another member can become the leader during the joint phase, and it was not restored.
+        # With a witness, an ordinary promotion has a joint phase too.
+        is_growing = self._directory.identity.restored or (
+            configuration.is_joint and configuration.witness is None
+        )
+        self._raft.rejects_proposals = bool(self._expect) and depends_on_one_voter and is_growing
+
+    def promote(self) -> bool:
+        """As leader, promote learners that have caught up; return whether a change was proposed."""
+        if not self._raft.rejects_proposals:
+            return promote(self._raft)
+        learners = promotable(self._raft)
+        return 1 + len(learners) >= self._expect and promote_together(self._raft, learners)
+
+
+def describe_join_state(joiner: Joiner) -> str:
+    """Describe what a node waits for while it is not a member."""
+    detail = f": {joiner.reason}" if joiner.reason else ""
+    return f"this node is not in a cluster yet{detail}"

@@ -1,0 +1,209 @@
+"""Counts the recent load on a node by key, prefix and client, for ``GET /top``.
+
+A protocol adapter calls ``meter.sample(size_bytes)`` once for each request that it has served. If
+that returns a weight, it works out which keys the request touched and calls ``meter.record``. Most
+requests of a busy node pay only for one subtraction and one comparison.
+
+:mod:`anchor.node.monitoring.load_report` keeps the counts, and reports them.
+``python -m tests.benchmarks.load_meter`` measures the cost.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+import time
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias, TypeVar
+
+from anchor.fsm import Put, Range, Transaction, prefix_end
+from anchor.fsm.transaction import FROM_KEY
+from anchor.node.sync import Timer
+from anchor.security.access_policy import current_caller
+from anchor.system.request_trace import client_address
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Sequence
+
+
+# --------------------------------------------------------------------- meter
+# Samples requests, so that counting them takes a fixed share of a node's time.
+#
+# Theory of operation
+# ===================
+#
+# While the *budget* of samples lasts, every request is recorded with weight 1, and counts are
+# exact. The budget refills at a constant rate. Once it is overdrawn, the meter draws the distance
+# to the next sample from an exponential distribution, and each request covers a distance that grows
+# with its size. A request of ``cost`` is thus sampled with probability ``p = 1 - exp(-cost /
+# interval)``, whatever came before it, so no pattern in the traffic can hide a key, and a large
+# response is rarely missed. A sample has the weight ``1 / p``, which makes every sum an unbiased
+# estimate (the Horvitz-Thompson estimator).
+#
+# The interval doubles with each ``_DEBT_PER_DOUBLING`` samples of debt. It therefore settles where
+# samples are taken as fast as the budget refills, and needs no estimate of the request rate.
+
+_T = TypeVar("_T")
+
+SAMPLES_PER_SECOND = 25
+BURST_SAMPLES = 2000
+_REQUEST_COST = 1024  # in bytes; it balances the estimates of requests against those of bytes
+_DEBT_PER_DOUBLING = 50
+_MAX_DOUBLINGS = 20
+_MIN_ACCESSES, _MAX_ACCESSES = 16, 256  # recorded of a request that has more than the budget allows
+_ADJUST_SECONDS = 0.1
+
+Sample: TypeAlias = "tuple[Client, bytes | None, bool, bool, int, float, bool]"
+"""The client, the fields of an ``Access``, its weight, and whether every request is recorded."""
+
+
+class LoadMeter:
+    """Passes samples of a node's requests to ``sink``. Nothing here blocks."""
+
+    __slots__ = (
+        "_adjust_timer",
+        "_budget",
+        "_clock",
+        "_interval",
+        "_refilled_at",
+        "_rng",
+        "_sink",
+        "distance",
+        "request_cost",
+    )
+
+    def __init__(
+        self,
+        sink: Callable[[Sample], None],
+        clock: Callable[[], float] = time.monotonic,
+        rng: random.Random | None = None,
+    ) -> None:
+        self._sink = sink
+        self._clock = clock
+        self._rng = rng or random.Random()  # noqa: S311 - not for secrets
+        self._budget = float(BURST_SAMPLES)
+        self._refilled_at = clock()
+        self._interval = 0.0  # the mean distance between two samples; 0 samples every request
+        self.request_cost = _REQUEST_COST
+        self.distance = 0  # to the next sample
+        # Without it, the first requests after a busy period would be sampled like that period's.
+        self._adjust_timer = Timer(_ADJUST_SECONDS, self._adjust)
+
+    def sample(self, size_bytes: int) -> float:
+        """Return 0, or the weight with which the caller must ``record`` a request of this size.
+
+        The fast paths do these two steps themselves, because the call would cost as much again.
+        """
+        self.distance -= size_bytes + self.request_cost
+        return self.weight(size_bytes) if self.distance <= 0 else 0.0
+
+    def weight(self, size_bytes: int) -> float:
+        """Return the weight of the request that has used up the distance, and draw the next."""
+        if not self._interval:
+            return 1.0
+        self._draw_distance()
+        return -1.0 / math.expm1(-(size_bytes + self.request_cost) / self._interval)
+
+    def record(self, weight: float, client: Client, access: Access) -> None:
+        """Record a sampled request."""
+        self._budget -= 1
+        self._adjust()
+        self._sink((client, *access, weight, weight == 1.0 and not self._interval))
+
+    def record_many(
+        self, weight: float, client: Client, items: Sequence[_T], describe: Callable[[_T], Access]
+    ) -> None:
+        """Record a sampled request that has one access per item, or a random part of many."""
+        limit = min(max(int(self._budget), _MIN_ACCESSES), _MAX_ACCESSES)
+        if len(items) > limit:
+            weight *= len(items) / limit
+            items = self._rng.sample(items, limit)
+        for item in items:
+            self.record(weight, client, describe(item))
+
+    def _adjust(self) -> None:
+        """Refill the budget, and draw the distance to the next sample.
+
+        The distribution has no memory, so drawing again at any time causes no bias.
+        """
+        now = self._clock()
+        refill = (now - self._refilled_at) * SAMPLES_PER_SECOND
+        self._budget, self._refilled_at = min(self._budget + refill, BURST_SAMPLES), now
+        if self._budget >= 0:
+            self._interval, self.distance = 0.0, 0
+            return
+        doublings = min(-self._budget / _DEBT_PER_DOUBLING, _MAX_DOUBLINGS)
+        self._interval = _REQUEST_COST * 2.0**doublings
+        self._draw_distance()
+        self._adjust_timer.set()
+
+    def _draw_distance(self) -> None:
+        self.distance = math.ceil(self._interval * self._rng.expovariate(1.0))
+
+
+# --------------------------------------------------------------------- accesses
+# Describes who sent a request, and which keys and ranges it touches.
+
+HTTP, GRPC, ETCD_JSON = "http", "grpc", "etcd-json"
+
+Client: TypeAlias = tuple[str, str, str]
+"""A client's address, its user name or "", and the API that it uses."""
+
+
+class Access(NamedTuple):
+    """A read or write of a key, or of keys with a prefix. ``key`` is None if there is neither."""
+
+    key: bytes | None
+    is_prefix: bool
+    is_write: bool
+    size_bytes: int
+
+
+def current_client(api: str, host: str | None = None) -> Client:
+    """Return the client of the current request. On the event loop, ``host`` must be given."""
+    return client_address.get() if host is None else host, current_caller.get().name, api
+
+
+def range_access(key: bytes, range_end: bytes, size_bytes: int = 0, *, is_write: bool) -> Access:
+    """Describe an etcd-style key or range. A range counts for the prefix that its keys share."""
+    if not range_end:
+        return Access(key or None, False, is_write, size_bytes)
+    if range_end == FROM_KEY:
+        return Access(b"", True, is_write, size_bytes)
+    shared = _common_prefix(key, range_end)
+    longer = key[: len(shared) + 1]  # A later page of a listing still ends with its prefix.
+    return Access(longer if prefix_end(longer) == range_end else shared, True, is_write, size_bytes)
+
+
+def _common_prefix(first: bytes, second: bytes) -> bytes:
+    """Avoids a loop over the bytes, because the bounds of a range may fill a whole request."""
+    length = min(len(first), len(second))
+    difference = int.from_bytes(first[:length]) ^ int.from_bytes(second[:length])
+    return first[: length - (difference.bit_length() + 7) // 8]
+
+
+def transaction_accesses(transaction: Transaction) -> Iterator[Access]:
+    """Yield the accesses of the comparisons and of both branches."""
+    for comparison in transaction.comparisons:
+        yield range_access(comparison.key, comparison.range_end, is_write=False)
+    for step in (*transaction.success, *transaction.failure):
+        if isinstance(step, Transaction):
+            yield from transaction_accesses(step)
+        elif isinstance(step, Put):
+            yield Access(step.key, False, True, len(step.value or b""))
+        else:
+            yield range_access(step.key, step.range_end, is_write=not isinstance(step, Range))
+
+
+def once_per_key(accesses: Iterable[Access], response_bytes: int) -> list[Access]:
+    """Reduce a transaction to one access per key or range, which is a write if any is.
+
+    The reads share the size of the response equally.
+    """
+    by_key: dict[tuple[bytes | None, bool], Access] = {}
+    for access in accesses:
+        if access.is_write or access[:2] not in by_key:
+            by_key[access[:2]] = access
+    reads = [each for each in by_key.values() if not each.is_write]
+    writes = [each for each in by_key.values() if each.is_write]
+    shared = [each._replace(size_bytes=response_bytes // len(reads)) for each in reads]
+    return writes + shared or [Access(None, False, False, response_bytes)]

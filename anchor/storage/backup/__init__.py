@@ -1,1 +1,0 @@
-"""Backup, restore and disaster recovery. :mod:`anchor.node.backups` has the backup schedule."""
