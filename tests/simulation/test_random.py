@@ -76,6 +76,11 @@ def test_random_runs_violate_no_invariant(first: int) -> None:
         check_seed(seed)
 
 
+@pytest.mark.parametrize("seed", [976584144, 976584172])
+def test_a_schedule_outlasts_a_claim_whose_session_expires_as_it_times_out(seed: int) -> None:
+    check_seed(seed - FIRST_SEED)
+
+
 @pytest.mark.long
 def test_random_runs_cover_all_expected_events_and_make_progress() -> None:
     counts: Counter[str] = Counter()

@@ -109,7 +109,9 @@ def is_transient(error: ClientError) -> bool:
     """Return whether the error is transient, so that a later retry may succeed."""
     if not isinstance(error, Refused):
         return True
-    return error.code in NO_EFFECT_CODES | OTHER_NODE_CODES | {UPGRADING} or error.status >= 500
+    # A write reports a lost session only if it had no time left to open another.
+    codes = NO_EFFECT_CODES | OTHER_NODE_CODES | SESSION_LOST | {UPGRADING}
+    return error.code in codes or error.status >= 500
 
 
 def more_informative(last: ClientError | None, latest: ClientError) -> ClientError:

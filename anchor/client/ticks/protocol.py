@@ -146,8 +146,7 @@ class TickProtocol:
                 if tick := await self._compete(period.start):
                     return tick
             except ClientError as error:
-                is_applied = isinstance(error, Refused) and error.code == "sequence_forgotten"
-                if not is_transient(error) and not is_applied:
+                if not is_transient(error):
                     raise
                 if not self._is_unavailable:
                     self._log(WARNING, f"{error}; retrying")
