@@ -24,7 +24,7 @@ EXAMPLES = ROOT / "examples"
 
 def test_example_configuration_and_unit_make_one_cluster_of_three_hosts() -> None:
     """With the same two files on every host, each node gets the other two as peers."""
-    unit = configparser.ConfigParser(interpolation=None)
+    unit = configparser.ConfigParser(interpolation=None, strict=False)  # systemd repeats keys
     unit.read(EXAMPLES / "anchor.service")
     hosts = ("host1", "host2", "host3")
     for host in hosts:
