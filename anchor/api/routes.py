@@ -177,7 +177,7 @@ def create_routes(  # noqa: PLR0913, PLR0917 - components that the worker shares
             Route("GET", "/ui/", _ANYONE, get_file),
             Route("GET", "/ui/{path:path}", _ANYONE, get_file),
         ]
-    # The document is the same on every node, so it also describes the routes that are left out.
+    # The document is the same on every node, so it also describes the routes for users.
     routes.append(Route("GET", "/openapi.json", _ANYONE, DocumentHandler(routes).serve))
     if store.authorizer is None:
         return [each for each in routes if each.requirement is not _ACCOUNTS]

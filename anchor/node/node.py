@@ -153,9 +153,7 @@ class Node:
         )
         self.membership = Membership(loop, deps)
         self.inspection = Inspection(deps.raft, deps.transport)
-        self.inspection.register("status", self._report_status)
         self._witness: WitnessService | None = None
-        self.inspection.register("witness", self._vet_witness)
         self._log_syncer = LogSyncer(deps.directory.log.sync, deps.directory.log)
         self.snapshots = SnapshotManager(
             deps.directory,
@@ -235,11 +233,7 @@ class Node:
         self._archiver = Archiver(deps.backup_host, self.backup_scheduler, peers)
         self.snapshots.archived_index = self._archiver.held_index
         self.backup_scheduler.archive = self._archiver if self._archiver.is_enabled else None
-        self.inspection.register("archive", lambda _parameters: self._archiver.timeline.report())
-        self.inspection.register(
-            "confirm backup location",
-            lambda _parameters: {"confirmed": self.backup_scheduler.confirm_location()},
-        )
+        self._register_topics()
         self._view = NodeView(
             self.raft,
             self.replica,
@@ -258,6 +252,15 @@ class Node:
             self.timeout_advisor,
             self.witness_status,
         )
+
+    def _register_topics(self) -> None:
+        """Serve the reports that other members collect."""
+        register, scheduler = self.inspection.register, self.backup_scheduler
+        register("status", lambda _: self.status())
+        register("witness", self._vet_witness)
+        register("check witness", lambda _: self.check_witness())
+        register("archive", lambda _: self._archiver.timeline.report())
+        register("confirm backup location", lambda _: {"confirmed": scheduler.confirm_location()})
 
     # ----------------------------------------------------------------- for continuous backup
 
@@ -291,15 +294,11 @@ class Node:
     def _vet_witness(self, parameters: dict[str, object]) -> dict[str, object]:
         return self.witness.vetting.report(parameters)
 
-    def _report_status(self, parameters: dict[str, object]) -> dict[str, object]:
-        if parameters.get("check_witness"):
-            self.check_witness()
-        return self.status()
-
-    def check_witness(self) -> None:
+    def check_witness(self) -> dict[str, object]:
         """Test a write to the witness, if there is one. Blocks this greenlet for a short time."""
         if self._witness is not None:
             self._witness.write_check.refresh()
+        return {}
 
     def witness_status(self) -> dict[str, object] | None:
         """The ``witness`` field of the status, or None: see :mod:`anchor.node.witness_status`."""

@@ -1,4 +1,7 @@
-"""The read-only state of a node. Nothing here blocks, or returns a key or a value."""
+"""The read-only state of a node. Nothing here blocks, or returns a key or a value.
+
+Handlers must not pass the secret IDs of sessions, or the access records, on to a client.
+"""
 
 from __future__ import annotations
 

@@ -96,13 +96,14 @@ class Worker:
         self._name = name
         self._script = script
         self._settings = _line(settings)
+        self._service = script, name, self._settings
         self._max_blocked = max_blocked
         self._child: ChildProcess | None = None
 
     @property
     def is_running(self) -> bool:
         """Whether there is a process, as far as is known."""
-        return self._child is not None and not self._child.wait_for_exit(0)
+        return self._child is not None and not self._child.has_exited
 
     def call(
         self,
@@ -133,14 +134,14 @@ class Worker:
     def close(self, *, is_hung: bool = False) -> None:
         """End the process, without waiting. Unless it ``is_hung``, it may clean up first."""
         if (child := self._child) is not None:
-            self._child, _exiting[child] = None, (self._script, self._settings)
+            self._child, _exiting[child] = None, self._service
             child.terminate(is_hung=is_hung)
 
     def wait_for_exit(self, seconds: float) -> bool:
         """Wait until fewer than ``max_blocked`` closed processes remain; return whether they do."""
-        for child in [each for each in _exiting if each.wait_for_exit(0)]:
-            _exiting.pop(child, None)
-        own = [each for each, key in _exiting.items() if key == (self._script, self._settings)]
+        for child in [each for each in _exiting if each.has_exited]:
+            del _exiting[child]
+        own = [each for each, key in _exiting.items() if key == self._service]
         return len(own) < self._max_blocked or own[-1].wait_for_exit(seconds)
 
     def _running_child(self) -> ChildProcess:
@@ -212,6 +213,11 @@ class ChildProcess:
         self.lines = self._read_lines()  # of stdout and stderr
         self.send(line)
 
+    @property
+    def has_exited(self) -> bool:
+        """Whether the exit has been noticed. Never switches greenlets."""
+        return self._reaper.ready()
+
     def send(self, content: bytes) -> None:
         """Write to the child's stdin, and wait while the pipe is full."""
         rest = memoryview(content)
@@ -228,7 +234,7 @@ class ChildProcess:
     def terminate(self, *, is_hung: bool = False) -> None:
         """Close the pipes and signal the child, without waiting for it to exit."""
         self._close()
-        if not self._reaper.ready():
+        if not self.has_exited:
             with suppress(ProcessLookupError):
                 os.kill(self._pid, signal.SIGKILL if is_hung else signal.SIGTERM)
 
@@ -238,7 +244,7 @@ class ChildProcess:
         A child that is blocked in the kernel may not exit.
         """
         self._reaper.join(seconds)
-        return self._reaper.ready()
+        return self.has_exited
 
     def _close(self) -> None:
         for descriptor in (self._input, self._output):

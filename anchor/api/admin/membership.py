@@ -138,12 +138,13 @@ def _required_string(fields: dict[str, object], name: str) -> str:
 # --------------------------------------------------------------------- witness
 # Handlers for the witness. Each change waits until it is committed.
 
-REPORT_SECONDS = 3.5  # for a member's view, which includes a test write
+CHECK_SECONDS = 3.5  # for each member's test write
 
 
 def get_witness(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
     """Return every member's view, because one may reach the witness and another not."""
-    reports = store.admin.inspection.collect("status", {"check_witness": True}, REPORT_SECONDS)
+    store.admin.inspection.collect("check witness", None, CHECK_SECONDS)
+    reports = store.admin.inspection.collect("status")
     members = [
         {"id": report.member_id, "witness": report.document.get("witness")}
         for report in reports

@@ -92,7 +92,7 @@ class Archiver:
 
     @property
     def restorable(self) -> Head:
-        """The last entry that is known to be restorable."""
+        """The last entry that is known to be restorable, unless a full backup is awaited."""
         return self.timeline.survey.restorable
 
     @property
@@ -280,8 +280,8 @@ class Archiver:
                 self._learn(must_survey=self._retry_seconds > 0)
                 has_written = self.timeline.is_verified and self._write()
         except WorkerError as error:
-            # Each attempt lists the location, and S3 charges for that even if it rejects writes.
-            is_charged = self._is_remote and not self._is_unreachable
+            # Each attempt lists the location, and S3 charges for that even if it denies writes.
+            is_charged = self._is_remote and error.fields.get("is_denied")
             max_seconds = LONG_WAIT_SECONDS if is_charged else MAX_RETRY_SECONDS
             self._retry_seconds = min(max(STEP_SECONDS, 2 * self._retry_seconds), max_seconds)
             self._resume_at = self._clock() + self._retry_seconds

@@ -106,5 +106,5 @@ if __name__ == "__main__":
     child_server.serve(
         lambda address, *settings: Service(open_location(address), *settings),
         LocationError,
-        lambda error: {"reason": error.reason},
+        lambda error: {"reason": error.reason, "is_denied": error.problem is Problem.DENIED},
     )

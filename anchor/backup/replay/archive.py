@@ -53,8 +53,8 @@ class Archive:
         on_wait: Callable[[str], object] = str,
         catalogs: Sequence[Catalog] = (),
     ) -> None:
-        self._is_remote = str(location).startswith(S3_SCHEME)
-        self.location = RetryingLocation(location, on_wait) if self._is_remote else location
+        self.is_remote = str(location).startswith(S3_SCHEME)
+        self.location = RetryingLocation(location, on_wait) if self.is_remote else location
         self.identities = identities
         self.on_read = on_read
         self._on_wait = on_wait
@@ -170,7 +170,7 @@ class Archive:
         """Return an intact segment that has this entry, or None."""
         for name in catalog.segments_with(index):
             if (segment := self.read_segment(name, cluster_id)) is not None:
-                if self._is_remote and _is_small(segment):
+                if self.is_remote and _is_small(segment):
                     self._source.expect(map(str, islice(catalog.following(name), MAX_OBJECTS)))
                 return segment
         return None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
     from anchor.backup.replay.catalog import Catalog, Period
 
 MAX_GAP_RECORD_BYTES = 64 << 10
-MAX_EXPIRY_DELAY_DAYS = 3  # how long a lifecycle rule may take for the objects of one day
+MAX_EXPIRY_DELAY_DAYS = 2  # how long a lifecycle rule may take for the objects of one day
 
 _DAY_MS = 86_400_000
 
@@ -126,21 +127,26 @@ def _gaps(archive: Archive, catalog: Catalog) -> Iterator[Gap]:
         if records and records[-1].size_bytes <= MAX_GAP_RECORD_BYTES:
             with suppress(ValueError, LocationError):
                 reason = GapRecord.decode(b"".join(archive.location.read(records[-1].name))).reason
-        if records or not _has_expired(catalog, last):
+        if records or not _has_expired(archive, catalog, last):
             yield Gap(index, last, reason)
         index = last + 1
 
 
-def _has_expired(catalog: Catalog, last_index: int) -> bool:
+def _has_expired(archive: Archive, catalog: Catalog, last_index: int) -> bool:
     """Return whether a lifecycle rule explains the missing segments that end with this entry.
 
     A later backup must make up for them. A rule deletes the oldest segments first, perhaps before
-    the backup that they follow. But it works in daily batches, and in no order within a batch.
+    the backup that they follow. But S3 works in daily batches, and in no order within a batch.
     """
     later = next((each for each in catalog.bases if index_of(each) >= last_index), None)
     earlier = [each for each in catalog.segments if each.last_index <= last_index]
     if later is None or not earlier:
         return later is not None
-    times_ms = [each.latest_ms for each in earlier if each.latest_ms] or [mark_of(later).time_ms]
-    age_ms = catalog.span().last.time_ms - max(times_ms)
-    return age_ms >= _DAY_MS and max(times_ms) - min(times_ms) <= MAX_EXPIRY_DELAY_DAYS * _DAY_MS
+    after = (each.earliest_ms for each in catalog.segments[len(earlier) :])
+    end_ms = min(next(filter(None, after), math.inf), mark_of(later).time_ms)
+    oldest_ms = next(filter(None, (each.earliest_ms for each in earlier)), end_ms)
+    is_old = catalog.span().last.time_ms - end_ms >= _DAY_MS
+    if not (archive.is_remote and is_old and end_ms - oldest_ms <= MAX_EXPIRY_DELAY_DAYS * _DAY_MS):
+        return False
+    archive.warn(f"some of the oldest segments, up to log entry {last_index}, seem to have expired")
+    return True

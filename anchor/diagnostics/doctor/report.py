@@ -49,8 +49,9 @@ class Reporter:
     def __call__(self, _parameters: object) -> dict[str, object]:
         node, settings = self._node, self._settings
         received_at = time.time()
+        witness_check = gevent.spawn(node.check_witness)
         fsync_seconds = self._fsync_seconds()
-        node.check_witness()
+        witness_check.join()
         configuration = node.raft.configuration
         status = node.status()
         del status["backup"]  # it can quote the output of --backup-then

@@ -315,9 +315,8 @@ class KvService:
                 raise Compacted(store.state.compacted)
             command = Compact(max(1, revision))  # without a revision, it needs no permission
             store.write(encode_command(command), None, self._timeout)
-            while request.physical and store.state.would_compact(
-                command
-            ):  # each removes a bounded part
+            # Each command removes a bounded part.
+            while request.physical and store.state.would_compact(command):
                 store.write(encode_command(command), None, self._timeout)
         except NodeError as error:
             raise to_etcd_error(error) from None

@@ -132,17 +132,14 @@ class WitnessService:
 
     def status(self) -> dict[str, object] | None:
         """Return the ``witness`` field of ``/status``, or None if there is no witness."""
+        seconds = round(max(self._latency_seconds, self.write_check.unfinished_seconds), 3)
         return witness_status(
-            self._raft,
-            self._pending,
-            self._pending_error,
-            self._latency_seconds,
-            self.write_check.error,
+            self._raft, self._pending, self._pending_error, seconds or None, self.write_check.error
         )
 
     @property
-    def _latency_seconds(self) -> float | None:
-        return max(self.driver.latency_seconds or 0.0, self.write_check.seconds) or None
+    def _latency_seconds(self) -> float:
+        return max(self.driver.latency_seconds or 0.0, self.write_check.seconds)
 
     # ----------------------------------------------------------------- changes
 
@@ -194,7 +191,7 @@ class WitnessService:
             if not self._loop.is_dead and (reason := reason_to_stop(self._deps, core.record)):
                 self._memory.store_now(Seen(core.record, is_rolled_back=False))
                 self._loop.die(reason)
-        self.write_check.forget_unless_readable()
+        self.write_check.poll()
         self._reporter.poll(self._latency_seconds, self.write_check.error)
 
     def _add_pending(self) -> None:

@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from anchor.raft import Raft
 
 INTERVAL_SECONDS = 300.0
-RECHECK_SECONDS = 5.0  # while writes fail or are slow
+RECHECK_SECONDS = 10.0  # after the record becomes readable, and while writes fail or are slow
 REUSE_SECONDS = 0.5  # limits the writes that callers can cause
-WAIT_SECONDS = 1.5  # a report does not wait longer for slow storage
+WAIT_SECONDS = 2.5  # a report does not wait longer for slow storage
 ATTEMPTS = 2  # one may fail or be slow by chance
 
 
@@ -39,19 +39,22 @@ class WriteCheck:
         self._requested, self._finished = Event(), Event()
         self._finished_at = 0.0
         self._started_at: float | None = None  # of the writes in progress
-        self._seconds = 0.0
+        self._due_at = time.monotonic() + RECHECK_SECONDS
+        self.seconds = 0.0  # the latency of a write
         self.error = ""  # why writes fail
 
     @property
-    def seconds(self) -> float:
-        """The latency of a write. A check in progress counts with its time so far."""
-        elapsed = 0.0 if self._started_at is None else time.monotonic() - self._started_at
-        return round(max(self._seconds, elapsed / ATTEMPTS), 3)
+    def unfinished_seconds(self) -> float:
+        """The least average latency of the writes in progress, or 0."""
+        return 0.0 if self._started_at is None else (time.monotonic() - self._started_at) / ATTEMPTS
 
-    def forget_unless_readable(self) -> None:
-        """Drop a result that an outage or a change of the witness has made obsolete."""
+    def poll(self) -> None:
+        """Start a check that is due. An outage or another witness makes the result obsolete."""
         if self._raft.witness.state is not WitnessState.OK:
-            self.error, self._seconds = "", 0.0
+            self.error, self.seconds = "", 0.0
+            self._due_at = time.monotonic() + RECHECK_SECONDS
+        elif time.monotonic() >= self._due_at:
+            self._requested.set()
 
     def refresh(self) -> None:
         """Check now. Blocks this greenlet for a limited time."""
@@ -61,34 +64,40 @@ class WriteCheck:
             self._finished.wait(WAIT_SECONDS)
 
     def run(self) -> None:
-        """Check periodically and on request, while the record can be read."""
-        while True:
-            self._requested.wait(INTERVAL_SECONDS if self._has_passed else RECHECK_SECONDS)
-            witness = self._raft.configuration.witness
+        """Perform the requested checks, while the record can be read."""
+        while self._requested.wait():
+            witness, has_passed = self._raft.configuration.witness, False
             if witness is not None and self._raft.witness.state is WitnessState.OK:
                 with suppress(WitnessError):  # the core reports storage that cannot be read
-                    self._check(self._stores.at(witness.location))
-            if self._has_passed:
+                    has_passed = self._check(self._stores.at(witness.location))
+            if has_passed:
                 self._stores.close()
-            self._finished_at = time.monotonic()
+            self._started_at, self._finished_at = None, time.monotonic()
+            self._due_at = self._finished_at + (INTERVAL_SECONDS if has_passed else RECHECK_SECONDS)
             self._requested.clear()
             self._finished.set()
 
-    @property
-    def _has_passed(self) -> bool:
-        return not self.error and self._seconds <= MAX_WITNESS_LATENCY_SECONDS
-
-    def _check(self, store: WitnessStore) -> None:
-        store.start()
-        self._started_at, error, seconds = time.monotonic(), "", 0.0
+    def _check(self, store: WitnessStore) -> bool:
+        """Record the result, and return whether a write was accepted quickly."""
+        error, seconds, has_passed = "", 0.0, False
         for _ in range(ATTEMPTS):
-            try:
-                store.create_scratch(self._suffix)
-            except WitnessError as failure:
-                error, seconds = f"a test write failed: {failure}", 0.0
-            else:
-                error, seconds = "", store.last_seconds
-                if seconds <= MAX_WITNESS_LATENCY_SECONDS:
-                    break
-        self.error, self._seconds, self._started_at = error, seconds, None
-        store.delete_scratch(self._suffix)
+            error, seconds = self._write(store)
+            if has_passed := not error and seconds <= MAX_WITNESS_LATENCY_SECONDS:
+                break
+        self.error, self.seconds = error, seconds
+        return has_passed
+
+    def _write(self, store: WitnessStore) -> tuple[str, float]:
+        """Return the error of one write, or its latency."""
+        tag = store.read_scratch(self._suffix)
+        self._started_at = self._started_at or time.monotonic()
+        try:
+            if not store.write_scratch(self._suffix, tag):
+                raise WitnessError("the storage reported a conflict")  # noqa: TRY301 - same message
+        except WitnessError as error:
+            return f"a test write failed: {error}", 0.0
+        else:
+            return "", store.last_seconds
+        finally:
+            with suppress(WitnessError):  # a failover deletes nothing
+                store.delete_scratch(self._suffix)

@@ -36,13 +36,13 @@ class Storage(DirectoryLocation):
 
     def __init__(self, path):
         super().__init__(path)
-        self.failing = set()
+        self.failing, self.problem = set(), Problem.DOWN
         self.created = []
         self.listed = self.listings = 0
 
     def _check(self, operation):
         if operation in self.failing:
-            raise LocationError(Problem.DOWN, str(self), f"cannot {operation}")
+            raise LocationError(self.problem, str(self), f"cannot {operation}")
 
     def create(self, name, chunks):
         self._check("create")
@@ -87,7 +87,7 @@ class DirectUploader(Uploader):
         try:
             return getattr(self._service, method)(*arguments)
         except LocationError as error:
-            raise WorkerError(error.reason) from None
+            raise WorkerError(error.reason, is_denied=error.problem is Problem.DENIED) from None
 
 
 class Member:

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from anchor.backup.continuous import timeline
-from anchor.backup.locations import open_location
+from anchor.backup.locations import Problem, open_location
 from anchor.backup.replay import LATEST, Archive, Target, state_at
 from anchor.backup.replay.choice import AmbiguousError
 from anchor.backup.scheduled.scheduler import REMOTE_LIST_INTERVAL_SECONDS
@@ -206,7 +206,7 @@ def test_a_bucket_that_rejects_writes_is_listed_only_once_a_minute(tmp_path):
     with harness.Cluster(tmp_path, 1, address="s3://bucket") as cluster:
         cluster.start()
         (node,) = cluster.members
-        node.storage.failing.add("create")
+        node.storage.failing, node.storage.problem = {"create", "segments"}, Problem.DENIED
         cluster.write(1)
         cluster.run(70)
         node.storage.listings = 0

@@ -244,7 +244,7 @@ def test_worker_without_progress_is_killed_and_its_snapshot_released(
     harness = make_harness()
     harness.run_until(lambda: "backup" in harness.backups.failures.current)
     assert harness.messages == ["backup failed: no progress: the location does not respond"]
-    (last,) = (each for each, (script, _) in child_process._exiting.items() if script == silent)
+    (last,) = (each for each, (script, *_) in child_process._exiting.items() if script == silent)
     assert last.wait_for_exit(10)
     assert harness.node.directory.snapshots._holds.total() == 0
 

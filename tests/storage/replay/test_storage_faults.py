@@ -74,7 +74,9 @@ def test_oldest_segments_may_expire_before_their_backup(old, deleted, is_damage)
 
 
 @pytest.mark.parametrize(("days_before", "is_damage"), [(0, False), (10, True)])
-def test_the_segments_of_the_oldest_day_may_expire_in_any_order(old, days_before, is_damage):
+def test_the_segments_of_the_oldest_day_may_expire_in_any_order(
+    old, mock_s3, days_before, is_damage
+):
     old.fill((2, 3))
     old.seconds += days_before * 86_400
     segments = old.fill((4, 5, 6, 7, 8, 9))
@@ -82,7 +84,10 @@ def test_the_segments_of_the_oldest_day_may_expire_in_any_order(old, days_before
     old.seconds += 2 * 86_400
     old.fill((10, 11))
     segments[1].unlink()
-    archive = Archive(old.location)
+    in_directory = Archive(old.location)
+    assert verify(in_directory, in_directory.catalogs[0]).problems
+    upload(old, mock_s3)
+    archive = Archive(open_location("s3://bucket"))
     report = verify(archive, archive.catalogs[0])
     assert (bool(report.problems), bool(report.gaps)) == (is_damage, is_damage)
-    assert len(report.periods) == 2
+    assert (len(report.periods), bool(archive.warnings)) == (2, not is_damage)

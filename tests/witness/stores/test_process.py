@@ -81,12 +81,14 @@ def test_closing_ends_the_child_after_the_call_in_progress(running):
 
 def test_children_that_cannot_be_killed_are_bounded_for_each_location(tmp_path, store, monkeypatch):
     class Blocked:
+        has_exited = False
+
         def wait_for_exit(self, _seconds):
             return False
 
     hung = tmp_path / "hung"
     worker = store(hung)._worker
-    blocked = {Blocked(): (worker._script, worker._settings) for _ in range(MAX_BLOCKED_PROCESSES)}
+    blocked = {Blocked(): worker._service for _ in range(MAX_BLOCKED_PROCESSES)}
     monkeypatch.setattr("anchor.system.child_process._exiting", blocked)
     with pytest.raises(WitnessError, match="check the mount"):
         store(hung).read()

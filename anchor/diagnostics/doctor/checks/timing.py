@@ -12,7 +12,7 @@ from anchor.node.monitoring.timeout_advice import (
     MIN_ROUND_TRIPS,
     advised_timeout,
 )
-from anchor.system.units import format_flag_duration
+from anchor.system.units import format_duration, format_flag_duration
 
 if TYPE_CHECKING:
     from anchor.diagnostics.doctor.cluster import Cluster
@@ -58,7 +58,7 @@ def check_round_trips(cluster: Cluster) -> list[Finding]:
     if not link:
         return passed("not measured yet" if len(cluster.voters) > 1 else "there is no other voter")
     timeout_ms = min(document["election_timeout_ms"] for document in cluster.documents.values())
-    duration, timeout = format_flag_duration(round_trip_ms / 1000), format_flag_duration(timeout_ms)
+    duration, timeout = format_duration(round_trip_ms / 1000), format_flag_duration(timeout_ms)
     if timeout_ms >= ADVISED_ROUND_TRIPS * round_trip_ms:
         return passed(f"the slowest takes {duration}, and the election timeout is {timeout}")
     result = Result.WARN if timeout_ms >= MIN_ROUND_TRIPS * round_trip_ms else Result.FAIL
@@ -95,7 +95,7 @@ def check_clocks(cluster: Cluster) -> list[Finding]:
     for member_id in outliers(reference):
         seconds = offset(member_id, reference)
         message = (
-            f"the clock of {member_id} is {format_flag_duration(abs(seconds))} "
+            f"the clock of {member_id} is {format_duration(abs(seconds))} "
             f"{'ahead of' if seconds > 0 else 'behind'} that of {reference}"
         )
         fix = Fix(

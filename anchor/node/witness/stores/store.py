@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import time
 from dataclasses import asdict
 from pathlib import Path
@@ -56,16 +55,17 @@ class WitnessStore:
         """Test the storage on a scratch record. Other calls to this store wait meanwhile."""
         self._call("probe", self._setup_timeout)
 
-    def create_scratch(self, suffix: str) -> None:
-        """Send a write for a record beside the real one, whether or not that exists."""
-        self._call("create_scratch", self._timeout, suffix, os.urandom(16).hex())
+    def read_scratch(self, suffix: str) -> str | None:
+        """Return the tag of a record beside the real one, or None. This also opens a connection."""
+        tag: str | None = self._call("read_scratch", self._timeout, suffix)
+        return tag
+
+    def write_scratch(self, suffix: str, tag: str | None) -> bool:
+        """Create that record, or swap it if it has a tag."""
+        return bool(self._call("write_scratch", self._timeout, suffix, tag))
 
     def delete_scratch(self, suffix: str) -> None:
         self._call("delete_scratch", self._timeout, suffix)
-
-    def start(self) -> None:
-        """Start the child now, so that the next call takes only the storage's time."""
-        self._call("start", self._timeout)
 
     def close(self) -> None:
         """End the child, without waiting. A call in progress ends it when it returns."""
@@ -73,7 +73,7 @@ class WitnessStore:
         if not self._lock.locked():
             self._worker.close(is_hung=True)
 
-    def _call(self, method: str, seconds: float, *arguments: str) -> Any:  # noqa: ANN401 - JSON
+    def _call(self, method: str, seconds: float, *arguments: object) -> Any:  # noqa: ANN401 - JSON
         limit = PROBE_SECONDS if method == "probe" else seconds + _GRACE_SECONDS
         if not self._lock.acquire(timeout=limit):
             raise WitnessError("the storage has not responded to an earlier request")

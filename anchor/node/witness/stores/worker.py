@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from functools import cache, partial
 from pathlib import Path
@@ -49,6 +50,7 @@ class Service:
 
     def __init__(self, location: str, credentials: dict[str, Any], cluster_id: str) -> None:
         self._backend = cache(load_backend(location, WitnessCredentials(**credentials), cluster_id))
+        self._scratch = cache(lambda seconds, suffix: self._backend(seconds).sibling(suffix))
 
     def start(self, _seconds: float) -> None:
         """Do nothing. The response shows that the backend is loaded."""
@@ -67,11 +69,16 @@ class Service:
     def delete(self, seconds: float) -> None:
         self._backend(seconds).delete()
 
-    def create_scratch(self, seconds: float, suffix: str, data: str) -> None:
-        self._backend(seconds).sibling(suffix).create(bytes.fromhex(data))
+    def read_scratch(self, seconds: float, suffix: str) -> str | None:
+        stored = self._scratch(seconds, suffix).read()
+        return stored and stored.tag
+
+    def write_scratch(self, seconds: float, suffix: str, tag: str | None) -> bool:
+        scratch, data = self._scratch(seconds, suffix), os.urandom(16)
+        return scratch.create(data) if tag is None else scratch.swap(tag, data)
 
     def delete_scratch(self, seconds: float, suffix: str) -> None:
-        self._backend(seconds).sibling(suffix).delete()
+        self._scratch(seconds, suffix).delete()
 
     def probe(self, seconds: float) -> None:
         self._backend(seconds).prepare()
