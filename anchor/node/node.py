@@ -530,6 +530,7 @@ class Node(Queries):
 
     def health(self) -> list[Check]:
         """The readiness checks: see :mod:`anchor.node.monitoring.health`."""
+        self.stats.update_apply_lag()  # a node that has just served its first request is ready
         return run_checks(self._view)
 
     def members_out_of_space(self) -> list[str]:

@@ -54,8 +54,12 @@ class NodeStats:
         if is_second:
             self.requests.rotate()
             self.stalls.rotate()
-        self.apply_lag.update(self.leader_commit_index, self._raft.last_applied)
+        self.update_apply_lag()
         return is_second
+
+    def update_apply_lag(self) -> None:
+        """Compare the applied index with the leader's commit index now."""
+        self.apply_lag.update(self.leader_commit_index, self._raft.last_applied)
 
     def timer_fired(self, late_seconds: float) -> None:
         """Record how late the event loop ran a timer."""

@@ -8,9 +8,12 @@ from typing import Any
 
 import pytest
 
+from anchor.node.consistency import Consistency
 from anchor.node.monitoring.apply_lag import MAX_ROUND_SECONDS, ApplyLag
+from anchor.node.monitoring.stats import NodeStats
 from anchor.raft import Configuration, Member, Role
 from anchor.settings import VERSION
+from tests.etcd.nodes import TIMEOUT_SECONDS, running_node
 from tests.node.monitoring.fake_node import FakeNode
 
 
@@ -188,3 +191,11 @@ def test_slow_round_fails_the_check_until_it_finishes(clock: Clock) -> None:
     assert not lag.keeps_up
     lag.update(900, 500)
     assert lag.keeps_up
+
+
+@pytest.mark.system
+def test_a_node_that_has_served_a_request_is_ready_before_the_next_sweep(tmp_path, monkeypatch):
+    monkeypatch.setattr(NodeStats, "sweep", lambda _: False)
+    with running_node(tmp_path) as node:
+        node.read(b"k", Consistency.LINEARIZABLE, TIMEOUT_SECONDS)
+        assert [check.name for check in node.health() if not check.passed] == []
