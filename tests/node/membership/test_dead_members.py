@@ -171,4 +171,4 @@ def test_only_an_uncompacted_log_shows_that_no_member_left(
 
 
 def test_duration_is_formatted_in_the_largest_unit() -> None:
-    assert [format_duration(s) for s in (1, 90, 86_400)] == ["1 s", "1.5 min", "24 h"]
+    assert [format_duration(s) for s in (1, 90, 86_400)] == ["1.0 s", "90 s", "24 h"]

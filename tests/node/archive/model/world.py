@@ -43,10 +43,10 @@ from tests.storage.log.memory_log import MemoryLog
 
 THRESHOLDS = Thresholds(8, 100)  # the log is held up to about 25 entries
 _WALL_CLOCK_USERS = (
-    "node.archive.archiver",
-    "node.archive.timeline",
-    "storage.replay.archive",
-    "storage.backup.force_new_cluster",
+    "backup.continuous.archiver",
+    "backup.continuous.timeline",
+    "backup.replay.archive",
+    "backup.files.force_new_cluster",
 )
 
 
