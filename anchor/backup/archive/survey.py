@@ -93,7 +93,8 @@ def survey(location: Location, timeline: str, known_index: int, dropped_index: i
     # The marker is written before the objects that it covers, so it is read after them.
     marker = read_marker(location, timeline)
     if head is None or head.log_index < dropped_index:
-        passed_index = max(dropped_index, known_index, marker.quiet_index if marker else 0)
+        # Without a marker, nothing shows whether the dropped entries were ever archived.
+        passed_index = max(known_index, marker.quiet_index if marker else dropped_index)
         start = max([gap, *(each for each in backups if each.log_index <= passed_index)])
         if head is None or head < start:
             head = segments.follow(start.log_index) or start

@@ -133,7 +133,8 @@ class Archiver:
             return "the earlier backups to return to the location, or for 'backup confirm'"
         if not self.timeline.id:
             return "a quorum, because the archive has entries that this node lacks"
-        return None if self._incomplete_since is None else "a full backup"
+        is_complete = self._incomplete_since is None and not self.timeline.is_doubtful
+        return None if is_complete else "a full backup"
 
     def held_index(self) -> int:
         """Return the last entry that the log may drop."""
@@ -354,7 +355,9 @@ class Archiver:
         if cut is None or not timeline.is_verified:
             return False
         is_self_evident = timeline.owns_marker and is_dated(directory.log, cut.head.log_index)
-        if not (is_self_evident or self._write_marker()):
+        # Any write postpones the next renewal, so an idle cluster makes this write a renewal.
+        is_idle = self._change_age_seconds < 0 and not self._finishing.is_set()
+        if not (is_self_evident or (is_idle and self._renew_marker()) or self._write_marker()):
             return False
         reserve_bytes = 2 * directory.reserve_bytes()
         self.uploaded_bytes += self._uploader.write_entries(

@@ -21,5 +21,15 @@ def test_whatever_is_reported_as_restorable_restores_exactly(tmp_path_factory, s
     assert counts["claims"] > 5 * len(seeds)
 
 
-def test_a_head_between_a_gap_and_the_backup_that_closes_it_is_not_reported(tmp_path):
-    assert run_seed(976584010, tmp_path)["claims"]
+REGRESSIONS = {
+    "the head is between a gap and the backup that closes it": 976584010,
+    "the log has dropped the entries that would show another history": 2618,
+    "an idle cluster uploads entries just before it would renew the marker": 3820,
+    "a restart leaves an entry before a backup in doubt": 3825,
+    "the log drops unarchived entries before a backup": 4588,
+}
+
+
+@pytest.mark.parametrize("case", REGRESSIONS)
+def test_seeds_that_once_found_a_fault(tmp_path, case):
+    assert run_seed(REGRESSIONS[case], tmp_path)["claims"]
