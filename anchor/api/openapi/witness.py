@@ -93,7 +93,7 @@ SCHEMAS = {
             "waiting_for": array(text(), "The holders without which this node cannot be elected."),
             "version": nullable(count("The version of the newest record that was read.")),
             "term": nullable(count("The term in that record.")),
-            "latency_seconds?": nullable(number("The latency of a read or a write, if higher.")),
+            "latency_seconds?": nullable(number("The higher of the read and write latencies.")),
         },
         "One node's view of the witness.",
     ),
