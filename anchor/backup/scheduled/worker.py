@@ -137,114 +137,8 @@ def _name_with_position(task: Task, header: BackupHeader) -> str:
     return backup_name(task.timeline, task.node_id, started_at, position, encrypted=encrypted)
 
 
-# --------------------------------------------------------------------- the command
-
-
-def run_command(task: Task, progress: ProgressReporter) -> None:
-    """Run the command, ending with the backup's address. Raises TaskError or OSError."""
-    name = task.command[0]
-    try:
-        process = subprocess.Popen(  # noqa: S603 - the command that the operator configured
-            [*task.command, task.address],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            process_group=0,
-        )
-    except OSError as error:
-        raise TaskError(f"{name} cannot be started: {error.strerror or error}") from None
-    output = _OutputTail(process.stdout)
-    # From here on, SIGTERM must also kill the command. Until now it kept its default action, which
-    # works even while the process is blocked on a file system.
-    previous_handler = signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    try:
-        code = _wait_for_exit(process, task.command_timeout_seconds, progress)
-    finally:
-        if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
-        signal.signal(signal.SIGTERM, previous_handler)
-    if code is None:
-        raise TaskError(
-            f"{name} took longer than {task.command_timeout_seconds:g} s", output.text()
-        )
-    if code:
-        outcome = f"exited with {code}" if code > 0 else f"was killed by signal {-code}"
-        raise TaskError(f"{name} {outcome}", output.text())
-
-
-def _record_command(task: Task, location: Location) -> None:
-    """Record that the command has succeeded."""
-    try:
-        location.delete(marker_name(task.name))
-    except LocationError:
-        location.replace(marker_name(task.name), b"done\n")
-
-
-def _wait_for_exit(
-    process: subprocess.Popen[bytes], seconds: float, progress: ProgressReporter
-) -> int | None:
-    deadline = time.monotonic() + seconds
-    while (left := deadline - time.monotonic()) > 0:
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            return process.wait(min(left, REPORT_SECONDS))
-        progress()
-    return None
-
-
-class _OutputTail:
-    """Keeps the last ``OUTPUT_BYTES`` of a command's output."""
-
-    def __init__(self, output: IO[bytes] | None) -> None:
-        self._output = output
-        self._tail = b""
-        self._thread = threading.Thread(target=self._read, daemon=True)
-        self._thread.start()
-
-    def _read(self) -> None:
-        assert self._output is not None  # noqa: S101 - the command was started with a pipe
-        with self._output as output:
-            while chunk := os.read(output.fileno(), OUTPUT_BYTES):
-                self._tail = (self._tail + chunk)[-OUTPUT_BYTES:]
-
-    def text(self) -> str:
-        """Return the output as one line, without waiting for children that keep the pipe open."""
-        self._thread.join(REPORT_SECONDS)
-        return " ".join(self._tail.decode(errors="replace").split())
-
-
-# --------------------------------------------------------------------- the process
-
-
-class Service:
-    """The requests of ``launcher.py``."""
-
-    def __init__(self, address: str) -> None:
-        self._address = address
-
-    def run(self, fields: dict[str, Any]) -> None:
-        """Run a :class:`Task`."""
-        run_task(Task(**fields), child_server.report)
-
-    def list(self) -> None:
-        """Report each backup and hidden file in S3."""
-        from anchor.backup.locations.s3 import S3Location  # noqa: PLC0415 - loads obstore
-
-        for stored in list_objects(S3Location(self._address)):
-            child_server.report(**asdict(stored))
-
-
-if __name__ == "__main__":
-    gc_tuning.raise_threshold()
-    signal.signal(signal.SIGTERM, signal.SIG_DFL)
-    os.umask(0o077)  # a backup is as sensitive as the data directory
-    child_server.volunteer_for_oom_killer()
-    child_server.serve(Service, LocationError, lambda error: {"reason": error.reason})
-
-
 # --------------------------------------------------------------------- writing
-# Stores a backup in a directory or in S3, and reads it back. This runs in the worker process.
+# Stores a backup in a directory or in S3, and reads it back.
 #
 # What was read back is compared with what was written, after any encryption, so no private key is
 # needed. A file gets its name only then. An object in S3 has its name at once, and is deleted if
@@ -398,3 +292,109 @@ def verify(path: Path, written: bytes, progress: ProgressReporter) -> None:
 def _touch(path: Path) -> None:
     with contextlib.suppress(OSError):  # some file systems do not allow it
         os.utime(path)
+
+
+# --------------------------------------------------------------------- the command
+
+
+def run_command(task: Task, progress: ProgressReporter) -> None:
+    """Run the command, ending with the backup's address. Raises TaskError or OSError."""
+    name = task.command[0]
+    try:
+        process = subprocess.Popen(  # noqa: S603 - the command that the operator configured
+            [*task.command, task.address],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            process_group=0,
+        )
+    except OSError as error:
+        raise TaskError(f"{name} cannot be started: {error.strerror or error}") from None
+    output = _OutputTail(process.stdout)
+    # From here on, SIGTERM must also kill the command. Until now it kept its default action, which
+    # works even while the process is blocked on a file system.
+    previous_handler = signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    try:
+        code = _wait_for_exit(process, task.command_timeout_seconds, progress)
+    finally:
+        if process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+        signal.signal(signal.SIGTERM, previous_handler)
+    if code is None:
+        raise TaskError(
+            f"{name} took longer than {task.command_timeout_seconds:g} s", output.text()
+        )
+    if code:
+        outcome = f"exited with {code}" if code > 0 else f"was killed by signal {-code}"
+        raise TaskError(f"{name} {outcome}", output.text())
+
+
+def _record_command(task: Task, location: Location) -> None:
+    """Record that the command has succeeded."""
+    try:
+        location.delete(marker_name(task.name))
+    except LocationError:
+        location.replace(marker_name(task.name), b"done\n")
+
+
+def _wait_for_exit(
+    process: subprocess.Popen[bytes], seconds: float, progress: ProgressReporter
+) -> int | None:
+    deadline = time.monotonic() + seconds
+    while (left := deadline - time.monotonic()) > 0:
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            return process.wait(min(left, REPORT_SECONDS))
+        progress()
+    return None
+
+
+class _OutputTail:
+    """Keeps the last ``OUTPUT_BYTES`` of a command's output."""
+
+    def __init__(self, output: IO[bytes] | None) -> None:
+        self._output = output
+        self._tail = b""
+        self._thread = threading.Thread(target=self._read, daemon=True)
+        self._thread.start()
+
+    def _read(self) -> None:
+        assert self._output is not None  # noqa: S101 - the command was started with a pipe
+        with self._output as output:
+            while chunk := os.read(output.fileno(), OUTPUT_BYTES):
+                self._tail = (self._tail + chunk)[-OUTPUT_BYTES:]
+
+    def text(self) -> str:
+        """Return the output as one line, without waiting for children that keep the pipe open."""
+        self._thread.join(REPORT_SECONDS)
+        return " ".join(self._tail.decode(errors="replace").split())
+
+
+# --------------------------------------------------------------------- the process
+
+
+class Service:
+    """The requests of ``launcher.py``."""
+
+    def __init__(self, address: str) -> None:
+        self._address = address
+
+    def run(self, fields: dict[str, Any]) -> None:
+        """Run a :class:`Task`."""
+        run_task(Task(**fields), child_server.report)
+
+    def list(self) -> None:
+        """Report each backup and hidden file in S3."""
+        from anchor.backup.locations.s3 import S3Location  # noqa: PLC0415 - loads obstore
+
+        for stored in list_objects(S3Location(self._address)):
+            child_server.report(**asdict(stored))
+
+
+if __name__ == "__main__":
+    gc_tuning.raise_threshold()
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    os.umask(0o077)  # a backup is as sensitive as the data directory
+    child_server.volunteer_for_oom_killer()
+    child_server.serve(Service, LocationError, lambda error: {"reason": error.reason})

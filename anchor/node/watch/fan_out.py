@@ -76,7 +76,7 @@ class WatchFormat(Protocol):
     def page(self, changes: Sequence[Change], *, is_first: bool, is_last: bool) -> bytes:
         """Encode a few changes of a revision that is too large for ``changes``.
 
-        The flags give the position among the pages that are not empty. See :mod:`.paged`.
+        The flags give the position among the pages that are not empty. See :mod:`.unsynced`.
         """
 
     def head(self, revision: int, size: int) -> bytes:
