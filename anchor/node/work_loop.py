@@ -23,7 +23,7 @@ from anchor.replica.errors import NodeError, Removed, Stopping
 from anchor.settings import DISK_FULL_EXIT_CODE
 from anchor.storage import DiskFullError, StorageError
 from anchor.system import aligned_timers
-from anchor.system.yielding import contention, yield_to_loop
+from anchor.system.yielding import note_write, yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -102,7 +102,7 @@ class WorkLoop:
         finally:
             self.timeline.update()
             if self.replica.machine.applied_index != applied_index:
-                contention.note_write()
+                note_write()
             self._has_read_log = self.replica.raft.log.read_bytes != read_bytes
             self._is_working = False
             self._after_work()

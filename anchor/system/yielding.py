@@ -11,7 +11,6 @@ import math
 import time
 from collections import deque
 from functools import partial
-from resource import RUSAGE_SELF, getrusage
 from typing import TYPE_CHECKING, Any
 
 import gevent
@@ -27,9 +26,7 @@ if TYPE_CHECKING:
 YIELD_INTERVAL_SECONDS = 0.001  # the longest slice of a long task
 MIN_SLICE_SECONDS = 0.0002
 MAX_DEFERRAL_SECONDS = 0.001
-PAUSE_SECONDS, PAUSE_INTERVAL_SECONDS = 0.001, 0.001
-CONTENTION_SECONDS = 0.05
-_MIN_PREEMPTIONS = 4
+RECENT_WRITE_SECONDS = 0.05  # slices are short for this long after a write
 SLICE_SECONDS = 0.002
 MIN_SLEEP_SECONDS = 1e-6
 
@@ -104,36 +101,13 @@ def _await_idle_loop() -> None:
             timer.stop()
 
 
-class Contention:
-    """Detects that long reads compete with writes for a machine whose CPUs are all busy.
-
-    The kernel then makes a process that never sleeps wait for milliseconds at a time, and a write
-    has to pass through several such processes.
-    """
-
-    def __init__(self) -> None:
-        self._written_at = self._preempted_at = -math.inf
-        self._preemptions = 0
-
-    def note_write(self) -> None:
-        """Record that the node has applied a write."""
-        self._written_at = time.monotonic()
-
-    def has_recent_write(self) -> bool:
-        """Return whether the node has recently applied a write."""
-        return time.monotonic() - self._written_at <= CONTENTION_SECONDS
-
-    def is_present(self) -> bool:
-        """Return whether the node has recently both applied a write and been preempted."""
-        if not self.has_recent_write():
-            return False
-        now, preemptions = time.monotonic(), getrusage(RUSAGE_SELF).ru_nivcsw
-        if preemptions - self._preemptions >= _MIN_PREEMPTIONS:
-            self._preemptions, self._preempted_at = preemptions, now
-        return now - self._preempted_at <= CONTENTION_SECONDS
+_written_at = -math.inf
 
 
-contention = Contention()
+def note_write() -> None:
+    """Record that the node has applied a write, which shortens the slices of long tasks."""
+    global _written_at  # noqa: PLW0603 - the process has one event loop
+    _written_at = time.monotonic()
 
 
 class Yielder:
@@ -143,15 +117,11 @@ class Yielder:
     task ran in each of them. The task therefore continues when the loop is idle, and while there
     are writes only for a short slice. If the loop stays busy, the slices grow, so that the task
     still gets a share of the time.
-
-    A task that ``is_read`` also sleeps between its slices while there is ``Contention``, but not
-    again within ``PAUSE_INTERVAL_SECONDS``, so that writes cannot starve it.
     """
 
-    __slots__ = ("_pause_at", "_yield_at")
+    __slots__ = ("_yield_at",)
 
-    def __init__(self, *, is_read: bool = False) -> None:
-        self._pause_at = 0.0 if is_read else math.inf
+    def __init__(self) -> None:
         self._yield_at = time.perf_counter() + YIELD_INTERVAL_SECONDS
 
     def maybe_yield(self) -> bool:
@@ -160,13 +130,10 @@ class Yielder:
             return False
         with Queueing(), _idle_turn:
             began = time.perf_counter()
-            if began >= self._pause_at and contention.is_present():
-                gevent.sleep(PAUSE_SECONDS)
-                self._pause_at = time.perf_counter() + PAUSE_INTERVAL_SECONDS
             _await_idle_loop()
         waited_seconds = time.perf_counter() - began
         slice_seconds = YIELD_INTERVAL_SECONDS
-        if contention.has_recent_write():
+        if time.monotonic() - _written_at <= RECENT_WRITE_SECONDS:
             slice_seconds = min(max(waited_seconds / 2, MIN_SLICE_SECONDS), slice_seconds)
         self._yield_at = time.perf_counter() + slice_seconds
         return True

@@ -1,10 +1,8 @@
 """Long tasks take turns on the event loop."""
 
 import socket
-from types import SimpleNamespace
 
 import gevent
-import pytest
 from gevent.socket import wait_read
 
 from anchor.system import yielding
@@ -64,26 +62,3 @@ def test_a_long_task_finishes_although_the_loop_is_never_idle(monkeypatch):
     log = run_beside_busy_loop(monkeypatch, 0.001, lambda log: log.count("long") < 3)
     assert log.count("long") == 3
     assert "short" in log
-
-
-@pytest.mark.parametrize("has_writes", [False, True])
-@pytest.mark.parametrize("is_preempted", [False, True])
-def test_reads_pause_only_for_writes_on_a_busy_machine(monkeypatch, has_writes, is_preempted):
-    pauses, usage = [], SimpleNamespace(ru_nivcsw=100 * is_preempted)
-    monkeypatch.setattr(yielding, "YIELD_INTERVAL_SECONDS", 0.0)
-    monkeypatch.setattr(yielding, "CONTENTION_SECONDS", 600)
-    monkeypatch.setattr(yielding, "contention", yielding.Contention())
-    monkeypatch.setattr(yielding, "getrusage", lambda _: usage)
-    monkeypatch.setattr(gevent, "sleep", pauses.append)
-    if has_writes:
-        yielding.contention.note_write()
-    Yielder().maybe_yield()
-    assert not pauses
-    monkeypatch.setattr(yielding, "MIN_SLICE_SECONDS", 0.0)
-    monkeypatch.setattr(yielding, "PAUSE_INTERVAL_SECONDS", 600)
-    reader = Yielder(is_read=True)
-    assert reader.maybe_yield()
-    assert reader.maybe_yield()  # It does not pause again so soon.
-    assert len(pauses) == (has_writes and is_preempted)
-    monkeypatch.setattr(yielding, "CONTENTION_SECONDS", -1)
-    assert not yielding.contention.is_present()

@@ -121,7 +121,7 @@ def _encode_page(
     head: Mapping[str, object], name: str, documents: Iterable[dict[str, object]]
 ) -> bytes:
     """Encode a page with one item per line, and let other requests run meanwhile."""
-    yielder, lines = Yielder(is_read=True), []
+    yielder, lines = Yielder(), []
     for document in documents:
         lines.append(b"\n" + _encode(document).encode())
         yielder.maybe_yield()

@@ -78,7 +78,7 @@ class ReadContext:
         self.cached_bytes = 0
         self.inline_bytes = 0  # of the records that were put into the response itself
         self.read_bytes = 0  # of the records that were read without a snapshot
-        self.yielder = Yielder(is_read=True)
+        self.yielder = Yielder()
         self.waits = 0  # how often it has waited for a budget, and lost its cache
         self._requester = current_requester.get()
         self._budget: ReclaimingBudget | None = None

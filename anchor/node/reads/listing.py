@@ -178,7 +178,7 @@ def read_locks(
 
 def yielding(check_serving: Callable[[], None]) -> Callable[[bytes], None]:
     """Return an ``on_skip`` callback for a view, which does what ``with_yields`` does."""
-    yielder = Yielder(is_read=True)
+    yielder = Yielder()
 
     def on_skip(_record: bytes) -> None:
         if yielder.maybe_yield():
@@ -192,7 +192,7 @@ def with_yields(items: Iterable[_T], check_serving: Callable[[], None]) -> Itera
 
     A stopping node lets every greenlet run once before it closes its files.
     """
-    yielder = Yielder(is_read=True)
+    yielder = Yielder()
     for item in items:
         yield item
         if yielder.maybe_yield():

@@ -193,7 +193,7 @@ class Reads:
         self._catch_up(revision or 0, consistency, timeout_seconds)
         with self._listings, self._reading_storage():
             self._check_listing()
-            yielder, deadline = Yielder(is_read=True), time.monotonic() + PAGE_SECONDS
+            yielder, deadline = Yielder(), time.monotonic() + PAGE_SECONDS
 
             def pause(_skipped: bytes = b"") -> bool:
                 if yielder.maybe_yield():

@@ -138,7 +138,7 @@ class ReadSnapshot:
         self._check_serving = check_serving
         self._views = [open_view(), open_view()]
         self._history = HistoryReader(self._views[1])
-        self._yielder = Yielder(is_read=True)
+        self._yielder = Yielder()
         self._oldest_read = self.revision
         # Consecutive reads mostly ask for the same revision, so the last result is kept.
         self._undone: tuple[int, dict[bytes, bytes | None]] | None = None

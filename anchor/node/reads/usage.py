@@ -111,7 +111,7 @@ class UsageMeter:
             self._slots.release()
 
     def _scan(self, query: UsageQuery, check: Callable[[], None]) -> Usage:
-        yielder, tally = Yielder(is_read=True), Tally(query.prefix, query.separator, query.limit)
+        yielder, tally = Yielder(), Tally(query.prefix, query.separator, query.limit)
 
         def pause(_skipped: bytes = b"") -> None:
             if yielder.maybe_yield():
