@@ -1,4 +1,4 @@
-"""Servers that the tests of a module share."""
+"""Nodes in the test process, and servers that the tests of a module share."""
 
 from __future__ import annotations
 
@@ -7,9 +7,29 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.api.serving import Client, Server, serving
+from tests.api.stores import NodeStore, running_leader, running_store
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+
+    from anchor.node.node import Node
+
+
+@pytest.fixture(scope="module")
+def shared_node() -> Iterator[Node]:
+    """Return the module's node, for tests that do not depend on its keys and revisions."""
+    with running_leader() as node:
+        yield node
+
+
+@pytest.fixture
+def store(request: pytest.FixtureRequest) -> Iterator[NodeStore]:
+    """Return the store of a new node, or a new store of ``shared_node`` if the test uses that."""
+    if "shared_node" in request.fixturenames:
+        yield NodeStore(request.getfixturevalue("shared_node"))
+    else:
+        with running_store() as running:
+            yield running
 
 
 @pytest.fixture(scope="module")

@@ -1,10 +1,10 @@
-"""A real server on a fake store, and helpers that run it and talk to it.
+"""A real server on a single node, and helpers that run it and talk to it.
 
-``python -m tests.api.serving '{"idle_timeout": 1}'`` prints its port and serves. A request for the
-key ``sleep-N`` logs a line and takes N seconds.
+``python -m tests.api.serving '{"idle_timeout": 1}' DIRECTORY`` prints its port and serves. Special
+keys make requests slow or fail: see ``served_store.py``.
 
 ``TEST_USERS`` lists users. Each one's token is its name, and it may read and write the keys with
-that prefix. Writing the key ``expel-NAME`` deletes that user. ``TEST_ADMIN`` is an administrator.
+that prefix. ``TEST_ADMIN`` is an administrator.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ import errno
 import json
 import logging
 import os
-import re
 import resource
 import signal
 import socket
@@ -25,6 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Self
 
 from anchor.system import gc_tuning
+from tests.api.directories import node_directory
 from tests.cluster.forking import can_fork, fork_with_pipes
 from tests.cluster.processes import children_of
 from tests.waiting import eventually
@@ -117,7 +117,8 @@ class Server:
     may_fork = True
 
     def __init__(self, environ: Mapping[str, str] | None = None, **limits: float) -> None:
-        command = [sys.executable, "-m", self.program, json.dumps(limits)]
+        self._directory = node_directory()
+        command = [sys.executable, "-m", self.program, json.dumps(limits), self._directory.name]
         variables = os.environ | dict(environ or {})
         if self.may_fork and Path.cwd() == ROOT and can_fork(command, variables):
             self.process = fork_with_pipes(command, variables, "r", start_new_session=True)
@@ -175,6 +176,7 @@ class Server:
             self.process.kill()
             self.process.wait()
             self._reader.join()
+            self._directory.cleanup()
             for pipe in (self.process.stdout, self.process.stderr):
                 if pipe is not None:
                     pipe.close()
@@ -219,37 +221,13 @@ def is_running(pid: int) -> bool:
 
 
 def _start_node() -> ApiStore:
-    import gevent  # noqa: PLC0415 - only in the worker, after the fork
-
-    from anchor.api.server import application as server  # noqa: PLC0415
-    from tests.api.fakes import FakeStore  # noqa: PLC0415
-    from tests.api.users import delete_user, with_test_users  # noqa: PLC0415
+    from tests.api.served_store import ServedStore  # noqa: PLC0415 - in the worker, after the fork
+    from tests.api.users import with_test_users  # noqa: PLC0415
 
     start_error = os.environ.get("TEST_START_ERROR")
     if start_error:
         raise RuntimeError(start_error)
-    store = FakeStore()
-
-    def before(key: bytes) -> None:
-        if key == b"fatal":
-            server.fatal("the disk failed")
-        if key.startswith(b"expel-"):
-            store.before = lambda _: None
-            delete_user(store, key)
-            store.before = before
-        if key == b"bug":
-            raise ZeroDivisionError("a secret")
-        slow = re.fullmatch(rb"sleep-([0-9.]+)", key)
-        if slow:
-            logging.getLogger("fake").info(SLEEPS)
-            gevent.sleep(float(slow[1]))
-
-    def stop(grace_seconds: float) -> None:  # noqa: ARG001
-        logging.getLogger("fake").info("the store stops")
-
-    store.before = before
-    store.stop = stop  # type: ignore[method-assign]
-    return with_test_users(store)
+    return with_test_users(ServedStore(Path(sys.argv[2])))
 
 
 def main() -> int:

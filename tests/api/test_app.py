@@ -1,10 +1,11 @@
-"""The Falcon application on a fake store: keys, routes and membership."""
+"""The Falcon application on a single node: keys, routes and membership."""
 
 from __future__ import annotations
 
 import json
 import logging
 import re
+from typing import TYPE_CHECKING
 
 import pytest
 from falcon.testing import TestClient
@@ -15,18 +16,14 @@ from anchor.cli import manual
 from anchor.node.consistency import Consistency
 from anchor.replica import errors
 from anchor.transport import TargetMember
-from tests.api.fakes import FakeStore
 from tests.api.problems import problem
 
-
-@pytest.fixture
-def store() -> FakeStore:
-    """Return a store whose failures the test controls."""
-    return FakeStore()
+if TYPE_CHECKING:
+    from tests.api.stores import NodeStore
 
 
 @pytest.fixture
-def client(store: FakeStore) -> TestClient:
+def client(store: NodeStore) -> TestClient:
     """Return a client of an application on that store."""
     return TestClient(create_app(store, Limits(request_timeout=1.5, membership_timeout=2.5)))
 
@@ -35,7 +32,7 @@ def client(store: FakeStore) -> TestClient:
 
 
 @pytest.mark.parametrize("method", ["PUT", "POST"])
-def test_a_write_returns_ok_and_its_etag(client: TestClient, store: FakeStore, method: str) -> None:
+def test_a_write_returns_ok_and_its_etag(client: TestClient, store: NodeStore, method: str) -> None:
     response = client.simulate_request(method, "/kv/k", body=b"\0value")
     assert (response.status_code, response.content) == (200, b"OK")
     assert response.headers["etag"] == '"2"'
@@ -43,7 +40,7 @@ def test_a_write_returns_ok_and_its_etag(client: TestClient, store: FakeStore, m
     assert store.calls == [("write", b"k", 1.5)]
 
 
-def test_a_read_returns_the_value_and_the_node_state(client: TestClient, store: FakeStore) -> None:
+def test_a_read_returns_the_value_and_the_node_state(client: TestClient, store: NodeStore) -> None:
     """The response must not be cached, because a cache would serve stale values."""
     client.simulate_put("/kv/k", body=b"value")
     store.advance_to(9)
@@ -80,16 +77,17 @@ def test_deleting_a_missing_key_succeeds(client: TestClient) -> None:
     assert problem(client.simulate_get("/kv/k")) == (404, "not_found")
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize("consistency", list(Consistency))
 def test_the_consistency_header_is_used_and_echoed(
-    client: TestClient, store: FakeStore, consistency: Consistency
+    client: TestClient, store: NodeStore, consistency: Consistency
 ) -> None:
     response = client.simulate_get("/kv/k", headers={"X-Consistency": consistency.value})
     assert response.headers["x-consistency"] == consistency.value
     assert store.calls == [("read", b"k", consistency, 1.5)]
 
 
-def test_an_unknown_consistency_is_rejected(client: TestClient, store: FakeStore) -> None:
+def test_an_unknown_consistency_is_rejected(client: TestClient, store: NodeStore) -> None:
     response = client.simulate_get("/kv/k", headers={"X-Consistency": "eventual"})
     assert problem(response) == (400, "bad_request")
     assert "linearizable, lease, stale" in response.json["detail"]
@@ -99,9 +97,9 @@ def test_an_unknown_consistency_is_rejected(client: TestClient, store: FakeStore
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE", "PATCH"])
 @pytest.mark.parametrize("leader", ["node1", None])
 def test_error_responses_include_the_node_state(
-    client: TestClient, store: FakeStore, method: str, leader: str | None
+    client: TestClient, store: NodeStore, method: str, leader: str | None
 ) -> None:
-    store.leader_id = leader
+    store.state.leader_id = leader
     store.error = errors.NoLeader("no leader was found in time")
     response = client.simulate_request(method, "/kv/k")
     assert response.headers["x-applied-index"] == "1"
@@ -111,20 +109,21 @@ def test_error_responses_include_the_node_state(
     assert ("x-consistency" in response.headers) == (method == "GET")
 
 
-def test_the_cached_leader_headers_follow_a_change(client: TestClient, store: FakeStore) -> None:
+def test_the_cached_leader_headers_follow_a_change(client: TestClient, store: NodeStore) -> None:
     client.simulate_get("/kv/k")
-    store.leader_id, store.term = "node2", 4
+    store.state.leader_id, store.state.term = "node2", 4
     response = client.simulate_get("/kv/k")
     assert (response.headers["x-raft-leader"], response.headers["x-raft-term"]) == ("node2", "4")
 
 
-def test_a_leader_id_cannot_inject_headers(client: TestClient, store: FakeStore) -> None:
-    store.leader_id = "a\r\nX-Evil: 1 é"
+def test_a_leader_id_cannot_inject_headers(client: TestClient, store: NodeStore) -> None:
+    store.state.leader_id = "a\r\nX-Evil: 1 é"
     response = client.simulate_get("/kv/k")
     assert response.headers["x-raft-leader"] == "a??X-Evil:?1??"
     assert "x-evil" not in response.headers
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize(
     ("error", "status", "code", "retryable"),
     [
@@ -143,7 +142,7 @@ def test_a_leader_id_cannot_inject_headers(client: TestClient, store: FakeStore)
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
 def test_node_errors_keep_their_status_code_and_retryability(
     client: TestClient,
-    store: FakeStore,
+    store: NodeStore,
     error: errors.NodeError,
     status: int,
     code: str,
@@ -159,7 +158,7 @@ def test_node_errors_keep_their_status_code_and_retryability(
 
 
 def test_an_unexpected_error_is_logged_but_not_revealed(
-    client: TestClient, store: FakeStore, caplog: pytest.LogCaptureFixture
+    client: TestClient, store: NodeStore, caplog: pytest.LogCaptureFixture
 ) -> None:
     store.error = ZeroDivisionError("a secret")
     with caplog.at_level(logging.ERROR):
@@ -169,6 +168,7 @@ def test_an_unexpected_error_is_logged_but_not_revealed(
     assert caplog.text.count("ZeroDivisionError('a secret')") >= 2
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize("method", ["PUT", "POST", "DELETE"])
 @pytest.mark.parametrize("name", ["If-Modified-Since", "If-Unmodified-Since"])
 def test_conditions_on_time_are_ignored(client: TestClient, method: str, name: str) -> None:
@@ -177,7 +177,7 @@ def test_conditions_on_time_are_ignored(client: TestClient, method: str, name: s
     assert client.simulate_request(method, "/kv/k", headers=headers, body=b"v").status_code == 200
 
 
-def test_a_partial_put_is_rejected(client: TestClient, store: FakeStore) -> None:
+def test_a_partial_put_is_rejected(client: TestClient, store: NodeStore) -> None:
     """RFC 9110 §14.5: otherwise the part would replace the whole value."""
     response = client.simulate_put("/kv/k", headers={"Content-Range": "bytes 0-1/9"}, body=b"v")
     assert problem(response) == (400, "bad_request")
@@ -187,6 +187,7 @@ def test_a_partial_put_is_rejected(client: TestClient, store: FakeStore) -> None
 # --------------------------------------------------------------------------- routes
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize(
     ("method", "path", "allow"),
     [
@@ -211,6 +212,7 @@ def test_a_wrong_method_gets_405_with_allow(
     assert response.headers["allow"] == allow
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize(
     "path",
     [
@@ -223,19 +225,19 @@ def test_an_unknown_route_is_not_found(client: TestClient, path: str) -> None:
 
 
 def test_status_returns_the_nodes_status_for_any_query(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     for query in ("", "pretty=1"):
         response = client.simulate_get("/status", query_string=query)
-        assert response.json == store.status()
+        assert response.json == store.admin.status()
         assert response.headers["content-type"] == "application/json"
 
 
 def test_readiness_needs_a_leader_and_liveness_does_not(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     assert client.simulate_get("/readyz").status_code == 200
-    store.leader_id = None
+    store.state.leader_id = None
     assert problem(client.simulate_get("/readyz")) == (503, "no_leader")
     assert client.simulate_get("/livez").status_code == 200
 
@@ -244,25 +246,25 @@ def test_readiness_needs_a_leader_and_liveness_does_not(
 
 
 def test_join_passes_its_fields_and_defaults_to_the_store(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     response = client.simulate_post("/join", body='{"id": "n2", "addr": "h:9002"}')
     assert (response.status_code, response.text) == (200, "OK")
     body = {"id": "n3", "addr": "[::1]:9003", "http_addr": "h.example:8003", "voter": False}
     assert client.simulate_post("/join", body=json.dumps(body)).status_code == 200
     assert store.calls == [
-        ("join", "n2", "h:9002", "", True, 2.5),
-        ("join", "n3", "[::1]:9003", "h.example:8003", False, 2.5),
+        ("add_member", "n2", "h:9002", "", True, 2.5),
+        ("add_member", "n3", "[::1]:9003", "h.example:8003", False, 2.5),
     ]
 
 
-def test_remove_passes_the_id_to_the_store(client: TestClient, store: FakeStore) -> None:
+def test_remove_passes_the_id_to_the_store(client: TestClient, store: NodeStore) -> None:
     assert client.simulate_post("/remove", body='{"id": "n2"}').status_code == 200
-    assert store.calls == [("remove", "n2", 2.5)]
+    assert store.calls == [("remove_member", "n2", 2.5)]
 
 
-def test_members_and_leader_come_from_the_store(client: TestClient, store: FakeStore) -> None:
-    assert client.simulate_get("/members").json == FakeStore().members()
+def test_members_and_leader_come_from_the_store(client: TestClient, store: NodeStore) -> None:
+    assert client.simulate_get("/members").json == store.node.membership.members()
     response = client.simulate_get("/leader")
     assert response.json == {"leader_id": "node1", "http_address": "h:1", "term": 3}
     store.error = errors.NoLeader("no leader is known here")
@@ -270,7 +272,7 @@ def test_members_and_leader_come_from_the_store(client: TestClient, store: FakeS
 
 
 def test_a_node_in_the_wrong_cluster_reports_no_leader(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     """A client that has several endpoints then tries the next one."""
     store.wrong_cluster = "it is missed"
@@ -279,7 +281,7 @@ def test_a_node_in_the_wrong_cluster_reports_no_leader(
     assert response.json["detail"] == "it is missed"
 
 
-def test_a_member_list_is_an_array_or_an_object(client: TestClient, store: FakeStore) -> None:
+def test_a_member_list_is_an_array_or_an_object(client: TestClient, store: NodeStore) -> None:
     """Members are voters by default, and ``force`` is off."""
     listed = [{"id": "n1", "addr": "h:1"}, {"id": "n2", "addr": "h:2", "voter": False}]
     targets = (TargetMember("n1", "h:1"), TargetMember("n2", "h:2", voter=False))
@@ -287,12 +289,13 @@ def test_a_member_list_is_an_array_or_an_object(client: TestClient, store: FakeS
         response = client.simulate_post("/members", body=json.dumps(body))
         assert (response.status_code, response.text) == (200, "OK")
     assert store.calls == [
-        ("replace", targets, False, 2.5),
-        ("replace", targets, False, 2.5),
-        ("replace", targets, True, 2.5),
+        ("replace_members", targets, False, 2.5),
+        ("replace_members", targets, False, 2.5),
+        ("replace_members", targets, True, 2.5),
     ]
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize(
     ("body", "expected"),
     [
@@ -309,7 +312,7 @@ def test_a_member_list_is_an_array_or_an_object(client: TestClient, store: FakeS
     ],
 )
 def test_an_invalid_member_list_is_rejected(
-    client: TestClient, store: FakeStore, body: str, expected: str
+    client: TestClient, store: NodeStore, body: str, expected: str
 ) -> None:
     response = client.simulate_post("/members", body=body)
     assert problem(response) == (400, "bad_request")
@@ -317,7 +320,7 @@ def test_an_invalid_member_list_is_rejected(
     assert not store.calls
 
 
-def test_a_member_is_promoted_by_its_id_in_the_path(client: TestClient, store: FakeStore) -> None:
+def test_a_member_is_promoted_by_its_id_in_the_path(client: TestClient, store: NodeStore) -> None:
     for body in ("", "{}"):
         assert client.simulate_post("/members/n-1.x/promote", body=body).status_code == 200
     assert store.calls == [("promote", "n-1.x", 2.5)] * 2
@@ -326,21 +329,21 @@ def test_a_member_is_promoted_by_its_id_in_the_path(client: TestClient, store: F
 
 
 def test_a_leadership_transfer_takes_an_optional_target(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     for body in ('{"id": "n2"}', "{}", ""):
         response = client.simulate_post("/leader", body=body)
         assert (response.status_code, response.json["leader_id"]) == (200, "node1")
-    assert [asked for asked in store.calls if asked[0] == "transfer"] == [
-        ("transfer", "n2", 2.5),
-        ("transfer", "", 2.5),
-        ("transfer", "", 2.5),
+    assert [asked for asked in store.calls if asked[0] == "transfer_leadership"] == [
+        ("transfer_leadership", "n2", 2.5),
+        ("transfer_leadership", "", 2.5),
+        ("transfer_leadership", "", 2.5),
     ]
     assert problem(client.simulate_post("/leader", body='{"to": "n2"}')) == (400, "bad_request")
 
 
 def test_a_rejected_membership_change_reports_the_stores_reason(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     store.error = errors.MembershipError("n2 has another address", "id_in_use")
     response = client.simulate_post("/join", body='{"id": "n2", "addr": "h:1"}')
@@ -348,6 +351,7 @@ def test_a_rejected_membership_change_reports_the_stores_reason(
     assert response.json["detail"] == "n2 has another address"
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize(
     ("body", "expected"),
     [
@@ -390,7 +394,7 @@ def test_a_rejected_membership_change_reports_the_stores_reason(
     ],
 )
 def test_an_invalid_join_is_rejected_with_the_field_name(
-    client: TestClient, store: FakeStore, body: bytes, expected: str
+    client: TestClient, store: NodeStore, body: bytes, expected: str
 ) -> None:
     response = client.simulate_post("/join", body=body)
     assert problem(response) == (400, "bad_request")
@@ -398,7 +402,7 @@ def test_an_invalid_join_is_rejected_with_the_field_name(
     assert not store.calls
 
 
-def test_an_oversized_body_is_rejected_before_parsing(client: TestClient, store: FakeStore) -> None:
+def test_an_oversized_body_is_rejected_before_parsing(client: TestClient, store: NodeStore) -> None:
     response = client.simulate_post("/join", body=b" " * ((1 << 20) + 1))
     assert problem(response) == (413, "body_too_large")
     response = client.simulate_put("/kv/k", body=b" " * ((3 << 19) + 1))
@@ -409,7 +413,7 @@ def test_an_oversized_body_is_rejected_before_parsing(client: TestClient, store:
 # --------------------------------------------------------------------------- the manual
 
 
-def test_the_manual_lists_every_route(store: FakeStore) -> None:
+def test_the_manual_lists_every_route(store: NodeStore) -> None:
     routes = list(create_app(store)._router.endpoints)
     assert routes
     page = re.sub(r"{\w+}", "{}", (manual.DIRECTORY / "http.md").read_text())

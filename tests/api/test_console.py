@@ -12,7 +12,6 @@ from anchor import console
 from anchor.api.app import create_app
 from anchor.security.access_policy import NO_CALLER, current_caller
 from tests.api.auth.secured_app import SecuredApp
-from tests.api.fakes import FakeStore
 from tests.api.http.samples import LOCAL, PLAIN_HTTP, TYPED
 
 STATIC = Path(console.__file__).parent / "static"
@@ -21,8 +20,8 @@ BROWSER = TYPED | {"Host": LOCAL}
 
 
 @pytest.fixture
-def node():
-    return TestClient(create_app(FakeStore()))
+def node(store):
+    return TestClient(create_app(store))
 
 
 def test_every_file_is_served_with_a_strict_policy(node):
@@ -65,8 +64,8 @@ def test_only_a_browser_is_redirected(node):
     assert node.simulate_get("/", headers={"Accept": "*/*"}).text.startswith("This is anchor")
 
 
-def test_a_browser_is_redirected_before_it_needs_a_token():
-    app = SecuredApp()
+def test_a_browser_is_redirected_before_it_needs_a_token(store):
+    app = SecuredApp(store)
     try:
         assert app.client.simulate_get("/", headers=BROWSER).status_code == 302
         assert app.client.simulate_get("/", headers={"Accept": "*/*"}).status_code == 401
@@ -74,6 +73,7 @@ def test_a_browser_is_redirected_before_it_needs_a_token():
         current_caller.set(NO_CALLER)
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize("accept", ["text/html", "application/json", "image/svg+xml", "*/*"])
 @pytest.mark.parametrize(
     "path", ["/kv/a.html", "/kv/a.html?revision=2", "/kv?values=true", "/kv/none", "/events", "/no"]

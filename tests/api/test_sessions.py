@@ -15,20 +15,15 @@ from anchor.api.sessions import SessionId, cluster_digest, parse_session_id
 from anchor.node.consistency import Consistency
 from anchor.replica import errors
 from anchor.settings import Settings
-from tests.api.fakes import FakeStore
 from tests.api.problems import problem
 
 if TYPE_CHECKING:
     from anchor.fsm import KeyValue
+    from tests.api.stores import NodeStore
 
 
 @pytest.fixture
-def store() -> FakeStore:
-    return FakeStore()
-
-
-@pytest.fixture
-def client(store: FakeStore) -> TestClient:
+def client(store: NodeStore) -> TestClient:
     return TestClient(create_app(store, Limits(request_timeout=1.5, max_sessions=3)))
 
 
@@ -44,7 +39,7 @@ def keepalive_status(client: TestClient, session: str) -> int:
     return client.simulate_post(f"/sessions/{session}/keepalive").status_code
 
 
-def test_opening_a_session_returns_its_id_and_ttl(client: TestClient, store: FakeStore) -> None:
+def test_opening_a_session_returns_its_id_and_ttl(client: TestClient, store: NodeStore) -> None:
     response = client.simulate_post("/sessions")
     assert response.status_code == 201
     assert set(response.json) == {"session", "ttl_seconds"}
@@ -56,10 +51,10 @@ def test_opening_a_session_returns_its_id_and_ttl(client: TestClient, store: Fak
     assert store.machine.session_count == 1
 
 
-def test_sessions_differ_in_number_and_random_part(client: TestClient) -> None:
+def test_sessions_differ_in_number_and_random_part(client: TestClient, store: NodeStore) -> None:
     one, other = open_session(client), open_session(client)
     assert one[:16] != other[:16]
-    assert one[16:24] == other[16:24] == f"{cluster_digest('c1u57e4'):08x}"
+    assert one[16:24] == other[16:24] == f"{cluster_digest(store.state.cluster_id):08x}"
     assert one[24:] != other[24:]
 
 
@@ -79,6 +74,7 @@ def test_a_ttl_may_be_from_one_second_to_one_day(client: TestClient, body: str, 
     assert again.text == response.text
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize(
     "body",
     [
@@ -91,14 +87,14 @@ def test_a_ttl_may_be_from_one_second_to_one_day(client: TestClient, body: str, 
     ],
 )  # fmt: skip
 def test_an_invalid_body_is_rejected_before_the_store_is_called(
-    client: TestClient, store: FakeStore, body: str
+    client: TestClient, store: NodeStore, body: str
 ) -> None:
     response = client.simulate_post("/sessions", body=body)
     assert problem(response) == (400, "bad_request")
     assert not store.calls
 
 
-def test_each_keepalive_restarts_the_ttl(client: TestClient, store: FakeStore) -> None:
+def test_each_keepalive_restarts_the_ttl(client: TestClient, store: NodeStore) -> None:
     """The body may be empty or ``{}``."""
     session = open_session(client, '{"ttl_seconds": 10}')
     for body in ("", "{}", ""):
@@ -112,7 +108,7 @@ def test_each_keepalive_restarts_the_ttl(client: TestClient, store: FakeStore) -
     assert not response.json["retryable"]
 
 
-def test_a_write_in_a_session_also_renews_it(client: TestClient, store: FakeStore) -> None:
+def test_a_write_in_a_session_also_renews_it(client: TestClient, store: NodeStore) -> None:
     session = open_session(client, '{"ttl_seconds": 10}')
     for sequence in range(1, 4):
         store.clock_ms += 9_900
@@ -120,7 +116,7 @@ def test_a_write_in_a_session_also_renews_it(client: TestClient, store: FakeStor
         assert client.simulate_put("/kv/k", body=b"v", headers=headers).status_code == 200
 
 
-def test_keepalive_rejects_a_body(client: TestClient, store: FakeStore) -> None:
+def test_keepalive_rejects_a_body(client: TestClient, store: NodeStore) -> None:
     """In particular a TTL, which it would ignore."""
     session = open_session(client)
     store.calls.clear()
@@ -130,7 +126,7 @@ def test_keepalive_rejects_a_body(client: TestClient, store: FakeStore) -> None:
     assert not store.calls
 
 
-def test_closing_a_session_is_idempotent(client: TestClient, store: FakeStore) -> None:
+def test_closing_a_session_is_idempotent(client: TestClient, store: NodeStore) -> None:
     session = open_session(client)
     for _ in range(2):
         response = client.simulate_delete(f"/sessions/{session}")
@@ -153,6 +149,7 @@ def test_the_least_recently_used_session_is_evicted(client: TestClient) -> None:
     ]
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize(
     "session",
     [
@@ -161,7 +158,7 @@ def test_the_least_recently_used_session_is_evicted(client: TestClient) -> None:
     ],
 )  # fmt: skip
 def test_a_malformed_id_is_rejected_before_the_store_is_called(
-    client: TestClient, store: FakeStore, session: str
+    client: TestClient, store: NodeStore, session: str
 ) -> None:
     for response in (
         client.simulate_post(f"/sessions/{session}/keepalive"),
@@ -176,9 +173,9 @@ def test_an_id_may_be_upper_case(client: TestClient) -> None:
     assert keepalive_status(client, open_session(client).upper()) == 200
 
 
-def fake_id(store: FakeStore, *, index: int, cluster_id: str | None = None) -> str:
+def fake_id(store: NodeStore, *, index: int, cluster_id: str | None = None) -> str:
     """Return the id that a session opened at this log index could have had."""
-    digest = cluster_digest(store.cluster_id if cluster_id is None else cluster_id)
+    digest = cluster_digest(store.state.cluster_id if cluster_id is None else cluster_id)
     return str(SessionId(index << 20 | 5, digest << 32 | 77))
 
 
@@ -194,7 +191,7 @@ def fake_id(store: FakeStore, *, index: int, cluster_id: str | None = None) -> s
 )
 def test_a_missing_session_is_reported_as_foreign_unknown_or_expired(
     client: TestClient,
-    store: FakeStore,
+    store: NodeStore,
     index: int,
     cluster_id: str | None,
     expected: tuple[int, str],
@@ -221,7 +218,7 @@ def test_a_missing_session_is_reported_as_foreign_unknown_or_expired(
 
 
 def test_a_missing_session_is_unknown_if_its_index_is_not_applied_yet(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     store.advance_to(9)
     for index, expected in ((10, 410), (12, 404)):  # each request adds an entry
@@ -244,12 +241,12 @@ def test_guessing_the_number_gives_no_access_to_a_session(client: TestClient) ->
 
 
 def test_a_restored_session_works_under_the_new_cluster_id(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     """The cluster part of the id is checked only if the session is missing."""
     session, other = open_session(client), open_session(client)
     client.simulate_delete(f"/sessions/{other}")
-    store.cluster_id = "restored"
+    store.state.cluster_id = "restored"
     assert keepalive_status(client, session) == 200
     assert client.simulate_delete(f"/sessions/{session}").status_code == 200
     response = client.simulate_delete(f"/sessions/{other}")
@@ -257,10 +254,10 @@ def test_a_restored_session_works_under_the_new_cluster_id(
 
 
 def test_no_session_is_opened_before_the_node_has_a_cluster(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     """Its id would mark it as foreign."""
-    store.cluster_id = ""
+    store.state.cluster_id = ""
     response = client.simulate_post("/sessions")
     assert problem(response) == (503, "no_leader")
     assert response.json["retryable"]
@@ -268,10 +265,10 @@ def test_no_session_is_opened_before_the_node_has_a_cluster(
 
 
 def test_sessions_are_rejected_until_all_members_are_upgraded(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     session = open_session(client)
-    store.supports_sessions = False
+    store.state.supports_sessions = False
     store.calls.clear()
     for response in (
         client.simulate_post("/sessions"),
@@ -285,20 +282,20 @@ def test_sessions_are_rejected_until_all_members_are_upgraded(
 
 
 def test_a_restarted_node_reads_to_learn_whether_sessions_are_supported(
-    client: TestClient, store: FakeStore, monkeypatch: pytest.MonkeyPatch
+    client: TestClient, store: NodeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store.supports_sessions = False
+    store.state.supports_sessions = False
     read = store.read
 
     def catch_up(key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
-        store.supports_sessions = consistency is Consistency.LINEARIZABLE
+        store.state.supports_sessions = consistency is Consistency.LINEARIZABLE
         return read(key, consistency, timeout_seconds)
 
     monkeypatch.setattr(store, "read", catch_up)
     assert client.simulate_post("/sessions").status_code == 201
 
 
-def test_node_errors_are_passed_on(client: TestClient, store: FakeStore) -> None:
+def test_node_errors_are_passed_on(client: TestClient, store: NodeStore) -> None:
     session = open_session(client)
     store.error = errors.CommitUnknown("x")
     for response in (
@@ -309,6 +306,7 @@ def test_node_errors_are_passed_on(client: TestClient, store: FakeStore) -> None
         assert problem(response) == (504, "commit_unknown")
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize(
     ("method", "path", "allow"),
     [
@@ -328,6 +326,7 @@ def test_a_wrong_method_gets_405_with_allow(
     assert response.headers["allow"] == allow
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize("path", ["/sessions/", "/sessions//keepalive", "/sessions/x/y"])
 def test_other_paths_get_404(client: TestClient, path: str) -> None:
     assert problem(client.simulate_post(path)) == (404, "not_found")

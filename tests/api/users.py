@@ -13,27 +13,32 @@ from anchor.security.users import USER, Token, User, hash_token, token_record_na
 
 if TYPE_CHECKING:
     from anchor.api.store import ApiStore
-    from tests.api.fakes import FakeStore
+    from tests.api.stores import NodeStore
 
 
-def set_access(store: FakeStore, *changes: tuple[bytes, bytes]) -> None:
+def set_access(store: NodeStore, *changes: tuple[bytes, bytes]) -> None:
     """Write access records."""
     command = SetAccess(store.machine.access_version, changes)
-    store.write(encode_command(command), None, 1)
+    store.commit(encode_command(command))
 
 
-def add_user(store: FakeStore, name: str, permissions: Permissions) -> None:
-    """Create a user with a token that equals its name."""
+def user_records(name: str, permissions: Permissions) -> list[tuple[bytes, bytes]]:
+    """Return the access records of a user with a token that equals its name."""
     token = token_record_name(hash_token(name.encode())), Token(name).encode()
-    set_access(store, (USER + name.encode(), User(permissions).encode()), token)
+    return [(USER + name.encode(), User(permissions).encode()), token]
 
 
-def delete_user(store: FakeStore, key: bytes) -> None:
+def add_user(store: NodeStore, name: str, permissions: Permissions) -> None:
+    """Create a user with a token that equals its name."""
+    set_access(store, *user_records(name, permissions))
+
+
+def delete_user(store: NodeStore, key: bytes) -> None:
     """Delete the user that a key ``expel-NAME`` names."""
     set_access(store, (USER + key.removeprefix(b"expel-"), b""))
 
 
-def with_test_users(store: FakeStore) -> ApiStore:
+def with_test_users(store: NodeStore) -> ApiStore:
     """Wrap the store in authorization if ``TEST_USERS`` is set."""
     if "TEST_USERS" not in os.environ:
         return store

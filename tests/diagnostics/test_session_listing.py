@@ -7,11 +7,18 @@ import pytest
 from anchor.fsm import OpenSession, encode_command
 from anchor.security.permissions import ALL_KEYS, Permissions
 from tests.api.auth.secured_app import SecuredApp
+from tests.api.stores import running_store
 
 
 @pytest.fixture
-def app():
-    return SecuredApp()
+def store():
+    with running_store() as running:
+        yield running
+
+
+@pytest.fixture
+def app(store):
+    return SecuredApp(store)
 
 
 def open_session(app, user):

@@ -10,23 +10,29 @@ from gevent.event import Event
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.require_leader import check_leader, require_leader
 from anchor.replica.errors import NoLeader, Stopping
-from tests.api.fakes import FakeStore
+from tests.api.stores import NodeStore, running_store
 from tests.cluster.processes import RESPONSE_SECONDS, Cluster
 from tests.waiting import eventually
 
 
-def test_call_fails_immediately_without_a_leader() -> None:
-    store = FakeStore()
+@pytest.fixture
+def store():
+    with running_store() as running:
+        yield running
+
+
+def test_call_fails_immediately_without_a_leader(store: NodeStore) -> None:
     check_leader(store)
-    store.leader_id = None
+    store.state.leader_id = None
     with pytest.raises(EtcdError, match=r"^etcdserver: no leader$") as failure:
         check_leader(store)
     assert failure.value.code is Code.UNAVAILABLE
 
 
-def test_new_stream_is_accepted_during_an_election_until_the_node_gives_up() -> None:
-    store = FakeStore()
-    store.leader_id = None
+def test_new_stream_is_accepted_during_an_election_until_the_node_gives_up(
+    store: NodeStore,
+) -> None:
+    store.state.leader_id = None
     with require_leader(store):
         gevent.sleep(0)
     store.watches.cancel_all(NoLeader("none is known"))
@@ -34,8 +40,7 @@ def test_new_stream_is_accepted_during_an_election_until_the_node_gives_up() -> 
         pytest.fail("it had begun")
 
 
-def test_blocked_stream_fails_when_the_node_gives_up_on_a_leader() -> None:
-    store = FakeStore()
+def test_blocked_stream_fails_when_the_node_gives_up_on_a_leader(store: NodeStore) -> None:
     started = Event()
 
     def stream() -> None:
@@ -50,8 +55,7 @@ def test_blocked_stream_fails_when_the_node_gives_up_on_a_leader() -> None:
         greenlet.get(timeout=60)
 
 
-def test_finished_stream_and_other_errors_are_not_interrupted() -> None:
-    store = FakeStore()
+def test_finished_stream_and_other_errors_are_not_interrupted(store: NodeStore) -> None:
     with require_leader(store):
         store.watches.cancel_all(NoLeader("none is known"))
     gevent.sleep(0)

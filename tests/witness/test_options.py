@@ -11,6 +11,13 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.cli.parse.parser import read_local
 from tests.api.auth.secured_app import SecuredApp
+from tests.api.stores import running_store
+
+
+@pytest.fixture
+def store():
+    with running_store() as running:
+        yield running
 
 
 def parse(*words, **environ):
@@ -62,8 +69,8 @@ def test_local_cluster_is_not_ready_while_its_witness_is_pending():
     assert not_ready_reason({"a": status}) == "a is waiting for the witness: no mount"
 
 
-def test_changes_are_validated_and_audited_without_secrets():
-    app = SecuredApp()
+def test_changes_are_validated_and_audited_without_secrets(store):
+    app = SecuredApp(store)
     for location, status in (
         ("/nas//w/", 200),
         ("w", 400),
@@ -76,9 +83,9 @@ def test_changes_are_validated_and_audited_without_secrets():
         assert (response.status_code, "secret" in response.text) == (status, False)
     assert app.request("admin", "PUT", "/witness").status_code == 400
     assert app.request("admin", "POST", "/witness/reset", '{"force": true}').status_code == 200
-    changes = [call[1:4] for call in app.store.calls if call[0] == "witness"]
+    changes = [call[1:4] for call in app.store.calls if call[0] == "change_witness"]
     assert changes == [("set", "/nas/w", False), ("reset", "", True)]
-    audit = [event.message for event in app.store.events.after(0) if event.kind == "audit"]
+    audit = [event.message for event in app.store.admin.events.after(0) if event.kind == "audit"]
     assert len(audit) == 8
     assert 'PUT /witness {"location": "/nas//w/"}: 200' in audit[0]
     assert "secret" not in str(audit)

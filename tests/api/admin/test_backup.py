@@ -8,7 +8,7 @@ from contextlib import suppress
 import pytest
 
 from tests.api.admin.support import open_backups
-from tests.api.fakes import CHUNK_BYTES
+from tests.api.served_store import CHUNK_BYTES
 from tests.api.serving import Client, Server, serving
 from tests.waiting import eventually
 

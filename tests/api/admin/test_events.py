@@ -17,23 +17,27 @@ from anchor.api.admin.events import get_events as serve_events
 from anchor.api.app import create_app
 from anchor.api.net import subscribers
 from anchor.api.net.subscribers import Subscriber, Subscribers
-from tests.api.fakes import FakeStore
+from anchor.node.events import Events
+from tests.api.stores import NodeStore
 
 if TYPE_CHECKING:
     from falcon.testing import Result
 
+    from anchor.node.node import Node
+
 
 @pytest.fixture
-def store() -> FakeStore:
+def store(shared_node: Node) -> NodeStore:
     """Return a store with two events."""
-    store = FakeStore()
-    store.events.emit("node", "started")
-    store.events.emit("election", "became leader of term 3", term=3)
+    store = NodeStore(shared_node)
+    store.admin.events = Events()
+    store.admin.events.emit("node", "started")
+    store.admin.events.emit("election", "became leader of term 3", term=3)
     return store
 
 
 @pytest.fixture
-def client(store: FakeStore) -> TestClient:
+def client(store: NodeStore) -> TestClient:
     return TestClient(create_app(store))
 
 
@@ -46,7 +50,7 @@ def get_events(client: TestClient, **query: object) -> dict[str, Any]:
 
 
 def test_since_returns_later_events_and_next_continues_from_them(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     document = get_events(client)
     assert [event["message"] for event in document["events"]] == [
@@ -59,17 +63,17 @@ def test_since_returns_later_events_and_next_continues_from_them(
         == document["events"][1:]
     )
     assert get_events(client, since=document["next"]) == {"events": [], "next": document["next"]}
-    store.events.emit("disk", "full")
+    store.admin.events.emit("disk", "full")
     assert len(get_events(client, since=document["next"], wait=10)["events"]) == 1
 
 
 def test_a_long_poll_returns_as_soon_as_there_is_an_event(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
-    long_poll = gevent.spawn(get_events, client, since=store.events.last_number, wait=60)
+    long_poll = gevent.spawn(get_events, client, since=store.admin.events.last_number, wait=60)
     gevent.idle()
     assert not long_poll.ready()
-    store.events.emit("disk", "full")
+    store.admin.events.emit("disk", "full")
     with gevent.Timeout(5):
         assert [event["message"] for event in long_poll.get()["events"]] == ["full"]
 
@@ -83,39 +87,39 @@ def test_a_malformed_number_is_rejected(client: TestClient, query: str) -> None:
 
 
 def test_a_stream_sends_backlog_keepalives_and_new_events_until_the_node_stops(
-    store: FakeStore, monkeypatch: pytest.MonkeyPatch
+    store: NodeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(events_of_the_api, "KEEP_ALIVE_SECONDS", 0.001)
-    first = store.events.after(0)[0].number
-    stream = EventStream(store.events, first, Subscriber(Subscribers(store.events), {}))
+    first = store.admin.events.after(0)[0].number
+    stream = EventStream(store.admin.events, first, Subscriber(Subscribers(store.admin.events), {}))
     greeting, _, event = next(stream).decode().partition("\n\n")
     assert greeting.startswith("retry: ")
     number, kind, document = event.splitlines()[:3]
     assert (number, kind) == (f"id: {first + 1}", "event: election")
     assert json.loads(document.removeprefix("data: "))["message"] == "became leader of term 3"
     assert next(stream) == b":\n\n"
-    store.events.emit("disk", "full")
+    store.admin.events.emit("disk", "full")
     assert b'"full"' in next(stream)
-    store.events.end()
+    store.admin.events.end()
     assert list(stream) == []
 
 
-def test_a_stream_resumes_from_last_event_id(client: TestClient, store: FakeStore) -> None:
-    store.events.end()
+def test_a_stream_resumes_from_last_event_id(client: TestClient, store: NodeStore) -> None:
+    store.admin.events.end()
     headers = {"Host": "h", "Accept": "text/event-stream"}
     assert client.simulate_get("/events", headers=headers).text.count("data: ") == 2
-    headers["Last-Event-ID"] = str(store.events.last_number - 1)
+    headers["Last-Event-ID"] = str(store.admin.events.last_number - 1)
     response = client.simulate_get("/events", headers=headers)
     assert response.headers["content-type"] == "text/event-stream"
     assert response.text.count("data: ") == 1
 
 
 def test_the_number_of_waiting_clients_is_limited(
-    client: TestClient, store: FakeStore, monkeypatch: pytest.MonkeyPatch
+    client: TestClient, store: NodeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Requests that do not wait are still served, and a finished wait frees its slot."""
     monkeypatch.setattr(subscribers, "MAX_SUBSCRIBERS", 1)
-    last = store.events.last_number
+    last = store.admin.events.last_number
     waiting = gevent.spawn(get_events, client, since=last, wait=60)
     gevent.idle()
     for headers, wait in (({"Accept": "text/event-stream"}, 0), ({}, 9)):
@@ -124,26 +128,26 @@ def test_the_number_of_waiting_clients_is_limited(
         )
         assert (response.status_code, response.json["code"]) == (503, "overloaded")
     assert get_events(client, since=last)["events"] == []
-    store.events.emit("node", "hello")
+    store.admin.events.emit("node", "hello")
     with gevent.Timeout(5):
         waiting.get()
-    store.events.end()
-    assert get_events(client, since=store.events.last_number, wait=9)["events"] == []
+    store.admin.events.end()
+    assert get_events(client, since=store.admin.events.last_number, wait=9)["events"] == []
 
 
 @pytest.mark.parametrize("accept", ["application/json", "text/event-stream"])
 def test_a_disconnect_frees_the_slot(
-    store: FakeStore, monkeypatch: pytest.MonkeyPatch, accept: str
+    store: NodeStore, monkeypatch: pytest.MonkeyPatch, accept: str
 ) -> None:
     monkeypatch.setattr(subscribers, "DISCONNECT_POLL_SECONDS", 0.01)
-    app, waiting = create_app(store), subscribers.Subscribers(store.events)
+    app, waiting = create_app(store), subscribers.Subscribers(store.admin.events)
     app._router.endpoints["/events"]["GET"] = partial(serve_events, waiting)
     ours, theirs = socket.socketpair()
     with ours, theirs:
         listening = gevent.spawn(
             TestClient(app).simulate_get,
             "/events",
-            params={"since": store.events.last_number, "wait": 60},
+            params={"since": store.admin.events.last_number, "wait": 60},
             headers={"Host": "h", "Accept": accept},
             extras={"gunicorn.socket": ours},
         )

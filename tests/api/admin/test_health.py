@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import pytest
 from falcon.testing import TestClient
 
@@ -9,17 +11,13 @@ from anchor.api.app import create_app
 from anchor.node.monitoring.health import Check
 from anchor.replica.errors import RequestTimeout
 from anchor.settings import VERSION
-from tests.api.fakes import FakeStore
+
+if TYPE_CHECKING:
+    from tests.api.stores import NodeStore
 
 
 @pytest.fixture
-def store() -> FakeStore:
-    """Return the store of a leader."""
-    return FakeStore()
-
-
-@pytest.fixture
-def client(store: FakeStore) -> TestClient:
+def client(store: NodeStore) -> TestClient:
     return TestClient(create_app(store), headers={"Host": "h"})
 
 
@@ -32,9 +30,9 @@ def test_a_healthy_node_returns_ok_and_lists_checks_only_if_verbose(client: Test
 
 
 def test_an_unready_node_lists_all_failures_with_the_code_of_the_first(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
-    store.checks = [
+    store.admin.health = lambda: [
         Check("membership", True, "this node is a voter"),
         Check("leader", False, "no leader is known here", "no_leader"),
         Check("disk", False, "the disk is full"),
@@ -56,10 +54,10 @@ def test_an_unready_node_lists_all_failures_with_the_code_of_the_first(
 
 @pytest.mark.parametrize("code", ["removed", "wrong_cluster"])
 def test_a_node_outside_the_cluster_is_not_retryable(
-    client: TestClient, store: FakeStore, code: str
+    client: TestClient, store: NodeStore, code: str
 ) -> None:
     """It needs an operator."""
-    store.checks = [Check("membership", False, "why", code)]
+    store.admin.health = lambda: [Check("membership", False, "why", code)]
     response = client.simulate_get("/readyz")
     assert (response.status_code, response.json["code"], response.json["retryable"]) == (
         503,
@@ -83,11 +81,11 @@ def test_version_reports_a_numeric_etcd_version(client: TestClient) -> None:
         assert (major, minor) == (3, 5)
 
 
-def test_health_matches_etcd_byte_for_byte(client: TestClient, store: FakeStore) -> None:
+def test_health_matches_etcd_byte_for_byte(client: TestClient, store: NodeStore) -> None:
     """Some probes search for a substring."""
     response = client.simulate_get("/health")
     assert (response.status_code, response.text) == (200, '{"health":"true","reason":""}')
-    store.leader_id = None
+    store.state.leader_id = None
     response = client.simulate_get("/health")
     assert response.status_code == 503
     assert response.text == '{"health":"false","reason":"RAFT NO LEADER"}'
@@ -102,18 +100,20 @@ def test_health_fails_if_a_read_fails_and_names_no_member(client, store):
 
 def test_health_also_fails_if_the_node_is_not_ready(client, store):
     """A read can succeed on a leader whose disk hangs."""
-    store.checks = [Check("disk", False, "the disk does not respond")]
+    store.admin.health = lambda: [Check("disk", False, "the disk does not respond")]
     response = client.simulate_get("/health?exclude=NOSPACE")
     assert (response.status_code, response.json["reason"]) == (503, "the disk does not respond")
     assert client.simulate_get("/health?serializable=true").status_code == 200
-    store.checks = [Check("disk", False, "the disk is full", etcd_name="NOSPACE")]
+    store.admin.health = lambda: [Check("disk", False, "the disk is full", etcd_name="NOSPACE")]
     assert client.simulate_get("/health?exclude=NOSPACE").status_code == 200
-    store.checks = [Check("caught_up", False, "the periodic measurement lags behind the read")]
+    store.admin.health = lambda: [
+        Check("caught_up", False, "the periodic measurement lags behind the read")
+    ]
     assert client.simulate_get("/health").status_code == 200
 
 
 def test_checks_are_selected_and_excluded_by_either_name(client, store):
-    store.checks = [
+    store.admin.health = lambda: [
         Check("membership", False, "joining"),
         Check("leader", False, "none", etcd_name="linearizable_read"),
         Check("disk", True, "fine"),

@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.api.auth.access_reconciler import AccessReconciler
+from anchor.node.events import Events
+from anchor.node.requests.request import Request, Write
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.users import OPEN, USER, hash_token
 from tests.api.auth.secured_app import SecuredApp
@@ -17,10 +19,13 @@ if TYPE_CHECKING:
 
     from falcon.testing import Result
 
+    from tests.api.stores import NodeStore
+
 
 @pytest.fixture
-def app() -> Iterator[SecuredApp]:
-    yield SecuredApp()
+def app(store: NodeStore) -> Iterator[SecuredApp]:
+    store.admin.events = Events()  # without those of the node's start
+    yield SecuredApp(store)
     current_caller.set(NO_CALLER)
 
 
@@ -85,14 +90,15 @@ def test_a_change_is_authorized_again_after_a_conflict(
     app: SecuredApp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise an administrator who was just removed could create a new account."""
-    write = app.store.write
+    execute = app.store.execute
 
-    def lose_race(command: bytes, key: bytes | None, timeout_seconds: float) -> object:
-        monkeypatch.setattr(app.store, "write", write)
-        app.set_access(USER + b"admin", b"")
-        return write(command, key, timeout_seconds)
+    def lose_race(request: Request) -> object:
+        if isinstance(request, Write):
+            monkeypatch.setattr(app.store, "execute", execute)
+            app.set_access(USER + b"admin", b"")
+        return execute(request)
 
-    monkeypatch.setattr(app.store, "write", lose_race)
+    monkeypatch.setattr(app.store, "execute", lose_race)
     assert app.request("admin", "POST", "/users/me/tokens", '{"admin":true}').status_code == 401
     assert "me" not in app.user_admin.access.accounts.users
 
@@ -136,7 +142,7 @@ def test_an_invalid_request_is_rejected_with_the_reason(
 def reconciler_for(app: SecuredApp, policy: Policy, token: bytes = b"") -> AccessReconciler:
     """Return the reconciler of a node with this policy and this administrator token."""
     members = {"members": [{"id": "node1"}, {"id": "node2"}]}
-    app.store.members = lambda: members  # type: ignore[method-assign]
+    app.store.admin.membership.members = lambda: members
     app.authorizer.access.policy = policy
     return AccessReconciler(
         app.store, app.user_admin, lambda: hash_token(token) if token else token
@@ -162,21 +168,21 @@ def test_a_cluster_without_an_administrator_warns_once(app: SecuredApp) -> None:
     app.set_access(USER + b"admin", b"")
     for _ in range(4):  # another node may be about to register one
         reconciler.poll()
-    assert not app.store.events.after(0)
+    assert not app.store.admin.events.after(0)
     for _ in range(4):
         reconciler.poll()
-    (logged,) = [event.message for event in app.store.events.after(0)]
+    (logged,) = [event.message for event in app.store.admin.events.after(0)]
     assert "anchor.pyz secure admin DIR" in logged
 
 
 def test_a_new_admin_token_works_before_the_next_poll(app: SecuredApp) -> None:
     app.authorizer.on_unknown_token = reconciler_for(app, Policy(), b"first").register_if_admin
     assert app.request("other", "GET", "/users").status_code == 401
-    app.store.supports_history = False
-    app.store.machine.revision = 0
+    app.store.state.supports_history = False
+    app.store.state.revision = 0
     deferred = app.request("first", "GET", "/users")
     assert (deferred.status_code, deferred.json["code"]) == (503, "upgrade_in_progress")
-    app.store.supports_history = True
+    del app.store.state.supports_history, app.store.state.revision
     assert app.request("first", "GET", "/users").status_code == 200
 
 
@@ -191,7 +197,7 @@ def test_a_cluster_is_permissive_while_any_member_is(app: SecuredApp) -> None:
     app.set_access(OPEN + b"gone", b"{}")
     reconciler.poll()
     assert not access.accounts.permissive_nodes
-    logged = [event.message for event in app.store.events.after(0) if event.kind == "node"]
+    logged = [event.message for event in app.store.admin.events.after(0) if event.kind == "node"]
     assert logged == [
         "clients without a token have full access on every node: node1 runs permissive",
         "authorization is now enforced: no member is permissive",
@@ -206,7 +212,7 @@ def test_the_compaction_permission_is_granted_listed_audited_and_revoked(app: Se
     assert as_admin(app, "POST", "/users/writer", {"grant": {"compact": True}}).json["compact"]
     assert as_admin(app, "POST", "/users/writer", {"grant": {"state": True}}).json["compact"]
     assert compact() == 200
-    assert app.store.compacted == 2
+    assert app.store.state.compacted == 2
     assert 'POST /compact {\\"revision\\": 2}: 200' in as_admin(app, "GET", "/events").text
     assert app.request("writer", "GET", "/snapshot").status_code == 403
     assert not as_admin(app, "POST", "/users/writer", {"revoke": {"compact": True}}).json["compact"]
@@ -217,7 +223,7 @@ def test_the_compaction_permission_is_not_stored_while_a_member_could_not_read_i
     app: SecuredApp,
 ) -> None:
     assert as_admin(app, "DELETE", "/users/compactor").status_code == 200
-    app.store.supports_compaction_permission = False
+    app.store.state.supports_compaction_permission = False
     for path, body in (
         ("/users/writer", {"grant": {"compact": True}}),
         ("/users/new/tokens", {"compact": True}),

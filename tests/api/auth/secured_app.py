@@ -10,14 +10,16 @@ from falcon.testing import TestClient
 from anchor.api.app import create_app
 from anchor.api.limits import Limits
 from anchor.api.store import with_authorization
-from anchor.fsm import SetAccess, encode_command
+from anchor.fsm import encode_put
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.permissions import Permissions, prefix_range, single_key_range
-from anchor.security.users import USER, Token, User, hash_token, token_id, token_record_name
-from tests.api.fakes import FakeStore
+from anchor.security.users import USER, User, hash_token, token_id
+from tests.api.users import add_user, set_access, user_records
 
 if TYPE_CHECKING:
     from falcon.testing import Result
+
+    from tests.api.stores import NodeStore
 
 USERS = {
     "reader": Permissions((prefix_range(b"app/"),)),
@@ -34,11 +36,10 @@ USERS = {
 class SecuredApp:
     """An application with authorization and a test client. Each user's token is its name."""
 
-    def __init__(self, policy: Policy | None = None) -> None:
-        self.store = FakeStore()
-        self.store.write(b"\x0a\x0a\x0a\x05app/k\x12\x01v", b"app/k", 1)
-        for name, permissions in USERS.items():
-            self.add_user(name, permissions)
+    def __init__(self, store: NodeStore, policy: Policy | None = None) -> None:
+        self.store = store
+        store.commit(encode_put(b"app/k", b"v"))
+        set_access(store, *(each for user in USERS.items() for each in user_records(*user)))
         self.authorized_store = with_authorization(self.store, policy or Policy(), 1.0)
         self.client = TestClient(create_app(self.authorized_store, Limits(request_timeout=1.0)))
         self.authorizer, self.user_admin = (
@@ -48,13 +49,11 @@ class SecuredApp:
 
     def set_access(self, name: bytes, record: bytes) -> None:
         """Write one access record."""
-        command = SetAccess(self.store.machine.access_version, ((name, record),))
-        self.store.write(encode_command(command), None, 1)
+        set_access(self.store, (name, record))
 
     def add_user(self, name: str, permissions: Permissions) -> None:
         """Create a user with these permissions and a token."""
-        self.grant(name, permissions)
-        self.set_access(token_record_name(hash_token(name.encode())), Token(name).encode())
+        add_user(self.store, name, permissions)
 
     def grant(self, name: str, permissions: Permissions) -> None:
         """Replace a user's permissions."""

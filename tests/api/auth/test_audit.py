@@ -21,21 +21,22 @@ from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.credentials import DAY_SECONDS, Credentials
 from anchor.system.request_trace import client_address
 from tests.api.auth.secured_app import SecuredApp
-from tests.api.fakes import FakeStore
 from tests.security.pki import create_pki, files_in
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
+    from tests.api.stores import NodeStore
+
 TOKEN = "anchor_" + "s3cr3t-" * 6 + "x"
 
 
 @pytest.fixture
-def app() -> Iterator[SecuredApp]:
+def app(store: NodeStore) -> Iterator[SecuredApp]:
     """Yield an application whose clients all come from one address."""
     client_address.set("10.0.0.9")
-    yield SecuredApp()
+    yield SecuredApp(store)
     client_address.set("")
     current_caller.set(NO_CALLER)
 
@@ -54,7 +55,7 @@ def test_administrative_actions_are_logged_with_user_address_and_outcome(app: Se
     app.request("admin", "DELETE", "/users/none")
     app.request("admin", "GET", "/snapshot")
     app.request("admin", "POST", "/v3/kv/compaction", '{"revision": "1"}')
-    assert messages(app.store.events, "audit") == [
+    assert messages(app.store.admin.events, "audit") == [
         'admin at 10.0.0.9: POST /users/new/tokens {"read": [{"prefix": "app/"}]}: 201',
         "admin at 10.0.0.9: DELETE /users/none: 404",
         "admin at 10.0.0.9: GET /snapshot: 200",
@@ -73,18 +74,18 @@ def test_etcd_user_calls_are_logged_without_passwords(app: SecuredApp) -> None:
     with pytest.raises(EtcdError):
         service.authenticate(pb.AuthenticateRequest(name="bob", password="s3cr3t?"))  # noqa: S106
     promoted = 'changed the user bob {"roles": ["root"]}; created the role root {"admin": true}'
-    assert messages(app.store.events, "audit") == [
+    assert messages(app.store.admin.events, "audit") == [
         'admin at 10.0.0.9: created the user bob {"password": "new"}',
         f"admin at 10.0.0.9: {promoted}",
         "admin at 10.0.0.9: removed the user bob",
     ]
-    (denial,) = messages(app.store.events, "refusal")
+    (denial,) = messages(app.store.admin.events, "refusal")
     assert denial.endswith("at 10.0.0.9: wrong_password: for the user bob")
 
 
 def test_a_key_name_cannot_forge_a_log_line(app: SecuredApp) -> None:
     app.request("reader", "GET", "/kv/x%0Aadmin%20at%2010.0.0.1:%20POST%20/remove%1B[2K")
-    (denial,) = messages(app.store.events, "refusal")
+    (denial,) = messages(app.store.admin.events, "refusal")
     assert denial.endswith(r"to read the key x\x0aadmin at 10.0.0.1: POST /remove\x1b[2K")
 
 
@@ -97,7 +98,7 @@ def test_repeated_denials_are_logged_once_and_all_counted(app: SecuredApp) -> No
         app.request(None, "GET", "/status", Host="localhost", Origin="https://evil.example")
     hint = "--allow-origin https://evil.example would allow it"
     page = f"this request came from another web page; {hint}"
-    assert messages(app.store.events, "refusal") == [
+    assert messages(app.store.admin.events, "refusal") == [
         "denied reader at 10.0.0.9: forbidden: to read the key other",
         "denied an unknown token at 10.0.0.9: unauthenticated: GET /kv/app/k",
         "denied a client without a token at 10.0.0.9: unauthenticated: GET /kv/app/k",
@@ -113,7 +114,7 @@ def test_tokens_are_redacted(app: SecuredApp) -> None:
     app.request("admin", "DELETE", f"/tokens/{TOKEN}")
     app.request("admin", "POST", f"/users/{TOKEN}", "{}")
     app.request("reader", "GET", f"/kv/{TOKEN}")
-    logged = "\n".join(event.message for event in app.store.events.after(0))
+    logged = "\n".join(event.message for event in app.store.admin.events.after(0))
     assert logged.count("anchor_…") == 3
     assert "s3cr3t" not in logged
 
@@ -160,10 +161,11 @@ def test_certificate_expiry_is_warned_of_daily_from_30_days_before() -> None:
     assert "expires in 30 days; renew it (anchor.pyz secure renew DIR)" in warning
 
 
-def test_status_and_metrics_report_certificate_expiry_and_failed_handshakes(tmp_path: Path) -> None:
+def test_status_and_metrics_report_certificate_expiry_and_failed_handshakes(
+    store: NodeStore, tmp_path: Path
+) -> None:
     credentials = Credentials(files_in(create_pki(tmp_path / "s", "node1") / "node1"), "node1")
-    store = FakeStore()
-    certificate = CertificateMonitor(credentials, store.events)
+    certificate = CertificateMonitor(credentials, store.admin.events)
     client = TestClient(
         create_app(
             with_authorization(store, Policy(is_permissive=True), 1.0, certificate), Limits()
@@ -182,4 +184,6 @@ def test_a_certificate_of_an_unknown_user_gets_a_hint(app: SecuredApp) -> None:
     with pytest.raises(Unauthenticated, match=r"anchor\.pyz user grant reports"):
         app.authorizer.authorize(None, "reports", action="GET /kv/k")
     details = "at 10.0.0.9: unauthenticated: GET /kv/k"
-    assert messages(app.store.events, "refusal") == [f"denied the unknown user reports {details}"]
+    assert messages(app.store.admin.events, "refusal") == [
+        f"denied the unknown user reports {details}"
+    ]

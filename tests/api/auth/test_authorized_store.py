@@ -28,7 +28,7 @@ from anchor.node.reads.context import ReadContext
 from anchor.node.reads.history import HistoryRequest
 from anchor.node.reads.queries import Reads
 from anchor.node.requests.blocking import execute
-from anchor.node.requests.request import Read, Write
+from anchor.node.requests.request import Read, Request, Txn, Write
 from anchor.node.state import NodeState
 from anchor.node.store import Admin, Store
 from anchor.replica.errors import Forbidden, PermissionsChanged
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from anchor.api.store import ApiStore
-    from anchor.fsm import Result, SessionResult
+    from tests.api.stores import NodeStore
 
 KEY, PREFIX, NEWEST = b"app/k", b"app/", Consistency.LINEARIZABLE
 KEY_RANGE = PREFIX, b"app0"
@@ -119,8 +119,8 @@ ONLY_FOR_THE_NODE = {"close", "maintain_counts", "trim_caches"}
 
 
 @pytest.fixture
-def app() -> Iterator[SecuredApp]:
-    yield SecuredApp()
+def app(store: NodeStore) -> Iterator[SecuredApp]:
+    yield SecuredApp(store)
     current_caller.set(NO_CALLER)
 
 
@@ -177,9 +177,9 @@ def test_previous_values_need_read_permission(app: SecuredApp) -> None:
     """A write-only user still sees which key changed."""
     app.authorizer.authorize(b"sender", "")
     app.authorized_store.write(encode_put(KEY, b"new"), KEY, 1.0)
-    assert app.authorized_store.reads.replaced_at(app.store.revision) == [(KEY, None)]
+    assert app.authorized_store.reads.replaced_at(app.store.state.revision) == [(KEY, None)]
     app.authorizer.authorize(b"reader", "")
-    ((_, before),) = app.authorized_store.reads.replaced_at(app.store.revision)
+    ((_, before),) = app.authorized_store.reads.replaced_at(app.store.state.revision)
     assert before
 
 
@@ -189,13 +189,12 @@ def test_previous_values_need_read_permission(app: SecuredApp) -> None:
 @pytest.fixture
 def revoking_app(app: SecuredApp) -> SecuredApp:
     """Return an application whose writer loses all permissions right after each transaction."""
-    transact = app.store.transact
+    perform = app.store.execute
 
-    def transact_and_revoke(
-        command: bytes, keys: frozenset[bytes] | None, timeout_seconds: float
-    ) -> Result | SessionResult:
-        result = transact(command, keys, timeout_seconds)
-        app.grant("writer", NO_PERMISSIONS)
+    def transact_and_revoke(request: Request) -> object:
+        result = perform(request)
+        if isinstance(request, Txn):
+            app.grant("writer", NO_PERMISSIONS)
         return result
 
     authorize_reads = app.authorized_store.reads.authorize_reads
@@ -205,7 +204,7 @@ def revoking_app(app: SecuredApp) -> SecuredApp:
         app.grant("writer", NO_PERMISSIONS)
 
     app.authorized_store.reads.authorize_reads = authorize_and_revoke
-    app.store.transact = transact_and_revoke  # type: ignore[method-assign]
+    app.store.execute = transact_and_revoke
     return app
 
 
@@ -229,11 +228,14 @@ def test_a_write_times_out_if_permissions_keep_changing(
     app: SecuredApp, method: str, path: str
 ) -> None:
     """On a slow link, the leader may have newer permissions at every attempt."""
+    perform = app.store.execute
 
-    def reject(*_: object) -> Result:
+    def reject(request: Request) -> object:
+        if isinstance(request, Read):
+            return perform(request)
         raise PermissionsChanged("rights have changed meanwhile; nothing was written")
 
-    app.store.write = reject  # type: ignore[method-assign, assignment]
+    app.store.execute = reject
     response = app.request("writer", method, path)
     assert (response.status_code, response.json["code"]) == (503, "rights_changed")
     # This is the gRPC code for "not applied".

@@ -13,6 +13,7 @@ from anchor.api.limits import Limits
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.fsm import CloseSession, KeepAlive, OpenSession, SessionResult, encode_command
+from anchor.node.requests.request import Read, Request
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.permissions import Permissions, prefix_range
 from tests.api.auth.secured_app import NDJSON_HEADERS, SecuredApp
@@ -22,14 +23,16 @@ if TYPE_CHECKING:
 
     from falcon.testing import Result as Response
 
+    from tests.api.stores import NodeStore
+
 BOTH = prefix_range(b"app/"), prefix_range(b"own/")
 
 
 class TwoApiApp(SecuredApp):
     """Adds the etcd API. The users ``writer`` and ``other`` have the same permissions."""
 
-    def __init__(self, policy: Policy | None = None) -> None:
-        super().__init__(policy)
+    def __init__(self, store: NodeStore, policy: Policy | None = None) -> None:
+        super().__init__(store, policy)
         for name in ("writer", "other"):
             self.add_user(name, Permissions(BOTH, BOTH))
         self.add_user("outsider", Permissions((BOTH[1],), (BOTH[1],)))
@@ -63,8 +66,8 @@ class TwoApiApp(SecuredApp):
 
 
 @pytest.fixture
-def app() -> Iterator[TwoApiApp]:
-    yield TwoApiApp()
+def app(store: NodeStore) -> Iterator[TwoApiApp]:
+    yield TwoApiApp(store)
     current_caller.set(NO_CALLER)
 
 
@@ -212,9 +215,9 @@ def test_an_owner_may_revoke_a_lease_with_keys_that_it_may_not_write(app: TwoApi
 # ----------------------------------------------------------------- sessions without an owner
 
 
-def test_an_unowned_session_is_usable_with_its_full_id() -> None:
+def test_an_unowned_session_is_usable_with_its_full_id(store: NodeStore) -> None:
     """A program keeps its lock when authentication is enabled."""
-    app = TwoApiApp(Policy(is_permissive=True))
+    app = TwoApiApp(store, Policy(is_permissive=True))
     session = app.open(None)
     assert app.request(None, "PUT", f"/kv/app/lock?session={session}", "x").status_code == 200
     app.authorizer.access.policy = Policy()
@@ -227,9 +230,11 @@ def test_an_unowned_session_is_usable_with_its_full_id() -> None:
 
 
 @pytest.mark.parametrize("name", [*CALLS, "keepalive"])
-def test_an_unowned_lease_needs_write_permission_on_all_its_keys(name: str) -> None:
+def test_an_unowned_lease_needs_write_permission_on_all_its_keys(
+    store: NodeStore, name: str
+) -> None:
     """Its id is not a secret."""
-    app = TwoApiApp(Policy(is_permissive=True))
+    app = TwoApiApp(store, Policy(is_permissive=True))
     current_caller.set(NO_CALLER)
     app.authorizer.authorize(None, "")
     lease = app.etcd.lease_grant(pb.LeaseGrantRequest(TTL=60)).ID
@@ -245,8 +250,10 @@ def test_an_unowned_lease_needs_write_permission_on_all_its_keys(name: str) -> N
     assert is_allowed("writer")
 
 
-def test_attaching_to_an_unowned_lease_does_not_read_all_its_keys(monkeypatch) -> None:
-    app = TwoApiApp(Policy(is_permissive=True))
+def test_attaching_to_an_unowned_lease_does_not_read_all_its_keys(
+    store: NodeStore, monkeypatch
+) -> None:
+    app = TwoApiApp(store, Policy(is_permissive=True))
     current_caller.set(NO_CALLER)
     app.authorizer.authorize(None, "")
     lease = app.etcd.lease_grant(pb.LeaseGrantRequest(TTL=60)).ID
@@ -254,8 +261,8 @@ def test_attaching_to_an_unowned_lease_does_not_read_all_its_keys(monkeypatch) -
         app.etcd.put(pb.PutRequest(key=b"app/%d" % number, lease=lease))
     app.etcd.put(pb.PutRequest(key=b"zone", lease=lease))
     app.authorizer.access.policy = Policy()
-    seek = Mock(wraps=app.store.first_key_of_session)
-    monkeypatch.setattr(app.store, "first_key_of_session", seek)
+    seek = Mock(wraps=app.store.reads.first_key_of_session)
+    monkeypatch.setattr(app.store.reads, "first_key_of_session", seek)
     request = pb.PutRequest(key=b"app/new", lease=lease)
     assert app.call("writer", "put", request) is Code.PERMISSION_DENIED
     assert 2 <= seek.call_count <= 4
@@ -264,10 +271,10 @@ def test_attaching_to_an_unowned_lease_does_not_read_all_its_keys(monkeypatch) -
 def test_an_unowned_http_session_cannot_be_used_by_number(app: TwoApiApp) -> None:
     """The rest of its id is a secret. An owner may use the number."""
     current_caller.set(NO_CALLER)
-    opened = TwoApiApp(Policy(is_permissive=True))
-    number = int(opened.open(None)[:16], 16)
-    opened.authorizer.access.policy = Policy()
-    assert (opened.renew("writer", number), opened.renew("admin", number)) == (0, 60)
+    app.authorizer.access.policy = Policy(is_permissive=True)
+    number = int(app.open(None)[:16], 16)
+    app.authorizer.access.policy = Policy()
+    assert (app.renew("writer", number), app.renew("admin", number)) == (0, 60)
     own = int(app.open("writer")[:16], 16)
     assert (app.renew("writer", own), app.renew("other", own)) == (60, 0)
 
@@ -290,14 +297,15 @@ def test_a_lagging_node_catches_up_before_it_checks_an_unknown_session(app: TwoA
 
 def test_a_request_cannot_use_a_lease_that_takes_its_number_after_the_check(app: TwoApiApp) -> None:
     free = [9, 8]
-    write = app.store.write
+    execute = app.store.execute
 
-    def overtaken(command: bytes, key: bytes | None, timeout: float) -> object:
-        opened = OpenSession(60_000, 5, 100, free.pop(0), b"writer")
-        write(encode_command(opened), None, 1)
-        return write(command, key, timeout)
+    def overtaken(request: Request) -> object:
+        if not isinstance(request, Read):
+            opened = OpenSession(60_000, 5, 100, free.pop(0), b"writer")
+            app.store.commit(encode_command(opened))
+        return execute(request)
 
-    app.store.write = overtaken  # type: ignore[method-assign, assignment]
+    app.store.execute = overtaken
     app.authorizer.authorize(b"other", "")
     result = app.authorized_store.write(encode_command(KeepAlive(9)), None, 1)
     assert isinstance(result, SessionResult)
@@ -313,13 +321,13 @@ def test_a_lagging_node_checks_the_current_owner_of_a_reused_number(
     app: TwoApiApp, name: str, now: str
 ) -> None:
     app.grant_lease("writer", 9)
-    old, lookup = app.store.machine.session(9), app.store.session
+    old, lookup = app.store.machine.session(9), app.store.state.session
     for command in (CloseSession(9), OpenSession(60_000, 5, 100, 9, now.encode())):
         app.store.write(encode_command(command), None, 1)
-    app.store.session = lambda _number: old  # type: ignore[method-assign, assignment]
+    app.store.state.session = lambda _number: old
 
     def caught_up(_key: bytes) -> None:
-        app.store.session = lookup  # type: ignore[method-assign]
+        app.store.state.session = lookup
 
     app.store.before = caught_up
     if name == "keepalive":
@@ -389,9 +397,9 @@ def test_an_idempotency_key_is_scoped_to_its_user(app: TwoApiApp, how: str) -> N
 @pytest.mark.parametrize("how", BY_KEY)
 @pytest.mark.parametrize("becomes_secure", [True, False])
 def test_a_retry_is_recognized_across_a_change_of_permissive_mode(
-    how: str, *, becomes_secure: bool
+    store: NodeStore, how: str, *, becomes_secure: bool
 ) -> None:
-    app = TwoApiApp(Policy(is_permissive=becomes_secure))
+    app = TwoApiApp(store, Policy(is_permissive=becomes_secure))
     app.request("writer", "PUT", "/kv/own/k", "0")
     assert not is_replay(BY_KEY[how](app, "writer", "1"))
     app.authorizer.access.policy = Policy(is_permissive=not becomes_secure)
@@ -399,8 +407,8 @@ def test_a_retry_is_recognized_across_a_change_of_permissive_mode(
     assert app.store.values[b"own/k"].version == 2
 
 
-def test_a_retry_may_add_a_token_that_the_first_attempt_lacked() -> None:
-    app = TwoApiApp(Policy(is_permissive=True))
+def test_a_retry_may_add_a_token_that_the_first_attempt_lacked(store: NodeStore) -> None:
+    app = TwoApiApp(store, Policy(is_permissive=True))
     assert BY_KEY["a write"](app, None, "1").status_code == 200
     app.authorizer.access.policy = Policy()
     assert is_replay(BY_KEY["a write"](app, "writer", "1"))

@@ -46,11 +46,13 @@ from tests.api.auth.support import router_of, routes
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from tests.api.stores import NodeStore
+
 
 @pytest.fixture
-def app() -> Iterator[SecuredApp]:
+def app(store: NodeStore) -> Iterator[SecuredApp]:
     """Return an application that requires a token."""
-    yield SecuredApp()
+    yield SecuredApp(store)
     current_caller.set(NO_CALLER)
 
 
@@ -111,10 +113,15 @@ def test_the_caller_table_covers_every_route(app: SecuredApp) -> None:
 
 @pytest.mark.parametrize(("method", "path", "body", "headers", "allowed"), TABLE)
 def test_each_route_admits_exactly_its_callers(
-    method: str, path: str, body: str, headers: dict[str, str], allowed: set[str | None]
+    store: NodeStore,
+    method: str,
+    path: str,
+    body: str,
+    headers: dict[str, str],
+    allowed: set[str | None],
 ) -> None:
     """A denied request gets 401 or 403 and changes nothing."""
-    app = SecuredApp()
+    app = SecuredApp(store)
     before = app.store.content()
     for user in sorted(EVERYBODY - allowed, key=str):
         response = app.request(user, method, path, body, **headers)
@@ -138,7 +145,10 @@ def test_missing_wrong_and_revoked_tokens_get_the_same_response(app: SecuredApp)
 
 def test_an_unknown_client_does_not_learn_why_a_node_is_unready(app: SecuredApp) -> None:
     """The reasons name members. Probes need only the status and the code."""
-    app.store.checks = [Check("leader", False, "node7 comes and goes"), Check("disk", True, "!")]
+    app.store.admin.health = lambda: [
+        Check("leader", False, "node7 comes and goes"),
+        Check("disk", True, "!"),
+    ]
     for user, expected in (("reader", "node7 comes and goes"), (None, "leader is not ok")):
         ready = app.request(user, "GET", "/readyz")
         assert (ready.status_code, ready.json["code"]) == (503, "not_ready")
@@ -290,9 +300,9 @@ def test_an_event_stream_ends_when_its_permission_is_revoked(app: SecuredApp) ->
     assert list(expected) == []
 
 
-def test_a_permissive_node_admits_anonymous_clients() -> None:
+def test_a_permissive_node_admits_anonymous_clients(store: NodeStore) -> None:
     """They cannot create users, and a token that is sent is still checked."""
-    app = SecuredApp(Policy(is_permissive=True))
+    app = SecuredApp(store, Policy(is_permissive=True))
     assert app.request(None, "PUT", "/kv/app/k", "x").status_code == 200
     assert app.request(None, "GET", "/status").status_code == 200
     assert app.request(None, "POST", "/users/me/tokens", '{"admin":true}').status_code == 403
@@ -300,9 +310,9 @@ def test_a_permissive_node_admits_anonymous_clients() -> None:
     assert app.request("reader", "PUT", "/kv/app/k", "x").status_code == 403
 
 
-def test_one_permissive_member_makes_the_cluster_permissive() -> None:
-    app = SecuredApp()
-    app.store.members = lambda: {"members": [{"id": "node1"}, {"id": "node2"}]}  # type: ignore[method-assign]
+def test_one_permissive_member_makes_the_cluster_permissive(store: NodeStore) -> None:
+    app = SecuredApp(store)
+    app.store.admin.membership.members = lambda: {"members": [{"id": "node1"}, {"id": "node2"}]}
     for closed in ("node1", "gone"):  # outdated records: this node's own, and a former member's
         app.set_access(OPEN + closed.encode(), b"{}")
         assert app.request(None, "GET", "/kv/app/k").status_code == 401

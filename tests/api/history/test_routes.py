@@ -8,10 +8,19 @@ from falcon.testing import TestClient
 
 from anchor.api.app import create_app
 from anchor.api.kv.history import ASCENDING, DESCENDING, DIFFERENCES, encode_cursor
-from anchor.fsm import BumpRevision, Compact, DeleteRange, Lifetime, Transaction, Write
+from anchor.fsm import (
+    BumpRevision,
+    Compact,
+    DeleteRange,
+    Lifetime,
+    Transaction,
+    Write,
+    encode_command,
+    wall_suffix,
+)
+from anchor.fsm.attribution import encode_author, encode_authors
 from anchor.node.reads.history import Cursor
-from tests.api.fakes import FakeStore
-from tests.fsm.queries.histories import History
+from tests.fsm.queries.histories import START_SECONDS
 
 
 def problem(response):
@@ -21,14 +30,20 @@ def problem(response):
 class Served:
     """An application on a history in which each change comes one minute after the last."""
 
-    def __init__(self):
-        self.history, self.store = History(), FakeStore()
-        self.store.records, self.store.machine = self.history.store, self.history.machine
-        self._client = TestClient(create_app(self.store))
+    def __init__(self, store):
+        self.store, self.has_times = store, True
+        self._seconds = START_SECONDS
+        store.node.replica.wall_clock.suffix = self._wall_suffix
+        self._client = TestClient(create_app(store))
+
+    def _wall_suffix(self):
+        return wall_suffix(self._seconds) if self.has_times else b""
 
     def apply(self, command):
-        revision = self.history.apply(command)
-        self.history.clock_ms += 60_000
+        authors = encode_authors([encode_author("ann")]) if self.has_times else b""
+        revision = self.store.commit(encode_command(command), authors=authors)
+        self.store.clock_ms += 60_000
+        self._seconds += 60
         return revision
 
     def get(self, target, **headers):
@@ -41,9 +56,9 @@ class Served:
 
 
 @pytest.fixture
-def served():
+def served(store):
     """Revisions 2 to 5 are from 09:30 to 09:33."""
-    served = Served()
+    served = Served(store)
     served.apply(Write(b"app/flag", b"off"))
     served.apply(Write(b"app/\xff", b"\xfe", lifetime=Lifetime(3_600_000)))
     served.apply(Write(b"app/flag", b"on"))
@@ -194,25 +209,25 @@ def test_a_restored_cluster_lists_everything_since_before_its_start(served):
     assert problem(served.get("/diff?from=2020-01-01T00:00Z")) == (410, "compacted")
 
 
-def test_revisions_from_before_the_upgrade_have_no_time():
-    served = Served()
-    served.history.has_times = False
+def test_revisions_from_before_the_upgrade_have_no_time(store):
+    served = Served(store)
+    served.has_times = False
     served.apply(Write(b"a", b"1"))
     (change,) = served.get("/history").json["changes"]
     assert (change["time"], change["author"]) == (None, None)
     response = served.get("/history?since=1h")
     assert problem(response) == (503, "upgrade_in_progress")
     assert "use a revision" in response.json["detail"]
-    served.history.has_times = True
+    served.has_times = True
     served.apply(Write(b"a", b"2"))
     assert served.revisions("since=2020-01-01T00:00Z") == [2, 3]
     assert problem(served.get("/diff?from=2020-01-01T00:00Z")) == (410, "compacted")
 
 
 @pytest.mark.parametrize("target", ["/history", "/diff?from=1", "/revision", "/kv/a?at=1"])
-def test_a_cluster_without_revisions_says_so(target):
-    served = Served()
-    served.store.supports_history = False
+def test_a_cluster_without_revisions_says_so(store, target):
+    served = Served(store)
+    served.store.state.supports_history = False
     assert problem(served.get(target)) == (503, "upgrade_in_progress")
 
 

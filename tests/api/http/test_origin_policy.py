@@ -9,11 +9,12 @@ from falcon.testing import TestClient
 
 from anchor.api.app import create_app
 from anchor.api.http.origin_policy import OriginPolicy
-from tests.api.fakes import FakeStore
 from tests.api.http.samples import ADDRESS, LOCAL, PLAIN_HTTP, TYPED
 from tests.api.problems import problem
+from tests.api.stores import NodeStore
 
 if TYPE_CHECKING:
+    from anchor.node.node import Node
     from tests.api.serving import Client, Server
 
 EVIL, TOOLS = "https://evil.example", "https://tools.example"
@@ -52,14 +53,14 @@ NODE_JS = {"accept": "*/*", "accept-language": "*", "sec-fetch-mode": "cors", "u
 
 
 @pytest.fixture
-def store() -> FakeStore:
+def store(shared_node: Node) -> NodeStore:
     """Return a store with one key."""
-    store = FakeStore()
+    store = NodeStore(shared_node)
     TestClient(create_app(store)).simulate_put("/kv/k", body=b"1")
     return store
 
 
-def node(store: FakeStore) -> TestClient:
+def node(store: NodeStore) -> TestClient:
     """Return a client of a node with one configured host name and one allowed origin."""
     origin_policy = OriginPolicy(
         ["Node1.lan", "0.0.0.0"],  # noqa: S104 - only a name
@@ -106,7 +107,7 @@ def node(store: FakeStore) -> TestClient:
     ],
 )
 def test_cross_site_requests_are_rejected_without_effect(
-    store: FakeStore, method: str, path: str, host: str, headers: dict[str, str], status: int
+    store: NodeStore, method: str, path: str, host: str, headers: dict[str, str], status: int
 ) -> None:
     before = store.values[b"k"]
     response = node(store).simulate_request(
@@ -139,7 +140,7 @@ def test_cross_site_requests_are_rejected_without_effect(
         ("1", 403),
     ],
 )
-def test_browsers_must_use_a_known_host_name(store: FakeStore, host: str, status: int) -> None:
+def test_browsers_must_use_a_known_host_name(store: NodeStore, host: str, status: int) -> None:
     """This prevents DNS rebinding. Programs may use any name."""
     for fields in (
         PLAIN_HTTP,
@@ -154,7 +155,7 @@ def test_browsers_must_use_a_known_host_name(store: FakeStore, host: str, status
     assert node(store).simulate_get("/kv/k", headers=NODE_JS | {"Host": host}).text == "2"
 
 
-def test_only_allowed_origins_get_cors_headers(store: FakeStore) -> None:
+def test_only_allowed_origins_get_cors_headers(store: NodeStore) -> None:
     """They get them on errors too."""
     client = node(store)
     headers = SCRIPT | {"Origin": TOOLS, "Host": LOCAL}
@@ -179,7 +180,7 @@ def test_only_allowed_origins_get_cors_headers(store: FakeStore) -> None:
     assert hidden.headers["cross-origin-resource-policy"] == "same-origin"
 
 
-def test_programs_get_no_cors_headers(store: FakeStore) -> None:
+def test_programs_get_no_cors_headers(store: NodeStore) -> None:
     names = {name.lower() for name in node(store).simulate_get("/kv/k").headers}
     assert not {name for name in names if name.startswith(("access-control", "cross-origin"))}
 

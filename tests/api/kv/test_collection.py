@@ -13,21 +13,18 @@ from anchor.api.kv.bulk_import import ENTRY_BYTES, ENTRY_LINES
 from anchor.api.kv.collection import NDJSON
 from anchor.api.kv.ndjson import write_line, write_lines
 from anchor.api.limits import Limits
+from anchor.node.consistency import Consistency
 from anchor.replica.errors import CommitUnknown, NodeError, NoLeader
-from tests.api.fakes import FakeStore
 from tests.api.problems import problem
 
 if TYPE_CHECKING:
     from falcon.testing import Result
 
-
-@pytest.fixture
-def store() -> FakeStore:
-    return FakeStore()
+    from tests.api.stores import NodeStore
 
 
 @pytest.fixture
-def client(store: FakeStore) -> TestClient:
+def client(store: NodeStore) -> TestClient:
     return TestClient(create_app(store))
 
 
@@ -110,6 +107,7 @@ def test_a_delimiter_groups_keys_like_directories(client: TestClient) -> None:
     assert [entry["key"] for entry in after["entries"]] == ["z"]
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize(
     "query",
     ["limit=0", "limit=1001", "limit=x", "limit=", "prefx=a", "prefix=a&prefix=b", "prefix=%zz"],
@@ -118,9 +116,9 @@ def test_invalid_listing_parameters_are_rejected(client: TestClient, query: str)
     assert problem(client.simulate_get("/kv", query_string=query)) == (400, "bad_request")
 
 
-def test_a_listing_honours_the_consistency_header(client: TestClient, store: FakeStore) -> None:
+def test_a_listing_honours_the_consistency_header(client: TestClient, store: NodeStore) -> None:
     client.simulate_get("/kv", headers={"X-Consistency": "stale"})
-    assert store.calls[-1][3].value == "stale"  # type: ignore[attr-defined]
+    assert Consistency.STALE in store.calls[-1]
     response = client.simulate_get("/kv", headers={"X-Consistency": "fresh"})
     assert problem(response) == (400, "bad_request")
 
@@ -128,7 +126,7 @@ def test_a_listing_honours_the_consistency_header(client: TestClient, store: Fak
 # --------------------------------------------------------------------------- exporting
 
 
-def test_an_export_can_be_imported_again(client: TestClient, store: FakeStore) -> None:
+def test_an_export_can_be_imported_again(client: TestClient, store: NodeStore) -> None:
     put_all(client, "a/%FF", "a/%0A%22", "a", "b")
     client.simulate_put("/kv/a/%00", body=b"\x80")
     response = client.simulate_get("/kv?prefix=a/", headers={"Accept": "text/plain, " + NDJSON})
@@ -165,7 +163,7 @@ def line(key: str, value: str = "v") -> str:
     return json.dumps({"key": key, "value": value})
 
 
-def test_lines_are_applied_in_order(client: TestClient, store: FakeStore) -> None:
+def test_lines_are_applied_in_order(client: TestClient, store: NodeStore) -> None:
     """Lines for the same key may share one log entry."""
     lines = [line("a", "1"), line("b"), line("a", "ä"), '{"delete": "b"}', line("c")]
     response = import_lines(client, *lines)
@@ -180,7 +178,7 @@ def test_lines_are_applied_in_order(client: TestClient, store: FakeStore) -> Non
 
 
 def test_lines_may_have_base64_any_field_order_and_extra_whitespace(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     response = import_lines(
         client,
@@ -196,7 +194,7 @@ def test_lines_may_have_base64_any_field_order_and_extra_whitespace(
     }
 
 
-def test_empty_lines_are_counted_and_skipped_in_bulk(client: TestClient, store: FakeStore) -> None:
+def test_empty_lines_are_counted_and_skipped_in_bulk(client: TestClient, store: NodeStore) -> None:
     body = b"\n" * 200_000 + line("a").encode() + b"\n \r\n" * 1000
     response = client.simulate_post("/kv", body=body, headers={"Content-Type": NDJSON})
     assert response.json == {"lines_done": 202_000, "deleted": 0}
@@ -204,7 +202,7 @@ def test_empty_lines_are_counted_and_skipped_in_bulk(client: TestClient, store: 
 
 
 def test_lines_are_batched_into_entries_of_bounded_size(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     import_lines(client, *(line(f"{i}") for i in range(2 * ENTRY_LINES + 1)))
     import_lines(client, *(line(f"{i}", "v" * (ENTRY_BYTES // 2)) for i in range(2)))
@@ -250,7 +248,7 @@ def test_lines_are_batched_into_entries_of_bounded_size(
     ],
 )
 def test_an_import_stops_at_the_first_invalid_line_and_names_it(
-    store: FakeStore, bad: str, code: str, detail: str
+    store: NodeStore, bad: str, code: str, detail: str
 ) -> None:
     client = TestClient(create_app(store, Limits(max_value_bytes=1000)))
     response = import_lines(client, line("1"), line("2"), bad, *(line("3") for _ in range(3000)))
@@ -262,7 +260,7 @@ def test_an_import_stops_at_the_first_invalid_line_and_names_it(
 
 @pytest.mark.parametrize(("error", "unknown"), [(NoLeader, 0), (CommitUnknown, ENTRY_LINES)])
 def test_a_failed_commit_reports_the_applied_and_the_uncertain_lines(
-    client: TestClient, store: FakeStore, error: type[NodeError], unknown: int
+    client: TestClient, store: NodeStore, error: type[NodeError], unknown: int
 ) -> None:
     """Nothing after the failed batch is applied."""
     tries = 0
@@ -283,7 +281,7 @@ def test_a_failed_commit_reports_the_applied_and_the_uncertain_lines(
 
 
 def test_an_import_rejects_headers_and_parameters_that_it_would_ignore(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     assert problem(import_lines(client, line("a"), **{"If-Match": "*"})) == (501, "not_implemented")
     assert problem(import_lines(client, line("a"), **{"X-Session": "1"})) == (

@@ -15,12 +15,14 @@ from tests.api.auth.secured_app import SecuredApp
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from tests.api.stores import NodeStore
+
 KEYS = ["a/1", "a/2", "a/secret/1", "b/Key", "b/x/1", "b/x/2", "c/1", "d/key", "d/keys"]
 
 
 @pytest.fixture
-def app() -> Iterator[SecuredApp]:
-    app = SecuredApp()
+def app(store: NodeStore) -> Iterator[SecuredApp]:
+    app = SecuredApp(store)
     write(app, {"delete": "app/k"}, *({"put": key, "value": "v" * 100} for key in KEYS))
     grants = single_key_range(b"a/2"), prefix_range(b"b/"), single_key_range(b"d/key")
     app.add_user("some", Permissions((*grants, prefix_range(b"e/"), prefix_range(b"\xff"))))

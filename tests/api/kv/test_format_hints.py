@@ -5,20 +5,25 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
+from typing import TYPE_CHECKING
 
 import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from tests.api.fakes import FakeStore
+
+if TYPE_CHECKING:
+    from tests.api.stores import NodeStore
+
+pytestmark = pytest.mark.usefixtures("shared_node")
 
 GOOD = '{"key": "a", "value": "ä"}\n'
 
 
-def import_body(body: bytes) -> tuple[int, str]:
+def import_body(store: NodeStore, body: bytes) -> tuple[int, str]:
     """Import a body and return the status and the error detail."""
     headers = {"Content-Type": "application/x-ndjson"}
-    response = TestClient(create_app(FakeStore())).simulate_post("/kv", body=body, headers=headers)
+    response = TestClient(create_app(store)).simulate_post("/kv", body=body, headers=headers)
     return response.status_code, response.json.get("detail", "")
 
 
@@ -31,9 +36,9 @@ def import_body(body: bytes) -> tuple[int, str]:
         2 * GOOD.replace("\n", "\r\n").encode("utf-8-sig"),
     ],
 )
-def test_boms_and_windows_line_endings_are_accepted(body: bytes) -> None:
+def test_boms_and_windows_line_endings_are_accepted(store: NodeStore, body: bytes) -> None:
     """Also a BOM in the middle of concatenated files, and a missing final newline."""
-    assert import_body(body)[0] == 200
+    assert import_body(store, body)[0] == 200
 
 
 @pytest.mark.parametrize(
@@ -81,8 +86,8 @@ def test_boms_and_windows_line_endings_are_accepted(body: bytes) -> None:
         (b"app/a\n1\n", 'a line is written {"key": "a", "value": "1"}'),
     ],
 )
-def test_invalid_input_gets_a_hint(body: bytes, hint: str) -> None:
-    status, detail = import_body(body)
+def test_invalid_input_gets_a_hint(store: NodeStore, body: bytes, hint: str) -> None:
+    status, detail = import_body(store, body)
     assert status == 400
     assert detail.startswith("line 1: it is not ")
     assert f"; {hint}" in detail
@@ -99,9 +104,9 @@ def test_invalid_input_gets_a_hint(body: bytes, hint: str) -> None:
         b'{"a": "1"}',
     ],
 )
-def test_the_suggested_jq_command_produces_valid_input(body: bytes) -> None:
-    _, detail = import_body(body)
+def test_the_suggested_jq_command_produces_valid_input(store: NodeStore, body: bytes) -> None:
+    _, detail = import_body(store, body)
     command = "jq" + detail.partition(": jq")[2].partition(" (")[0]
     converted = subprocess.run(["sh", "-c", command], input=body, capture_output=True, check=True)
     assert json.loads(converted.stdout) == {"key": "a", "value": "1"}
-    assert import_body(converted.stdout)[0] == 200
+    assert import_body(store, converted.stdout)[0] == 200

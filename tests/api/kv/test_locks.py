@@ -10,16 +10,18 @@ from falcon.testing import TestClient
 
 from anchor.api.app import create_app
 from anchor.fsm.listing import MAX_VALUE_BYTES
-from tests.api.fakes import FakeStore
+from anchor.node.consistency import Consistency
 from tests.api.kv.support import open_session, put
 
 if TYPE_CHECKING:
     from typing import Any
 
+    from tests.api.stores import NodeStore
+
 
 @pytest.fixture
-def client() -> TestClient:
-    return TestClient(create_app(FakeStore()))
+def client(store: NodeStore) -> TestClient:
+    return TestClient(create_app(store))
 
 
 def join_queue(client: TestClient, name: str, value: str = "v") -> str:
@@ -90,9 +92,8 @@ def test_long_values_are_omitted(client: TestClient) -> None:
     assert [lock["holder"]["value"] is None for lock in locks(client)["locks"]] == [False, True]
 
 
-def test_locks_honour_the_consistency_header() -> None:
-    store = FakeStore()
+def test_locks_honour_the_consistency_header(store: NodeStore) -> None:
     client = TestClient(create_app(store))
     response = client.simulate_get("/locks", headers={"X-Consistency": "stale"})
-    assert store.calls[-1][3].value == "stale"  # type: ignore[attr-defined]
+    assert Consistency.STALE in store.calls[-1]
     assert response.headers["x-consistency"] == "stale"

@@ -13,22 +13,18 @@ from anchor.api.limits import Limits
 from anchor.fsm import IDEMPOTENCY_TTL_MS, MAX_CACHED_RESULTS
 from anchor.fsm.apply import idempotency
 from anchor.replica import errors
-from tests.api.fakes import FakeStore
 from tests.api.problems import problem
 
 if TYPE_CHECKING:
     from falcon.testing import Result
 
+    from tests.api.stores import NodeStore
+
 WRITES = ["PUT", "POST", "DELETE"]
 
 
 @pytest.fixture
-def store() -> FakeStore:
-    return FakeStore()
-
-
-@pytest.fixture
-def client(store: FakeStore) -> TestClient:
+def client(store: NodeStore) -> TestClient:
     return TestClient(create_app(store, Limits()))
 
 
@@ -57,7 +53,7 @@ def etag_of(response: Result) -> str | None:
 
 @pytest.mark.parametrize("method", WRITES)
 def test_a_retried_write_gets_its_first_response_and_changes_nothing(
-    client: TestClient, store: FakeStore, session: str, method: str
+    client: TestClient, store: NodeStore, session: str, method: str
 ) -> None:
     client.simulate_put("/kv/k", body=b"before")
     first = write(client, method, X_Session=session, X_Sequence=1)
@@ -79,7 +75,7 @@ def test_a_put_may_be_retried_as_a_post(client: TestClient, session: str) -> Non
     assert write(client, "POST", X_Session=session, X_Sequence=1).headers["x-replayed"] == "true"
 
 
-def test_each_session_counts_its_sequence_from_1(client: TestClient, store: FakeStore) -> None:
+def test_each_session_counts_its_sequence_from_1(client: TestClient, store: NodeStore) -> None:
     for _ in range(2):
         session = client.simulate_post("/sessions").json["session"]
         for sequence in (1, 2, 3):
@@ -93,7 +89,7 @@ def test_each_session_counts_its_sequence_from_1(client: TestClient, store: Fake
 
 @pytest.mark.parametrize("method", WRITES)
 def test_a_gap_in_the_sequence_is_rejected(
-    client: TestClient, store: FakeStore, session: str, method: str
+    client: TestClient, store: NodeStore, session: str, method: str
 ) -> None:
     """Nothing changes, and the missing write succeeds afterwards."""
     for first, gap in ((1, 3), (2, 2**63 - 1)):
@@ -108,7 +104,7 @@ def test_a_gap_in_the_sequence_is_rejected(
 
 
 def test_acknowledged_results_are_evicted(
-    client: TestClient, store: FakeStore, session: str
+    client: TestClient, store: NodeStore, session: str
 ) -> None:
     """Retrying such a write gives 409. Unacknowledged results are still replayed."""
     for sequence in range(1, 6):
@@ -125,7 +121,7 @@ def test_acknowledged_results_are_evicted(
 
 
 def test_a_session_retains_only_its_last_32_results(
-    client: TestClient, store: FakeStore, session: str
+    client: TestClient, store: NodeStore, session: str
 ) -> None:
     for sequence in range(1, MAX_CACHED_RESULTS + 2):
         write(client, "PUT", X_Session=session, X_Sequence=sequence)
@@ -138,7 +134,7 @@ def test_a_session_retains_only_its_last_32_results(
 
 @pytest.mark.parametrize("once", ["session", "key"])
 def test_reusing_a_sequence_or_key_for_another_request_is_rejected(
-    client: TestClient, store: FakeStore, session: str, once: str
+    client: TestClient, store: NodeStore, session: str, once: str
 ) -> None:
     """The value, key, method or condition may differ."""
     conditions: dict[str, str | int] = (
@@ -166,7 +162,7 @@ def test_reusing_a_sequence_or_key_for_another_request_is_rejected(
 @pytest.mark.parametrize("method", WRITES)
 @pytest.mark.parametrize("how", ["time", "closed"])
 def test_a_write_in_an_expired_session_is_rejected(
-    client: TestClient, store: FakeStore, session: str, method: str, how: str
+    client: TestClient, store: NodeStore, session: str, method: str, how: str
 ) -> None:
     """Even if it is a retry of an applied write."""
     assert write(client, method, X_Session=session, X_Sequence=1).status_code == 200
@@ -221,12 +217,13 @@ BAD_CONDITIONS: list[tuple[dict[str, str], str]] = [
 ]
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.system
 @pytest.mark.parametrize("method", WRITES)
 @pytest.mark.parametrize(("conditions", "code"), BAD_CONDITIONS)
 def test_malformed_conditions_are_rejected_before_the_store_is_called(
     client: TestClient,
-    store: FakeStore,
+    store: NodeStore,
     session: str,
     method: str,
     conditions: dict[str, str],
@@ -260,7 +257,7 @@ def test_a_rejected_request_does_not_consume_its_sequence(client: TestClient, se
 @pytest.mark.parametrize("method", WRITES)
 @pytest.mark.parametrize("key", ["a", "!~", "k" * 255, '"8e03978e-40d5"', "a;b"])
 def test_a_retry_with_an_idempotency_key_gets_the_first_response(
-    client: TestClient, store: FakeStore, method: str, key: str
+    client: TestClient, store: NodeStore, method: str, key: str
 ) -> None:
     client.simulate_put("/kv/k", body=b"before")
     first = write(client, method, Idempotency_Key=key)
@@ -275,7 +272,7 @@ def test_a_retry_with_an_idempotency_key_gets_the_first_response(
     assert store.content() == before
 
 
-def test_an_idempotency_key_expires_after_ten_minutes(client: TestClient, store: FakeStore) -> None:
+def test_an_idempotency_key_expires_after_ten_minutes(client: TestClient, store: NodeStore) -> None:
     """The time is the replicated clock."""
     write(client, "PUT", Idempotency_Key="a")
     store.clock_ms += IDEMPOTENCY_TTL_MS - 1
@@ -286,7 +283,7 @@ def test_an_idempotency_key_expires_after_ten_minutes(client: TestClient, store:
 
 
 def test_a_write_is_rejected_when_the_idempotency_table_is_full(
-    client: TestClient, store: FakeStore, monkeypatch: pytest.MonkeyPatch
+    client: TestClient, store: NodeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(idempotency, "MAX_IDEMPOTENCY_KEYS", 1)
     write(client, "PUT", Idempotency_Key="a")
@@ -304,7 +301,7 @@ def test_a_write_is_rejected_when_the_idempotency_table_is_full(
 
 @pytest.mark.parametrize("method", WRITES)
 def test_if_match_writes_only_an_unchanged_key(
-    client: TestClient, store: FakeStore, method: str
+    client: TestClient, store: NodeStore, method: str
 ) -> None:
     """The 412 carries the current ETag, with which the write succeeds."""
     stale = etag_of(client.simulate_put("/kv/k", body=b"1"))
@@ -327,7 +324,7 @@ def test_if_match_writes_only_an_unchanged_key(
 
 @pytest.mark.parametrize("method", WRITES)
 def test_if_match_fails_without_an_etag_for_a_missing_key(
-    client: TestClient, store: FakeStore, method: str
+    client: TestClient, store: NodeStore, method: str
 ) -> None:
     client.simulate_put("/kv/other", body=b"1")  # a store's first command begins its history
     before = store.content()
@@ -346,7 +343,7 @@ def test_if_match_star_matches_any_existing_key(client: TestClient, method: str)
 
 
 def test_if_none_match_star_lets_only_one_client_create_a_key(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     first = write(client, "PUT", b"mine", If_None_Match="*")
     assert first.status_code == 200
@@ -360,7 +357,7 @@ def test_if_none_match_star_lets_only_one_client_create_a_key(
 @pytest.mark.parametrize("once", ["session", "key"])
 def test_a_412_is_replayed_like_any_other_result(
     client: TestClient,
-    store: FakeStore,
+    store: NodeStore,
     session: str,
     once: str,
     there: bool,  # noqa: FBT001
@@ -391,6 +388,7 @@ def test_a_412_is_replayed_like_any_other_result(
         assert write(client, "PUT", X_Session=session, X_Sequence=2).status_code == 200
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize(
     "conditions",
     [
@@ -403,13 +401,13 @@ def test_a_412_is_replayed_like_any_other_result(
 @pytest.mark.parametrize("method", WRITES)
 def test_conditions_are_rejected_until_all_members_are_upgraded(
     client: TestClient,
-    store: FakeStore,
+    store: NodeStore,
     session: str,
     method: str,
     conditions: dict[str, str],
 ) -> None:
     """The error is retryable, and plain writes and conditional reads still work."""
-    store.supports_sessions = False
+    store.state.supports_sessions = False
     store.calls.clear()
     request_headers = {name: value.replace("SID", session) for name, value in conditions.items()}
     response = write(client, method, **request_headers)
@@ -425,7 +423,7 @@ def test_conditions_are_rejected_until_all_members_are_upgraded(
 
 
 def test_node_errors_of_conditional_writes_are_passed_on(
-    client: TestClient, store: FakeStore, session: str
+    client: TestClient, store: NodeStore, session: str
 ) -> None:
     store.error = errors.CommitUnknown("x")
     for conditions in ({"X_Session": session, "X_Sequence": "1"}, {"If_Match": "*"}):
@@ -483,10 +481,11 @@ def test_a_missing_key_gives_404_whatever_the_condition(
     assert problem(response) == (404, "not_found")
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize("name", ["If-Match", "If-None-Match"])
 @pytest.mark.parametrize("value", ["", "5", '"5', "*, *"])
 def test_a_malformed_read_condition_is_rejected_before_the_read(
-    client: TestClient, store: FakeStore, name: str, value: str
+    client: TestClient, store: NodeStore, name: str, value: str
 ) -> None:
     response = client.simulate_get("/kv/k", headers={name: value})
     assert problem(response) == (400, "bad_etag")
@@ -533,7 +532,7 @@ def test_other_accept_headers_get_the_raw_value(client: TestClient, accept: str)
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
 def test_a_read_ignores_malformed_write_headers(
-    client: TestClient, store: FakeStore, method: str
+    client: TestClient, store: NodeStore, method: str
 ) -> None:
     client.simulate_put("/kv/k", body=b"v")
     headers = {"X-Session": "x", "X-Sequence": "x", "X-Acked": "x", "Idempotency-Key": " x x"}

@@ -16,22 +16,17 @@ from anchor.api.kv.queries import LongPoll
 from anchor.fsm import encode_delete, encode_put
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Stopping
-from tests.api.fakes import FakeStore
 from tests.api.server.both_parsers import fast_request
 
 if TYPE_CHECKING:
     from falcon.testing import Result as Response
 
     from tests.api.serving import Server
+    from tests.api.stores import NodeStore
 
 
 @pytest.fixture
-def store() -> FakeStore:
-    return FakeStore()
-
-
-@pytest.fixture
-def client(store: FakeStore) -> TestClient:
+def client(store: NodeStore) -> TestClient:
     return TestClient(create_app(store))
 
 
@@ -137,14 +132,13 @@ def test_since_reports_changes_made_before_the_request(client: TestClient) -> No
 @pytest.mark.parametrize("known", [True, False])
 @pytest.mark.parametrize("happens", ["made", "changed", "deleted", "others change", "the end"])
 def test_a_long_poll_returns_when_its_key_is_created_changed_or_deleted(
-    *, known: bool, happens: str
+    store: NodeStore, *, known: bool, happens: str
 ) -> None:
     """Changes to other keys do not end it."""
-    store = FakeStore()
     write = partial(store.write, key=b"k", timeout_seconds=1.0)
     if happens != "made":
         write(encode_put(b"k", b"1"))
-    mod_index = store.applied_index
+    mod_index = store.state.applied_index
     conditions = (
         parse_read_conditions(ConditionHeaders(None, b'"%d"' % mod_index)) if known else None
     )
@@ -162,22 +156,22 @@ def test_a_long_poll_returns_when_its_key_is_created_changed_or_deleted(
     assert not response.ready()
     write(encode_delete(b"k") if happens == "deleted" else encode_put(b"k", b"2"))
     result, revision = response.get(timeout=60)
-    assert revision == store.revision
+    assert revision == store.state.revision
     assert (result and result.value) == (None if happens == "deleted" else b"2")
     assert not store.watches.has_subscribers
 
 
 def test_a_long_poll_reports_the_revision_of_its_value(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     """Otherwise a client that passes it as ``since`` would miss the changes in between."""
 
     def write_during_every_read(_key: bytes) -> None:
         store.before = lambda _: None
-        store.write(encode_put(b"k", b"%d" % (store.revision + 1)), b"k", 1)
+        store.write(encode_put(b"k", b"%d" % (store.state.revision + 1)), b"k", 1)
         store.before = write_during_every_read
 
     store.write(encode_put(b"k", b"first"), b"k", 1)
     store.before = write_during_every_read
-    response = request(client, "GET", f"/kv/k?wait=1s&since={store.revision}")
+    response = request(client, "GET", f"/kv/k?wait=1s&since={store.state.revision}")
     assert response.text == response.headers["x-revision"]

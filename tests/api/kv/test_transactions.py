@@ -10,19 +10,15 @@ from falcon.testing import TestClient
 
 from anchor.api.app import create_app
 from anchor.fsm import MAX_SCANNED_KEYS
-from tests.api.fakes import FakeStore
 
 if TYPE_CHECKING:
     from falcon.testing import Result as Response
 
-
-@pytest.fixture
-def store() -> FakeStore:
-    return FakeStore()
+    from tests.api.stores import NodeStore
 
 
 @pytest.fixture
-def client(store: FakeStore) -> TestClient:
+def client(store: NodeStore) -> TestClient:
     return TestClient(create_app(store))
 
 
@@ -40,7 +36,7 @@ def commit(client: TestClient, **fields: object) -> Any:
     return response.json
 
 
-def test_only_one_transaction_creates_a_key(client: TestClient, store: FakeStore) -> None:
+def test_only_one_transaction_creates_a_key(client: TestClient, store: NodeStore) -> None:
     """A missing key has version 0."""
     acquire = {
         "if_": [{"key": "lock", "version": 0}],
@@ -112,6 +108,7 @@ def test_a_transaction_with_an_idempotency_key_is_applied_once(client: TestClien
     assert (response.status_code, response.json["code"]) == (409, "sequence_forgotten")
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize(
     ("fields", "position"),
     [
@@ -137,7 +134,7 @@ def test_a_transaction_with_an_idempotency_key_is_applied_once(client: TestClien
     ],
 )
 def test_an_invalid_transaction_is_rejected_with_the_position_of_the_error(
-    client: TestClient, store: FakeStore, fields: dict[str, object], position: str
+    client: TestClient, store: NodeStore, fields: dict[str, object], position: str
 ) -> None:
     client.simulate_put("/kv/a", body=b"before")
     before = store.content()
@@ -147,13 +144,14 @@ def test_an_invalid_transaction_is_rejected_with_the_position_of_the_error(
     assert store.content() == before
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize("body", ["[]", "{", '{"then": [], "then": []}'])
 def test_the_body_must_be_one_json_object(client: TestClient, body: str) -> None:
     assert client.simulate_post("/txn", body=body).status_code == 400
 
 
 @pytest.mark.parametrize("path", ["/txn", "/compact"])
-def test_query_parameters_are_rejected(client: TestClient, store: FakeStore, path: str) -> None:
+def test_query_parameters_are_rejected(client: TestClient, store: NodeStore, path: str) -> None:
     """A client that sends ``dry_run=true`` does not expect a write."""
     body = '{"then": [{"put": "a", "value": "1"}]}' if path == "/txn" else '{"revision": 1}'
     response = client.simulate_post(path, body=body, query_string="dry_run=true")
@@ -162,13 +160,13 @@ def test_query_parameters_are_rejected(client: TestClient, store: FakeStore, pat
 
 
 @pytest.mark.system
-def test_a_prefix_is_deleted_in_batches(client: TestClient, store: FakeStore) -> None:
+def test_a_prefix_is_deleted_in_batches(client: TestClient, store: NodeStore) -> None:
     """Each batch is one revision, and ``next`` shows that keys remain."""
     lines = "".join(f'{{"key": "old/{i:05}", "value": ""}}\n' for i in range(MAX_SCANNED_KEYS + 1))
     headers = {"Content-Type": "application/x-ndjson"}
     assert client.simulate_post("/kv", body=lines, headers=headers).status_code == 200
     client.simulate_put("/kv/older", body=b"v")
-    revision = store.revision
+    revision = store.state.revision
     first = client.simulate_delete("/kv", query_string="prefix=old/").json
     assert first == {
         "deleted": MAX_SCANNED_KEYS,
@@ -184,7 +182,7 @@ def test_a_prefix_is_deleted_in_batches(client: TestClient, store: FakeStore) ->
 
 @pytest.mark.parametrize("query", ["", "prefix=", "prefix=a&all=true", "all=yes", "key=a"])
 def test_deleting_all_keys_requires_all_true(
-    client: TestClient, store: FakeStore, query: str
+    client: TestClient, store: NodeStore, query: str
 ) -> None:
     client.simulate_put("/kv/a", body=b"v")
     assert client.simulate_delete("/kv", query_string=query).status_code == 400
@@ -194,7 +192,7 @@ def test_deleting_all_keys_requires_all_true(
 
 @pytest.mark.system
 def test_a_transaction_that_deletes_too_many_keys_has_no_effect(
-    client: TestClient, store: FakeStore
+    client: TestClient, store: NodeStore
 ) -> None:
     """Applying it could take long enough to cause an election."""
     lines = "".join(f'{{"key": "{i}", "value": ""}}\n' for i in range(MAX_SCANNED_KEYS + 1))
@@ -225,10 +223,10 @@ def test_compact_rejects_future_and_invalid_revisions(
      ("GET", "/kv/a", "revision=1")],
 )  # fmt: skip
 def test_revision_features_are_rejected_until_all_members_are_upgraded(
-    client: TestClient, store: FakeStore, method: str, path: str, query: str
+    client: TestClient, store: NodeStore, method: str, path: str, query: str
 ) -> None:
     """Plain reads and writes still work."""
-    store.supports_history = False
+    store.state.supports_history = False
     assert client.simulate_put("/kv/a", body=b"v").status_code == 200
     body = '{"revision": 1}' if path == "/compact" else "{}"
     response = client.simulate_request(

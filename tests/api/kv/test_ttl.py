@@ -13,7 +13,6 @@ from anchor.api.kv.watch_format import ChangeFormat
 from anchor.api.limits import Limits
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
-from tests.api.fakes import FakeStore
 from tests.api.kv.support import open_session, put
 from tests.api.server.both_parsers import fast_request
 
@@ -21,18 +20,14 @@ if TYPE_CHECKING:
     from falcon.testing import Result as Response
 
     from tests.api.serving import Server
+    from tests.api.stores import NodeStore
 
 JSON = {"Accept": "application/json"}
 UNKNOWN = "f" * 16
 
 
 @pytest.fixture
-def store() -> FakeStore:
-    return FakeStore()
-
-
-@pytest.fixture
-def client(store: FakeStore) -> TestClient:
+def client(store: NodeStore) -> TestClient:
     """Return a client of an application that allows two sessions."""
     return TestClient(create_app(store, Limits(max_sessions=2)))
 
@@ -42,13 +37,13 @@ def expiry_of(client: TestClient) -> Any:
     return client.simulate_get("/kv/k", headers=JSON).json.get("ends")
 
 
-def advance(client: TestClient, store: FakeStore, seconds: int) -> None:
+def advance(client: TestClient, store: NodeStore, seconds: int) -> None:
     """Advance the leader's clock, and replicate it by writing another key."""
     store.clock_ms += seconds * 1000
     assert client.simulate_put("/kv/other", body="").status_code == 200
 
 
-def watch_events(store: FakeStore) -> list[dict[str, object]]:
+def watch_events(store: NodeStore) -> list[dict[str, object]]:
     """Return all watch events of the key ``k``."""
     watch_format = ChangeFormat(chunked=False)
     lines = b"".join(
@@ -58,7 +53,7 @@ def watch_events(store: FakeStore) -> list[dict[str, object]]:
     return [json.loads(line) for line in lines.splitlines()]
 
 
-def test_a_key_expires_one_ttl_after_its_last_write(client: TestClient, store: FakeStore) -> None:
+def test_a_key_expires_one_ttl_after_its_last_write(client: TestClient, store: NodeStore) -> None:
     """Its JSON shows the time left, and a watch reports the expiry."""
     assert put(client, "ttl=15s").status_code == 200
     store.clock_ms += 5000
@@ -74,7 +69,7 @@ def test_a_key_expires_one_ttl_after_its_last_write(client: TestClient, store: F
     assert last == {"revision": last["revision"], "type": "expire", "key": "k"}
 
 
-def test_a_key_expires_with_its_session(client: TestClient, store: FakeStore) -> None:
+def test_a_key_expires_with_its_session(client: TestClient, store: NodeStore) -> None:
     """Responses show only the session's number, because the rest of the id is a secret."""
     session = open_session(client)
     response = put(client, f"session={session}")
@@ -94,6 +89,7 @@ def test_a_write_without_a_ttl_removes_the_expiry(client: TestClient) -> None:
     assert expiry_of(client) is None
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize(
     "ttl", ["0", "0s", "-5", "-5s", "5 minutes", "8761h", "1e9", "", "500ms", "1d", "99999999999s"]
 )
@@ -110,6 +106,7 @@ def test_an_invalid_ttl_is_rejected_with_the_valid_range(client: TestClient, ttl
     assert client.simulate_get("/kv/k").status_code == 404
 
 
+@pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize(
     ("query", "detail"),
     [
@@ -131,7 +128,7 @@ def test_invalid_expiry_parameters_are_rejected(
 
 @pytest.mark.parametrize("where", ["query", "line", "transaction"])
 def test_a_key_cannot_be_attached_to_a_missing_session(
-    client: TestClient, store: FakeStore, where: str
+    client: TestClient, store: NodeStore, where: str
 ) -> None:
     """The codes start with ``key_``, or a client would conclude that its own session is lost."""
     ended = open_session(client)
@@ -217,7 +214,7 @@ def test_sessions_that_hold_keys_are_not_evicted_for_a_new_one(client: TestClien
     assert client.simulate_get("/kv/a").status_code == 200
 
 
-def test_a_transaction_sets_and_reads_a_ttl(client: TestClient, store: FakeStore) -> None:
+def test_a_transaction_sets_and_reads_a_ttl(client: TestClient, store: NodeStore) -> None:
     body = {"then": [{"put": "k", "value": "v", "ttl": "1m"}, {"get": "k"}]}
     response = client.simulate_post("/txn", body=json.dumps(body))
     assert response.json["results"][1]["ends"] == {"ttl_seconds": 60}
@@ -258,10 +255,10 @@ def test_an_export_omits_expiring_keys(client: TestClient) -> None:
 
 
 @pytest.mark.parametrize("where", ["query", "line", "transaction"])
-def test_expiry_is_rejected_until_all_members_are_upgraded(where: str) -> None:
-    store = FakeStore()
-    store.supports_history = False
-    client = TestClient(create_app(store))
+def test_expiry_is_rejected_until_all_members_are_upgraded(
+    client: TestClient, store: NodeStore, where: str
+) -> None:
+    store.state.supports_history = False
     fields = {"value": "v", "ttl": "15s"}
     if where == "query":
         response = put(client, "ttl=15s")
@@ -291,11 +288,11 @@ def test_a_real_server_accepts_a_ttl_between_plain_writes(server: Server) -> Non
         assert (rejected.status, rejected.problem["code"]) == (400, "bad_request")
 
 
-def test_a_listing_shows_expiry(client: TestClient, store: FakeStore) -> None:
+def test_a_listing_shows_expiry(client: TestClient, store: NodeStore) -> None:
     """At an earlier revision, it shows the TTL but not the time left."""
     put(client, "ttl=15s")
     client.simulate_put("/kv/stays", body="v")
-    revision = store.revision
+    revision = store.state.revision
     store.clock_ms += 5000
     entries = client.simulate_get("/kv").json["entries"]
     assert [each.get("ends") for each in entries] == [expiry_of(client), None]

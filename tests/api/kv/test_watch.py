@@ -25,7 +25,6 @@ from anchor.fsm import KEY_PREFIX, encode_put
 from anchor.node.watch import unsynced
 from anchor.node.watch.fan_out import WatchScope
 from anchor.replica.errors import Compacted, NoLeader
-from tests.api.fakes import FakeStore
 from tests.api.server.both_parsers import fast_request
 from tests.api.serving import serving
 from tests.waiting import eventually
@@ -35,6 +34,7 @@ if TYPE_CHECKING:
     from io import BufferedReader
 
     from tests.api.serving import Client, Server
+    from tests.api.stores import NodeStore
 
 pytestmark = pytest.mark.system
 
@@ -129,7 +129,7 @@ def test_a_watch_from_a_future_revision_skips_earlier_changes(server: Server) ->
 
 @contextmanager
 def local_watch(
-    store: FakeStore, since: int, watch_format: ChangeFormat, handler: WatchHandler | None = None
+    store: NodeStore, since: int, watch_format: ChangeFormat, handler: WatchHandler | None = None
 ) -> Iterator[BufferedReader]:
     """Watch the key ``a`` in this process, and yield a reader for the stream."""
     ours, theirs = green.socketpair()
@@ -151,17 +151,16 @@ def local_watch(
         watcher.close()
 
 
-def write(store: FakeStore, key: bytes, value: bytes = b"v") -> int:
-    """Write a key and return the revision."""
-    store.write(encode_put(key, value), key, 1)
-    return store.revision
+def write(store: NodeStore, key: bytes, value: bytes = b"v") -> int:
+    """Write a key without yielding, and return the revision."""
+    return store.commit(encode_put(key, value))
 
 
 def test_a_watch_from_a_future_revision_gets_keepalives_but_no_progress(
+    store: NodeStore,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(watching, "PROGRESS_SECONDS", 0.01)
-    store = FakeStore()
     since = write(store, b"a") + 1
     with local_watch(store, since, ChangeFormat(chunked=False)) as stream:
         assert stream.read(3) == b"   "
@@ -179,10 +178,10 @@ def test_a_watch_from_a_future_revision_gets_keepalives_but_no_progress(
 
 
 def test_a_long_replay_without_matching_changes_sends_progress(
+    store: NodeStore,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(watching, "PROGRESS_SECONDS", 0.0)
-    store = FakeStore()
     last = write(store, b"b")
     with local_watch(store, 1, ChangeFormat(chunked=False)) as stream:
         assert json.loads(stream.readline()) == {"revision": last}
@@ -201,11 +200,11 @@ def test_a_slow_watcher_gets_all_changes_and_does_not_block_writes(server: Serve
 
 
 def test_batches_evicted_from_the_cache_are_rebuilt_identically(
+    store: NodeStore,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The cache holds the batch of only one of the slow watchers."""
     monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", 1)
-    store = FakeStore()
     since = write(store, b"a")
     handler = WatchHandler(store, Limits(), WatchLimit(9))
     with ExitStack() as watches:
@@ -231,11 +230,11 @@ def test_batches_evicted_from_the_cache_are_rebuilt_identically(
 
 
 def test_compaction_in_the_middle_of_a_line_aborts_the_stream(
+    store: NodeStore,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The client learns of the compaction when it reconnects."""
     monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", 1)
-    store = FakeStore()
     write(store, b"a", b"x" * 2_000_000)
     slow, other = ChangeFormat(chunked=False), ChangeFormat(previous=True, chunked=False)
     handler = WatchHandler(store, Limits(), WatchLimit(9))
@@ -279,9 +278,8 @@ def test_a_stopping_node_ends_watches_with_a_retryable_error() -> None:
         assert not response.readline()
 
 
-def test_a_browser_gets_200_with_a_retry_delay_if_there_is_no_leader() -> None:
+def test_a_browser_gets_200_with_a_retry_delay_if_there_is_no_leader(store: NodeStore) -> None:
     """It would not reconnect after any other status."""
-    store = FakeStore()
     store.watches.cancel_all(NoLeader("no leader is known here"))
     client = TestClient(create_app(store))
     response = client.simulate_get("/watch", headers={"Accept": "text/event-stream"})

@@ -12,7 +12,7 @@ _start_node = serving._start_node
 
 def _start_node_with_garbage_status():
     store = _start_node()
-    store.status = count_garbage
+    store.admin.status = count_garbage
     return store
 
 

@@ -11,6 +11,8 @@ from tests.api.auth.secured_app import SecuredApp
 if TYPE_CHECKING:
     import pytest
 
+    from tests.api.stores import NodeStore
+
 
 def test_each_address_is_logged_once_per_interval(caplog: pytest.LogCaptureFixture) -> None:
     now = 5.0
@@ -23,9 +25,10 @@ def test_each_address_is_logged_once_per_interval(caplog: pytest.LogCaptureFixtu
 
 
 def test_clients_without_a_token_are_logged_except_probes(
+    store: NodeStore,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    app = SecuredApp(Policy(is_permissive=True))
+    app = SecuredApp(store, Policy(is_permissive=True))
     for user, path in ((None, "/livez"), ("reader", "/kv/app/k")):
         app.request(user, "GET", path)
     assert "token yet" not in caplog.text

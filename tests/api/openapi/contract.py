@@ -7,14 +7,15 @@ from functools import cache
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from tests.api.fakes import FakeStore
+from tests.api.stores import running_store
 
 
 @cache
 def served_document():
     """Return the document of a node without ``--secure``. It must not be modified."""
-    client = TestClient(create_app(FakeStore()))
-    return client.simulate_get("/openapi.json", headers={"Host": "h"}).json
+    with running_store() as store:
+        client = TestClient(create_app(store))
+        return client.simulate_get("/openapi.json", headers={"Host": "h"}).json
 
 
 def tightened(value):

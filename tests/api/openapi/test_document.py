@@ -14,10 +14,10 @@ NOT_NATIVE = re.compile(r"/(v2|v3|v3beta|ui)(/.*)?")  # etcd's APIs and the cons
 HINT = "describe it in anchor/api/openapi"
 
 
-def test_every_route_and_method_is_described():
+def test_every_route_and_method_is_described(store):
     served = {
         (route, method.lower())
-        for route, methods in routes(SecuredApp()).items()
+        for route, methods in routes(SecuredApp(store)).items()
         for method in methods
         if not NOT_NATIVE.fullmatch(route)
     }
@@ -26,9 +26,9 @@ def test_every_route_and_method_is_described():
     assert served == described | implied, HINT
 
 
-def test_every_query_parameter_is_described():
+def test_every_query_parameter_is_described(store):
     """The error for an unknown parameter lists those that the route takes."""
-    app, compared = SecuredApp(), 0
+    app, compared = SecuredApp(store), 0
     for route, method, operation in operations(served_document()):
         if method == "head":
             continue
@@ -43,17 +43,17 @@ def test_every_query_parameter_is_described():
 
 
 @pytest.mark.system
-def test_anyone_can_read_the_document_and_it_is_valid():
+def test_anyone_can_read_the_document_and_it_is_valid(store):
     from openapi_spec_validator import OpenAPIV31SpecValidator  # noqa: PLC0415 - slow
 
-    response = SecuredApp().request(None, "GET", "/openapi.json")
+    response = SecuredApp(store).request(None, "GET", "/openapi.json")
     assert response.json == served_document()
     OpenAPIV31SpecValidator(response.json).validate()
 
 
 @pytest.mark.parametrize("target", ["/watch?since=", "/kv/a?revision=", "/kv?revision="])
-def test_a_revision_beyond_int64_is_rejected(target):
-    assert SecuredApp().request("admin", "HEAD", f"{target}{2**63}").status_code == 400
+def test_a_revision_beyond_int64_is_rejected(store, target):
+    assert SecuredApp(store).request("admin", "HEAD", f"{target}{2**63}").status_code == 400
 
 
 def test_every_schema_is_used():
@@ -93,6 +93,6 @@ def objects_in(value):
 @pytest.mark.parametrize(
     ("number", "status"), [("1.0", 200), ("1.5", 400), (f"{2**53 + 1}.0", 400)]
 )
-def test_an_integer_may_have_a_zero_fraction_if_that_is_exact(number, status):
+def test_an_integer_may_have_a_zero_fraction_if_that_is_exact(store, number, status):
     body = f'{{"if": [{{"key": "a", "version": {number}}}]}}'
-    assert SecuredApp().request("admin", "POST", "/txn", body).status_code == status
+    assert SecuredApp(store).request("admin", "POST", "/txn", body).status_code == status

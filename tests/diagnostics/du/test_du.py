@@ -11,6 +11,7 @@ from anchor.client import Client
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import Permissions, prefix_range
 from tests.api.auth.secured_app import SecuredApp
+from tests.api.stores import running_store
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, problem
 from tests.cluster.harness.secure import new_token, running_secure_cluster
@@ -25,6 +26,12 @@ REGISTRY = {
     "/registry/secrets/default/password": "hunter2",
     "/registry/health": "ok",
 }
+
+
+@pytest.fixture
+def store():
+    with running_store() as running:
+        yield running
 
 
 @pytest.fixture(scope="module")
@@ -179,8 +186,8 @@ def test_the_permission_to_see_the_state_shows_the_storage_and_no_key(node):
     assert found["storage"]["node_id"] == "node1"
 
 
-def test_a_permission_that_is_revoked_during_the_scan_applies_to_it():
-    app = SecuredApp()
+def test_a_permission_that_is_revoked_during_the_scan_applies_to_it(store):
+    app = SecuredApp(store)
     assert app.request("reader", "GET", "/du").json["keys"] == 1
 
     def revoke(_key):

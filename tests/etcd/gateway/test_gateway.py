@@ -14,9 +14,9 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.gateway import MAX_MESSAGE_BYTES, PATHS, encode_response, parse_request
 from anchor.etcd.methods import METHODS
-from tests.api.fakes import FakeStore
 from tests.api.server.both_parsers import REWRITES, comparable, is_fast_path
 from tests.api.serving import serving
+from tests.api.stores import NodeStore, running_store
 from tests.etcd.gateway.fake_server import FakeGatewayServer
 from tests.etcd.gateway.scripted_service import WATCH_ENDED
 from tests.etcd.grpc.fake_server import FakeGrpcServer
@@ -70,10 +70,17 @@ def service() -> RecordingService:
     return RecordingService()
 
 
+@pytest.fixture(scope="module")
+def store() -> Iterator[NodeStore]:
+    """Return a store, which the fake service leaves unchanged."""
+    with running_store() as running:
+        yield running
+
+
 @pytest.fixture
-def client(service: RecordingService) -> TestClient:
+def client(store: NodeStore, service: RecordingService) -> TestClient:
     """Return a client of a gateway to the fake service."""
-    return TestClient(create_app(FakeStore(), etcd=service))
+    return TestClient(create_app(store, etcd=service))
 
 
 def post(client: TestClient, path: str, body: object = None) -> Result:

@@ -1,7 +1,7 @@
 """A real server process with a fake etcd service, for tests of the gRPC server.
 
-``python -m tests.etcd.grpc.fake_server '{}'`` prints its port and serves. The requested key selects
-the behaviour.
+``python -m tests.etcd.grpc.fake_server '{}' DIRECTORY`` prints its port and serves. The requested
+key selects the behaviour.
 """
 
 from __future__ import annotations

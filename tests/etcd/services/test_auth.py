@@ -29,6 +29,7 @@ from anchor.security.users import USER
 from anchor.system.request_trace import spawn_with_context
 from tests.api.auth.secured_app import SecuredApp
 from tests.api.serving import serving
+from tests.api.stores import NodeStore, running_store
 from tests.etcd.servers import program
 
 if TYPE_CHECKING:
@@ -46,8 +47,8 @@ SECRET = "secret"  # noqa: S105 - a test password
 class Etcd:
     """An etcd service with authorization enabled."""
 
-    def __init__(self) -> None:
-        self.api = SecuredApp()
+    def __init__(self, store: NodeStore) -> None:
+        self.api = SecuredApp(store)
         self.service = etcd_service(self.api.authorized_store, Limits(request_timeout=1.0))
 
     def call(self, user: str, name: str, request: object) -> object:
@@ -69,7 +70,8 @@ class Etcd:
 @pytest.fixture
 def etcd() -> Iterator[Etcd]:
     """Yield a service with the standard test users."""
-    yield Etcd()
+    with running_store() as store:
+        yield Etcd(store)
     current_caller.set(NO_CALLER)
 
 
@@ -279,8 +281,6 @@ def test_each_method_is_allowed_for_exactly_its_callers(etcd: Etcd) -> None:
                 code = None
             except EtcdError as error:
                 code = error.code
-            except KeyError:  # the fake store's status is incomplete
-                code = None
             expected_code = Code.PERMISSION_DENIED if user in KNOWN else Code.UNAUTHENTICATED
             is_denied = code in {Code.PERMISSION_DENIED, Code.UNAUTHENTICATED}
             assert (name, user, is_denied) == (name, user, user not in allowed)

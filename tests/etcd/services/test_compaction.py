@@ -7,11 +7,17 @@ from anchor.etcd.errors import EtcdError
 from anchor.etcd.service import EtcdService
 from anchor.fsm import Compact
 from anchor.fsm.apply import history
-from tests.etcd.watch.memory_node import MemoryNode
+from tests.etcd.watch.memory_node import running_memory_node
 
 
-def test_a_new_store_can_be_compacted_at_0_and_1_until_it_is_compacted_later():
-    service = EtcdService(MemoryNode())
+@pytest.fixture
+def store():
+    with running_memory_node() as running:
+        yield running
+
+
+def test_a_new_store_can_be_compacted_at_0_and_1_until_it_is_compacted_later(store):
+    service = EtcdService(store)
     for revision in (0, 1, 2):
         assert service.compact(pb.CompactionRequest(revision=revision)).header.revision == 2
     for revision in (0, 1, 2):
@@ -20,11 +26,14 @@ def test_a_new_store_can_be_compacted_at_0_and_1_until_it_is_compacted_later():
 
 
 @pytest.mark.parametrize("physical", [False, True])
-def test_only_a_physical_compaction_waits_until_the_records_are_removed(monkeypatch, physical):
+def test_only_a_physical_compaction_waits_until_the_records_are_removed(
+    store, monkeypatch, physical
+):
     monkeypatch.setattr(history, "MAX_TRIMMED_RECORDS", 2)
-    store = MemoryNode()
     for _ in range(9):
         store.put(b"a")
-    EtcdService(store).compact(pb.CompactionRequest(revision=store.revision, physical=physical))
-    assert store.compacted == store.revision
+    EtcdService(store).compact(
+        pb.CompactionRequest(revision=store.state.revision, physical=physical)
+    )
+    assert store.state.compacted == store.state.revision
     assert store.machine.would_compact(Compact()) is not physical

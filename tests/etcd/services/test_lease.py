@@ -18,7 +18,7 @@ from anchor.etcd.service import EtcdService
 from anchor.etcd.services.lease import lease_expiry, lease_id
 from anchor.fsm import Expiry
 from anchor.replica.errors import CommitUnknown
-from tests.api.fakes import FakeStore
+from tests.api.stores import NodeStore, running_store
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -37,13 +37,13 @@ def test_permanent_key_and_key_with_own_ttl_have_lease_0() -> None:
 
 
 @pytest.fixture
-def store() -> FakeStore:
-    """Return an in-memory store."""
-    return FakeStore()
+def store():
+    with running_store() as running:
+        yield running
 
 
 @pytest.fixture
-def leases_api(store: FakeStore) -> EtcdService:
+def leases_api(store: NodeStore) -> EtcdService:
     """Return a service on that store with a limit of two leases."""
     return EtcdService(store, max_sessions=2)
 
@@ -71,7 +71,7 @@ def error_of(call: Callable[[], object]) -> tuple[Code, str]:
 
 
 def test_lease_is_granted_renewed_and_revoked_with_its_keys(
-    leases_api: EtcdService, store: FakeStore
+    leases_api: EtcdService, store: NodeStore
 ) -> None:
     lease = grant(leases_api)
     assert lease > 0
@@ -94,24 +94,24 @@ def test_lease_is_granted_renewed_and_revoked_with_its_keys(
 
 
 def test_renewals_of_one_stream_run_concurrently(
-    leases_api: EtcdService, store: FakeStore, monkeypatch: pytest.MonkeyPatch
+    leases_api: EtcdService, store: NodeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     leases = [grant(leases_api), grant(leases_api)]
-    write, both_started, started = store.write, Event(), []
+    execute, both_started, started = store.execute, Event(), []
 
-    def write_concurrently(*arguments: Any) -> Any:
-        started.append(arguments)
+    def write_concurrently(request: Any) -> Any:
+        started.append(request)
         if len(started) == len(leases):
             both_started.set()
         both_started.wait()
-        return write(*arguments)
+        return execute(request)
 
-    monkeypatch.setattr(store, "write", write_concurrently)
+    monkeypatch.setattr(store, "execute", write_concurrently)
     with gevent.Timeout(10):
         assert keep_alive(leases_api, *leases) == [(lease, 10) for lease in leases]
 
 
-def test_last_put_determines_the_lease_of_a_key(leases_api: EtcdService, store: FakeStore) -> None:
+def test_last_put_determines_the_lease_of_a_key(leases_api: EtcdService, store: NodeStore) -> None:
     first, second = grant(leases_api), grant(leases_api, -5)
     for lease in (first, second, 0, second):
         leases_api.put(pb.PutRequest(key=b"k", lease=lease))
@@ -123,7 +123,7 @@ def test_last_put_determines_the_lease_of_a_key(leases_api: EtcdService, store: 
 
 
 def test_lease_expires_with_its_keys_unless_renewed(
-    leases_api: EtcdService, store: FakeStore
+    leases_api: EtcdService, store: NodeStore
 ) -> None:
     expiring, renewed = grant(leases_api, 7), grant(leases_api, 8)
     for lease in (expiring, renewed):
@@ -136,11 +136,11 @@ def test_lease_expires_with_its_keys_unless_renewed(
 
 
 def test_ttl_is_raised_above_the_election_timeout(
-    leases_api: EtcdService, store: FakeStore
+    leases_api: EtcdService, store: NodeStore
 ) -> None:
     for ttl_seconds in (-1, 0, 1):
         assert leases_api.lease_grant(pb.LeaseGrantRequest(TTL=ttl_seconds)).TTL == 2
-    store.election_timeout_seconds = 3.0
+    store.state.election_timeout_seconds = 3.0
     assert EtcdService(store).lease_grant(pb.LeaseGrantRequest(TTL=1)).TTL == 5
     grant(leases_api, ttl_seconds=9_000_000_000)
 
@@ -166,7 +166,7 @@ def test_lease_errors_match_etcd(leases_api: EtcdService) -> None:
     assert error_of(lambda: leases_api.put(pb.PutRequest(key=b"k", lease=9))) == not_found
 
 
-def test_unknown_outcome_is_unavailable(leases_api: EtcdService, store: FakeStore) -> None:
+def test_unknown_outcome_is_unavailable(leases_api: EtcdService, store: NodeStore) -> None:
     """Other codes would make a client repeat the write or give up."""
     lease = grant(leases_api)
     store.error = CommitUnknown("it may have happened")
@@ -181,7 +181,7 @@ def test_unknown_outcome_is_unavailable(leases_api: EtcdService, store: FakeStor
         assert error_of(call) == unknown
 
 
-def test_http_session_is_visible_as_a_lease(leases_api: EtcdService, store: FakeStore) -> None:
+def test_http_session_is_visible_as_a_lease(leases_api: EtcdService, store: NodeStore) -> None:
     """The lease ID is the session's public number, without its secret token."""
     limits = Limits(max_sessions=2)
     content = json.loads(Sessions(store, limits).open(b"").body)

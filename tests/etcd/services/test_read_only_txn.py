@@ -19,9 +19,15 @@ from anchor.replica.errors import Compacted
 from anchor.security.access_policy import NO_CALLER, current_caller
 from tests.api.auth.secured_app import SecuredApp
 from tests.etcd.compatibility.random_requests import KEYS, VALUES, RequestGenerator
-from tests.etcd.watch.memory_node import MemoryNode
+from tests.etcd.watch.memory_node import running_memory_node
 
 STALE, LINEARIZABLE = Consistency.STALE, Consistency.LINEARIZABLE
+
+
+@pytest.fixture
+def store():
+    with running_memory_node() as running:
+        yield running
 
 
 def get(key=b"a", **fields):
@@ -71,34 +77,33 @@ def test_a_transaction_with_an_idempotency_key_is_still_replayed(node, service):
         ({"compare": [{"key": b"a"}]}, LINEARIZABLE),
     ],
 )
-def test_only_a_transaction_of_serializable_ranges_skips_the_read_index(fields, consistency):
-    store = MemoryNode()
+def test_only_a_transaction_of_serializable_ranges_skips_the_read_index(store, fields, consistency):
     store.calls.clear()
     EtcdService(store).txn(pb.TxnRequest(**fields))
     assert [call[:3] for call in store.calls] == [("read", b"", consistency)]
 
 
-def test_a_serializable_transaction_catches_up_before_it_reports_a_future_revision(monkeypatch):
-    store = MemoryNode()
-
+def test_a_serializable_transaction_catches_up_before_it_reports_a_future_revision(
+    store, monkeypatch
+):
     def read(_key, consistency, _timeout_seconds):
         if consistency is LINEARIZABLE:
             store.put(b"a")
 
     monkeypatch.setattr(store, "read", read)
-    request = pb.TxnRequest(success=[get(serializable=True, revision=store.revision + 1)])
+    request = pb.TxnRequest(success=[get(serializable=True, revision=store.state.revision + 1)])
     assert EtcdService(store).txn(request).responses[0].response_range.count == 1
 
 
-def test_the_result_is_that_of_the_state_machine():
-    rng, store = random.Random(1), MemoryNode()
+def test_the_result_is_that_of_the_state_machine(store):
+    rng = random.Random(1)
     generator = RequestGenerator(rng)
     for number in range(500):
         store.put(rng.choice(KEYS), rng.choice(VALUES))
         store.delete(rng.choice(KEYS))
         if number % 20 == 0:
-            store.compact(store.revision - 1)
-        generator.observe(None, pb.PutResponse(header={"revision": store.revision}))
+            store.compact(store.state.revision - 1)
+        generator.observe(None, pb.PutResponse(header={"revision": store.state.revision}))
         try:
             transaction = to_transaction(generator._read_only_txn())
         except EtcdError:
@@ -107,18 +112,17 @@ def test_the_result_is_that_of_the_state_machine():
         assert evaluate_read_only(store, transaction, STALE, 1) == logged._replace(mod_index=0)
 
 
-def test_comparisons_see_one_revision_and_restart_if_it_is_compacted(monkeypatch):
-    store = MemoryNode()
+def test_comparisons_see_one_revision_and_restart_if_it_is_compacted(store, monkeypatch):
     store.put_in_txn((b"a", b"v"), (b"b", b"v"))
-    between, calls = store.between, []
+    between, calls = store.reads.between, []
 
     def write_between_comparisons(*arguments):
         calls.append(store.put_in_txn((b"a", b"v"), (b"b", b"v")))
         if len(calls) == 1:
-            raise Compacted(store.revision)
+            raise Compacted(store.state.revision)
         return between(*arguments)
 
-    monkeypatch.setattr(store, "between", write_between_comparisons)
+    monkeypatch.setattr(store.reads, "between", write_between_comparisons)
     request = pb.TxnRequest(compare=[pb.Compare(key=key, version=2) for key in (b"a", b"b")])
     response = EtcdService(store).txn(request)
     assert (response.succeeded, response.header.revision) == (True, calls[0])
@@ -136,8 +140,8 @@ def test_a_range_comparison_has_the_same_limit_as_in_a_write(node, service):
     assert raised.value.text == "etcdserver: request is too large"
 
 
-def test_the_branch_that_is_not_taken_needs_read_permission_too():
-    app = SecuredApp()
+def test_the_branch_that_is_not_taken_needs_read_permission_too(store):
+    app = SecuredApp(store)
     body = json.dumps({"then": [{"get": "app/k"}], "else": [{"get": "other/k"}]})
     try:
         assert app.request("reader", "POST", "/txn", body).status_code == 403

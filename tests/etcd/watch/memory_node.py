@@ -1,6 +1,9 @@
-"""An in-memory store with convenient writes and a record of its changes."""
+"""The store of a node, with writes that do not yield and a record of its changes."""
 
 from __future__ import annotations
+
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
 
 from anchor.fsm import (
     Compact,
@@ -10,34 +13,46 @@ from anchor.fsm import (
     encode_delete,
     encode_put,
 )
-from tests.api.fakes import FakeStore
+from tests.api.stores import NodeStore, running_leader
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from anchor.node.node import Node
 
 
-class MemoryNode(FakeStore):
+class MemoryNode(NodeStore):
     """Starts with one key. Each write returns the resulting revision."""
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
         self.changes: list[tuple[int, bytes, bytes | None]] = []
         self.put(b"first")
 
     def put(self, key: bytes, value: bytes = b"v") -> int:
-        self.write(encode_put(key, value), key, 1)
-        self.changes.append((self.revision, key, value))
-        return self.revision
+        self.commit(encode_put(key, value))
+        self.changes.append((self.state.revision, key, value))
+        return self.state.revision
 
     def delete(self, key: bytes) -> int:
-        before = self.revision
-        self.write(encode_delete(key), key, 1)
-        if self.revision > before:
-            self.changes.append((self.revision, key, None))
-        return self.revision
+        before = self.state.revision
+        self.commit(encode_delete(key))
+        if self.state.revision > before:
+            self.changes.append((self.state.revision, key, None))
+        return self.state.revision
 
     def put_in_txn(self, *entries: tuple[bytes, bytes]) -> int:
         stores = tuple(Put(key, value) for key, value in entries)
-        self.write(encode_command(Transaction(success=stores)), None, 1)
-        self.changes += [(self.revision, key, value) for key, value in entries]
-        return self.revision
+        self.commit(encode_command(Transaction(success=stores)))
+        self.changes += [(self.state.revision, key, value) for key, value in entries]
+        return self.state.revision
 
     def compact(self, revision: int) -> None:
-        self.write(encode_command(Compact(revision)), None, 1)
+        self.commit(encode_command(Compact(revision)))
+
+
+@contextmanager
+def running_memory_node() -> Iterator[MemoryNode]:
+    """Run a new node, and yield its store."""
+    with running_leader() as node:
+        yield MemoryNode(node)

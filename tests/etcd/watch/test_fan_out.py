@@ -18,10 +18,16 @@ from anchor.node.watch import fan_out
 from tests.etcd.grpc import slow_clients
 from tests.etcd.grpc.raw_client import DATA, END_HEADERS, HEADERS, WATCH, frame
 from tests.etcd.watch.client import TIMEOUT_SECONDS, events_of
-from tests.etcd.watch.memory_node import MemoryNode
+from tests.etcd.watch.memory_node import MemoryNode, running_memory_node
 from tests.http2.messages import with_prefix
 
 MAX_FRAME_BYTES = 16 << 10
+
+
+@pytest.fixture
+def node():
+    with running_memory_node() as running:
+        yield running
 
 
 class Watches:
@@ -75,18 +81,18 @@ def watching(node: MemoryNode, window: int, streams: int, per_stream: int):
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_every_watch_gets_whole_revisions_in_order(seed: int) -> None:
-    rng, node = random.Random(seed), MemoryNode()
+def test_every_watch_gets_whole_revisions_in_order(node: MemoryNode, seed: int) -> None:
+    rng = random.Random(seed)
     window = (5000, 65_535, 300_000, 1 << 30)[seed % 4]
     with watching(node, window, rng.randint(1, 3), rng.randint(1, 4)) as watches:
         for _ in range(40):
             sizes = rng.choices((0, 100, 9000, 16_300, 40_000), k=rng.choice((1, 1, 1, 3)))
             node.put_in_txn(*((b"k%d" % i, rng.randbytes(size)) for i, size in enumerate(sizes)))
             if rng.random() < 0.2:
-                watches.read_up_to(node.revision)
+                watches.read_up_to(node.state.revision)
             elif rng.random() < 0.3:
                 node.watches.dispatch()
-        watches.read_up_to(node.revision)
+        watches.read_up_to(node.state.revision)
     for responses in watches.responses.values():
         assert [event for each in responses for event in events_of(each)] == node.changes[1:]
         revisions = [each.header.revision for each in responses]
@@ -95,20 +101,19 @@ def test_every_watch_gets_whole_revisions_in_order(seed: int) -> None:
 
 
 @pytest.mark.parametrize("window", [1000, 1 << 30])
-def test_many_watches_of_one_stream_stay_synced(window: int) -> None:
-    node = MemoryNode()
+def test_many_watches_of_one_stream_stay_synced(node: MemoryNode, window: int) -> None:
     with watching(node, window, streams=1, per_stream=50) as watches:
         node.put(b"k", bytes(2000))
         node.watches.dispatch()
         assert node.watches.count == 50
-        watches.read_up_to(node.revision)
+        watches.read_up_to(node.state.revision)
 
 
 @pytest.mark.parametrize(("count", "events_per_response"), [(1, [1, 1, 1]), (50, [1, 2])])
 def test_changes_are_batched_only_for_many_watchers(
-    count: int, events_per_response: list[int], monkeypatch: pytest.MonkeyPatch
+    node: MemoryNode, count: int, events_per_response: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node, timers = MemoryNode(), []
+    timers = []
     node.watches._clock = lambda: 1.0
     monkeypatch.setattr(fan_out, "_call_later", lambda _seconds, callback: timers.append(callback))
     with watching(node, 1 << 30, streams=1, per_stream=count) as watches:
@@ -117,6 +122,6 @@ def test_changes_are_batched_only_for_many_watchers(
             gevent.idle()
         for callback in timers:
             callback()
-        watches.read_up_to(node.revision)
+        watches.read_up_to(node.state.revision)
     for responses in watches.responses.values():
         assert [len(each.events) for each in responses] == events_per_response

@@ -27,7 +27,7 @@ from tests.cluster.processes import running_cluster
 from tests.etcd.grpc.raw_client import DATA, END_HEADERS, HEADERS, WATCH, RawClient, frame
 from tests.etcd.servers import Stubs
 from tests.etcd.watch.client import events_of, open_watch_stream
-from tests.etcd.watch.memory_node import MemoryNode
+from tests.etcd.watch.memory_node import MemoryNode, running_memory_node
 from tests.waiting import run_until
 
 if TYPE_CHECKING:
@@ -38,6 +38,12 @@ if TYPE_CHECKING:
 
 MIB = 1 << 20
 EVERYTHING = WatchScope(KEY_PREFIX, is_prefix=True)
+
+
+@pytest.fixture
+def node():
+    with running_memory_node() as running:
+        yield running
 
 
 class _Address(NamedTuple):
@@ -72,12 +78,11 @@ def test_watchers_that_stop_reading_share_one_copy_of_an_event(tmp_path: Path) -
 
 @pytest.mark.parametrize("fragment", [False, True])
 def test_json_events_equal_the_json_of_the_protobuf_events(
-    monkeypatch: pytest.MonkeyPatch, *, fragment: bool
+    node: MemoryNode, monkeypatch: pytest.MonkeyPatch, *, fragment: bool
 ) -> None:
     """Both are encoded in pieces, and again for each chunk if the cache drops them."""
     monkeypatch.setattr(events, "FRAGMENT_BYTES", 150_000)
     monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", 1)
-    node = MemoryNode()
     service = WatchService(ServiceContext(node, 1.0))
     create = pb.WatchCreateRequest(
         key=b"a", range_end=b"b", prev_kv=True, watch_id=7, fragment=fragment
@@ -106,9 +111,8 @@ def test_json_events_equal_the_json_of_the_protobuf_events(
     assert lines == [encode_stream_response(each) for each in responses]
 
 
-def test_queued_events_that_are_compacted_cancel_only_their_watch() -> None:
+def test_queued_events_that_are_compacted_cancel_only_their_watch(node: MemoryNode) -> None:
     """No later event of that watch is sent, because the client would miss the compacted ones."""
-    node = MemoryNode()
     service = WatchService(ServiceContext(node, 1.0))
     with open_watch_stream(service, capacity=1) as client:
         for key in (b"a", b"b"):
@@ -118,19 +122,20 @@ def test_queued_events_that_are_compacted_cancel_only_their_watch() -> None:
             node.put(key, bytes(size))
             gevent.sleep(0.001)
         service.history._cache.clear()
-        node.compact(node.revision)
-        node.machine.recent.reset(node.revision)
+        node.compact(node.state.revision)
+        node.machine.recent.reset(node.state.revision)
         assert [client.read().watch_id for _ in range(2)] == [1, 1]
         cancelled = client.read()
-        assert (cancelled.watch_id, cancelled.compact_revision) == (0, node.revision)
+        assert (cancelled.watch_id, cancelled.compact_revision) == (0, node.state.revision)
         revision = node.put(b"b")
         assert events_of(client.read()) == [(revision, b"b", b"v")]
 
 
-def test_a_compaction_of_revisions_that_were_sent_does_not_cancel_the_watch(monkeypatch) -> None:
+def test_a_compaction_of_revisions_that_were_sent_does_not_cancel_the_watch(
+    node: MemoryNode, monkeypatch
+) -> None:
     monkeypatch.setattr("anchor.etcd.watch.service.MAX_UNSENT_BYTES", 1)
     monkeypatch.setattr("anchor.etcd.watch.events.RESPONSE_BYTES", 1)
-    node = MemoryNode()
     service = WatchService(ServiceContext(node, 1.0))
     with open_watch_stream(service, capacity=1) as client:
         client.create(b"a")
@@ -139,13 +144,12 @@ def test_a_compaction_of_revisions_that_were_sent_does_not_cancel_the_watch(monk
         assert client.read_events(1)[0][0] == revisions[0]
         service.history._cache.clear()
         node.compact(revisions[1])
-        node.machine.recent.reset(node.revision)
+        node.machine.recent.reset(node.state.revision)
         assert [each[0] for each in client.read_events(4)] == revisions[1:]
 
 
-def test_a_compaction_in_the_middle_of_a_response_ends_the_stream() -> None:
+def test_a_compaction_in_the_middle_of_a_response_ends_the_stream(node: MemoryNode) -> None:
     """UNAVAILABLE makes the client resume, and then it learns the compacted revision."""
-    node = MemoryNode()
     service = WatchService(ServiceContext(node, 1.0))
 
     def send(response: pb.WatchResponse | bytes | ChunkedMessage) -> None:
@@ -155,7 +159,7 @@ def test_a_compaction_in_the_middle_of_a_response_ends_the_stream() -> None:
         next(response.chunks)
         node.put(b"b")
         node.compact(node.put(b"b"))
-        node.machine.recent.reset(node.revision)
+        node.machine.recent.reset(node.state.revision)
         service.history._cache.clear()
         next(response.chunks)
 
@@ -191,10 +195,12 @@ def one_step_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("one_step_at_a_time")
 @pytest.mark.parametrize("form", [EventFormat(prev_kv=True), ChangeFormat(previous=True)])
-def test_timers_run_while_a_large_transaction_is_encoded(form: WatchFormat) -> None:
+def test_timers_run_while_a_large_transaction_is_encoded(
+    node: MemoryNode, form: WatchFormat
+) -> None:
     """The event loop polls between the steps, for the etcd and the native format."""
-    node, subscriber = MemoryNode(), Recorder()
-    assert node.watches.subscribe(subscriber, EVERYTHING, form, node.revision)
+    subscriber = Recorder()
+    assert node.watches.subscribe(subscriber, EVERYTHING, form, node.state.revision)
     node.put_in_txn(*((b"%d" % each, bytes(70_000)) for each in range(20)))
     polls = 0
     while not subscriber.revisions:
@@ -204,15 +210,15 @@ def test_timers_run_while_a_large_transaction_is_encoded(form: WatchFormat) -> N
 
 
 @pytest.mark.usefixtures("one_step_at_a_time")
-def test_changes_are_merged_while_a_delivery_is_under_way() -> None:
+def test_changes_are_merged_while_a_delivery_is_under_way(node: MemoryNode) -> None:
     """A subscriber that joins meanwhile gets only the changes after its own revision."""
-    node, subscribers, late = MemoryNode(), [Recorder() for _ in range(50)], Recorder()
-    start = node.revision
+    subscribers, late = [Recorder() for _ in range(50)], Recorder()
+    start = node.state.revision
     for subscriber in subscribers:
         node.watches.subscribe(subscriber, EVERYTHING, EventFormat(), start)
     for number in range(10):
         if number == 5:
-            assert node.watches.subscribe(late, EVERYTHING, EventFormat(), node.revision)
+            assert node.watches.subscribe(late, EVERYTHING, EventFormat(), node.state.revision)
         node.put(b"k")
         node.watches.dispatch()
     run_until(lambda: node.watches.delivered_revision >= node.watches.revision)
@@ -221,17 +227,19 @@ def test_changes_are_merged_while_a_delivery_is_under_way() -> None:
 
 
 @pytest.mark.usefixtures("one_step_at_a_time")
-def test_a_backlog_of_deliveries_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_backlog_of_deliveries_is_bounded(
+    node: MemoryNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Each subscriber then continues from the history, exactly where it is."""
     monkeypatch.setattr(recent_changes, "MAX_BYTES", 50_000)
     monkeypatch.setattr(recent_changes, "MAX_UNDELIVERED_BYTES", 50_000)
-    node, subscribers = MemoryNode(), [Recorder() for _ in range(50)]
-    start = node.revision
+    subscribers = [Recorder() for _ in range(50)]
+    start = node.state.revision
     for subscriber in subscribers:
         node.watches.subscribe(subscriber, EVERYTHING, EventFormat(), start)
     for _ in range(10):
         node.put(b"k", bytes(10_000))
         node.watches.dispatch()
-    assert node.watches.delivered_revision == node.revision
+    assert node.watches.delivered_revision == node.state.revision
     assert {each.behind_at for each in subscribers} == {start, start + 1}
     assert all(each.behind_at == max([start, *each.revisions]) for each in subscribers)

@@ -14,7 +14,7 @@ from anchor.etcd.watch import service as under_test
 from anchor.etcd.watch.service import WatchService
 from anchor.node.watch import fan_out, unsynced
 from tests.etcd.watch.client import WatchClient, events_of, open_watch_stream
-from tests.etcd.watch.memory_node import MemoryNode
+from tests.etcd.watch.memory_node import MemoryNode, running_memory_node
 from tests.seeds import FIRST_SEED
 
 if TYPE_CHECKING:
@@ -28,6 +28,12 @@ RANGES = [
 ]  # fmt: skip
 
 ChangeEvent = tuple[int, bytes, "bytes | None"]
+
+
+@pytest.fixture
+def node():
+    with running_memory_node() as running:
+        yield running
 
 
 class Expected:
@@ -72,7 +78,7 @@ class CheckedStream:
 
     def create(self, rng: random.Random) -> None:
         key, range_end = rng.choice(RANGES)
-        now = self._node.revision
+        now = self._node.state.revision
         start = rng.choice([0, 0, rng.randint(1, now), now + rng.randint(1, 5)])
         filters = rng.choice([[], [], [0], [1]])
         self.pending.append(Expected(key, range_end, start, filters))
@@ -105,11 +111,13 @@ class CheckedStream:
     def _check_compacted(self, expected: Expected, oldest: int) -> None:
         """Check that the watch really needed a compacted revision."""
         next_revision = expected.received[-1][0] + 1 if expected.received else expected.start
-        assert next_revision < oldest <= max(self._node.compacted, next_revision + 1)
+        assert next_revision < oldest <= max(self._node.state.compacted, next_revision + 1)
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_each_watch_receives_exactly_its_events(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_watch_receives_exactly_its_events(
+    node: MemoryNode, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Under random creations, cancellations, compactions and slow reads."""
     rng = random.Random(FIRST_SEED + seed)
     monkeypatch.setattr(under_test, "MAX_UNSENT_BYTES", rng.choice([1, 200, 64 << 10]))
@@ -117,7 +125,6 @@ def test_each_watch_receives_exactly_its_events(seed: int, monkeypatch: pytest.M
     monkeypatch.setattr(events, "RESPONSE_BYTES", rng.choice([1, 32 << 10]))
     monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", rng.choice([1, 16 << 20]))
     monkeypatch.setattr(fan_out, "SENDING_SECONDS", rng.choice([-1.0, 0.002]))
-    node = MemoryNode()
     node.machine.recent._max_changes = rng.choice([3, 8192])
     service = WatchService(ServiceContext(node, 1.0))
     with (
@@ -137,7 +144,7 @@ def test_each_watch_receives_exactly_its_events(seed: int, monkeypatch: pytest.M
 def _step(rng: random.Random, node: MemoryNode, stream: CheckedStream) -> None:
     dice = rng.random()
     if dice < 0.45:
-        node.put_in_txn(*dict.fromkeys(_random_keys(rng), b"%d" % node.revision).items())
+        node.put_in_txn(*dict.fromkeys(_random_keys(rng), b"%d" % node.state.revision).items())
     elif dice < 0.55:
         node.delete(rng.choice(KEYS))
     elif dice < 0.62:
@@ -145,7 +152,7 @@ def _step(rng: random.Random, node: MemoryNode, stream: CheckedStream) -> None:
     elif dice < 0.65 and stream.watches:
         stream.client.cancel(rng.choice(list(stream.watches)))
     elif dice < 0.67:
-        node.compact(rng.randint(1, node.revision))
+        node.compact(rng.randint(1, node.state.revision))
     elif dice < 0.75:
         stream.client.request_progress()
     elif stream.client.has_response:

@@ -9,12 +9,13 @@ from anchor.etcd.watch.service import WatchService
 from anchor.node.watch import fan_out
 from anchor.replica.errors import NoLeader
 from tests.etcd.watch.client import TIMEOUT_SECONDS, open_watch_stream
-from tests.etcd.watch.memory_node import MemoryNode
+from tests.etcd.watch.memory_node import running_memory_node
 
 
 @pytest.fixture
 def node():
-    return MemoryNode()
+    with running_memory_node() as running:
+        yield running
 
 
 @pytest.fixture
@@ -45,20 +46,20 @@ def test_request_is_answered_after_the_events_without_a_read_index(node, service
         node.calls.clear()
         client.request_progress()
         assert client.read().events
-        assert read_progress(client) == (-1, node.revision)
+        assert read_progress(client) == (-1, node.state.revision)
         assert not node.calls
 
 
 def test_request_is_ignored_until_every_start_revision_is_reached(node, service):
     with open_watch_stream(service) as client:
         client.create(b"a")
-        client.create(b"a", start_revision=node.revision + 2)
+        client.create(b"a", start_revision=node.state.revision + 2)
         assert [client.created(), client.created()] == [0, 1]
         for _ in range(2):
             assert_request_is_ignored(client)
             node.put(b"b")
         client.request_progress()
-        assert read_progress(client) == (-1, node.revision)
+        assert read_progress(client) == (-1, node.state.revision)
 
 
 def test_progress_never_precedes_the_history_that_a_watch_replays(node, service, monkeypatch):
@@ -70,7 +71,7 @@ def test_progress_never_precedes_the_history_that_a_watch_replays(node, service,
         for revision in revisions:
             client.request_progress()
             assert client.read_events(1)[0][0] == revision
-        assert read_progress(client)[1] == node.revision
+        assert read_progress(client)[1] == node.state.revision
 
 
 def test_request_is_answered_although_the_fan_out_never_becomes_idle(node, service, monkeypatch):
@@ -87,11 +88,11 @@ def test_request_is_answered_although_the_fan_out_never_becomes_idle(node, servi
         for key in keys:
             client.create(key)
             client.created()
-        newest = dict.fromkeys(range(len(keys)), node.revision)
+        newest = dict.fromkeys(range(len(keys)), node.state.revision)
         writer = gevent.spawn(write_forever)
         try:
             for _ in range(10):
-                requested = node.revision
+                requested = node.state.revision
                 client.request_progress()
                 while (response := client.read()).events:
                     newest[response.watch_id] = response.events[-1].kv.mod_revision
@@ -109,13 +110,13 @@ def test_progress_continues_without_a_leader_and_with_the_next_one(node, service
         for _ in range(3):
             node.put(b"b")
         client.request_progress()
-        assert read_progress(client) == (-1, node.revision)
+        assert read_progress(client) == (-1, node.state.revision)
         # The watch must resume from the reported revision, and not from its last event.
-        node.compact(node.revision)
-        node.machine.recent.reset(node.revision)
+        node.compact(node.state.revision)
+        node.machine.recent.reset(node.state.revision)
         node.watches.cancel_all(NoLeader("none is known"))
         client.request_progress()
-        assert read_progress(client) == (-1, node.revision)
+        assert read_progress(client) == (-1, node.state.revision)
         node.watches.resume()
         revision = node.put(b"a")
         assert client.read_events(1)[0][0] == revision
@@ -126,15 +127,15 @@ def test_progress_continues_without_a_leader_and_with_the_next_one(node, service
 def test_only_started_watches_that_ask_for_it_are_notified_periodically(node, service):
     with open_watch_stream(service) as client:
         client.create(b"a")
-        client.create(b"a", progress_notify=True, start_revision=node.revision + 9)
+        client.create(b"a", progress_notify=True, start_revision=node.state.revision + 9)
         client.create(b"a", progress_notify=True)
         assert [client.created() for _ in range(3)] == [0, 1, 2]
-        before = node.revision
+        before = node.state.revision
         assert [read_progress(client) for _ in range(3)] == [(2, before)] * 3
         node.put(b"b")
         while (progress := read_progress(client)) == (2, before):
             pass
-        assert progress == (2, node.revision)
+        assert progress == (2, node.state.revision)
 
 
 def test_notifications_for_a_client_that_does_not_read_are_bounded(node, service, monkeypatch):

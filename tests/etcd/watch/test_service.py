@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tracemalloc
+from typing import TYPE_CHECKING
 
 import gevent
 import pytest
@@ -24,16 +25,19 @@ from anchor.fsm import (
 from anchor.node.watch import fan_out
 from anchor.replica.errors import NoLeader, Stopping
 from tests.etcd.watch.client import ended_by, events_of, open_watch_stream
-from tests.etcd.watch.memory_node import MemoryNode
-from tests.fsm.entries import entry_of
+from tests.etcd.watch.memory_node import MemoryNode, running_memory_node
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 ALL = b"\0"
 
 
 @pytest.fixture
-def node() -> MemoryNode:
+def node() -> Iterator[MemoryNode]:
     """Return a store with one key."""
-    return MemoryNode()
+    with running_memory_node() as running:
+        yield running
 
 
 @pytest.fixture
@@ -49,9 +53,9 @@ def test_watch_receives_the_changes_after_its_creation_in_order(
         client.create(b"a")
         created = client.read()
         assert (created.watch_id, created.created, created.canceled) == (0, True, False)
-        assert created.header.revision == node.revision
+        assert created.header.revision == node.state.revision
         assert created.header.cluster_id
-        assert created.header.raft_term == node.term
+        assert created.header.raft_term == node.state.term
         first = node.put(b"a", b"1")
         node.put(b"b")
         assert client.read_events(1) == [(first, b"a", b"1")]
@@ -70,8 +74,8 @@ def test_start_revision_is_inclusive_in_the_past_and_the_future(
         client.create(b"a", start_revision=revisions[2])
         assert client.created() == 0
         assert [each[0] for each in client.read_events(3)] == revisions[2:]
-        client.create(b"a", start_revision=node.revision + 1)
-        client.create(b"a", start_revision=node.revision + 3)
+        client.create(b"a", start_revision=node.state.revision + 1)
+        client.create(b"a", start_revision=node.state.revision + 3)
         assert [client.created(), client.created()] == [1, 2]
         for _ in range(4):
             node.put(b"a")
@@ -79,7 +83,7 @@ def test_start_revision_is_inclusive_in_the_past_and_the_future(
         while sum(map(len, revisions_seen.values())) < 4 + 4 + 2:
             response = client.read()
             revisions_seen[response.watch_id] += [each[0] for each in events_of(response)]
-        now = node.revision
+        now = node.state.revision
         assert revisions_seen == {
             0: [now - 3, now - 2, now - 1, now],
             1: [now - 3, now - 2, now - 1, now],
@@ -109,7 +113,7 @@ def test_watch_receives_the_keys_of_its_range_live_and_from_history(
     range_end: bytes,
     expected: list[bytes],
 ) -> None:
-    start = node.revision + 1
+    start = node.state.revision + 1
     with open_watch_stream(watch_service) as client:
         client.create(key, range_end)
         client.created()
@@ -126,12 +130,17 @@ def test_watch_from_now_first_catches_up_with_the_leader(
 ) -> None:
     """Otherwise it could receive writes that another node acknowledged before it was created."""
     with open_watch_stream(watch_service) as client:
-        for start, reads_index in ((0, True), (1, False), (node.revision + 1, False), (99, True)):
+        for start, reads_index in (
+            (0, True),
+            (1, False),
+            (node.state.revision + 1, False),
+            (99, True),
+        ):
             node.calls.clear()
             client.create(b"a", start_revision=start)
             client.created()
             assert bool(node.calls) == reads_index
-        node.leader_id = None
+        node.state.leader_id = None
         node.calls.clear()
         client.create(b"a")
         client.created()
@@ -180,7 +189,7 @@ def test_key_expiry_is_a_delete_event(node: MemoryNode, watch_service: WatchServ
     with open_watch_stream(watch_service) as client:
         client.create(b"a", prev_kv=True)
         client.created()
-        node.write(encode_put(b"a", b"v") + encode_lifetime(Lifetime(ttl_ms=1000)), b"a", 1)
+        node.commit(encode_put(b"a", b"v") + encode_lifetime(Lifetime(ttl_ms=1000)))
         (put,) = client.read().events
         node.clock_ms += 2000
         node.put(b"b")
@@ -192,7 +201,7 @@ def test_revision_is_never_split_across_responses(
     node: MemoryNode, watch_service: WatchService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", 1)
-    start = node.revision + 1
+    start = node.state.revision + 1
     keys = [b"a%d" % each for each in range(50)]
     for _ in range(3):
         node.put_in_txn(*((key, b"v" * 100) for key in keys))
@@ -224,13 +233,13 @@ def test_large_revision_is_fragmented_on_request(
             (2, True), (2, True), (1, False),
         ]  # fmt: skip
         assert [event for part in parts for event in part.events] == list(whole[0].events)
-        assert {each.header.revision for each in responses} == {node.revision}
+        assert {each.header.revision for each in responses} == {node.state.revision}
 
 
 def test_long_history_arrives_in_small_responses_of_whole_revisions(
     node: MemoryNode, watch_service: WatchService
 ) -> None:
-    start = node.revision + 1
+    start = node.state.revision + 1
     for _ in range(60):
         node.put_in_txn((b"a", b"v" * 1000), (b"b", b"v" * 1000))
     with open_watch_stream(watch_service) as client:
@@ -285,7 +294,7 @@ def test_invalid_watch_is_rejected_without_ending_the_stream(
         client.create(**fields)
         response = client.read()
         assert (response.watch_id, response.created, response.canceled) == (-1, True, True)
-        assert (response.cancel_reason, response.header.revision) == (reason, node.revision)
+        assert (response.cancel_reason, response.header.revision) == (reason, node.state.revision)
         node.put(b"a")
         assert client.read().watch_id == 7
 
@@ -358,14 +367,14 @@ def test_watch_may_start_at_the_compact_revision_unless_it_was_evicted(
     deleted = node.delete(b"a")
     node.compact(deleted)
     node.put(b"a")
-    node.machine.recent.reset(node.revision)  # as after a restart
+    node.machine.recent.reset(node.state.revision)  # as after a restart
     with open_watch_stream(watch_service) as client:
         client.create(b"a", start_revision=deleted)
         client.created()
         assert client.read_events(2) == [(deleted, b"a", None), (deleted + 1, b"a", b"v")]
         newest = node.put(b"a")
         client.read_events(1)
-        node.write(encode_command(Compact(kept_bytes=1)), None, 1)
+        node.commit(encode_command(Compact(kept_bytes=1)))
         node.machine.load(node.records)  # empties the in-memory history
         client.create(b"a", start_revision=newest - 1)
         client.created()
@@ -379,10 +388,10 @@ def test_watch_may_start_at_the_current_revision_after_a_restore(
     node: MemoryNode, watch_service: WatchService
 ) -> None:
     """Patroni does this, before anything has been written."""
-    node.machine.apply([entry_of(node.applied_index + 1, BumpRevision(5000), term=node.term)])
+    node.commit(encode_command(BumpRevision(5000)))
     node.machine.load(node.records)
     with open_watch_stream(watch_service) as client:
-        client.create(b"a", start_revision=node.revision)
+        client.create(b"a", start_revision=node.state.revision)
         client.created()
         revision = node.put(b"a")
         assert client.read_events(1) == [(revision, b"a", b"v")]
@@ -419,7 +428,7 @@ def test_slow_client_blocks_no_other_and_misses_nothing(
         for client in (slow, quick):
             client.create(b"a")
             client.created()
-        first = node.revision + 1
+        first = node.state.revision + 1
         for _ in range(50):
             node.put(b"a", value)
             assert len(quick.read().events) == 1
@@ -463,12 +472,12 @@ def test_watch_that_falls_behind_a_compaction_is_cancelled_alone(
             node.put(b"a", b"v" * 10_000)
             gevent.sleep(0)
         watch_service.history._cache.clear()
-        node.compact(node.revision)
+        node.compact(node.state.revision)
         response = slow.read()
         while response.events:
             response = slow.read()
         assert (response.watch_id, response.canceled) == (0, True)
-        assert response.compact_revision == node.revision
+        assert response.compact_revision == node.state.revision
         node.put(b"b")
         assert slow.read().watch_id == 1
 
@@ -477,7 +486,7 @@ def test_unsynced_watch_does_not_block_others_on_its_stream(
     node: MemoryNode, watch_service: WatchService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", 1)
-    start = node.revision + 1
+    start = node.state.revision + 1
     for _ in range(200):
         node.put(b"past")
     with open_watch_stream(watch_service, capacity=1) as client:
@@ -490,7 +499,7 @@ def test_unsynced_watch_does_not_block_others_on_its_stream(
         revision = node.put(b"now")
         watch_ids = [client.read().watch_id for _ in range(6)]
         assert 0 in watch_ids
-        assert node.revision == revision
+        assert node.state.revision == revision
 
 
 @pytest.mark.parametrize("is_quiet", [False, True])
@@ -504,7 +513,7 @@ def test_stopping_node_ends_the_stream_as_unavailable(
                 client.create(b"a")
                 client.created()
         else:
-            client.create(b"b", start_revision=node.revision + 9)
+            client.create(b"b", start_revision=node.state.revision + 9)
             client.created()
         error = ended_by(client, lambda: node.watches.cancel_all(Stopping("it stops")))
         assert (error.code, error.text) == (Code.UNAVAILABLE, "etcdserver: server stopped")
@@ -518,7 +527,7 @@ def test_watch_waits_for_a_leader_and_misses_nothing(
         client.create(b"a")
         client.created()
         node.watches.cancel_all(NoLeader("none is known"))
-        start = node.revision + 1
+        start = node.state.revision + 1
         client.create(b"a", start_revision=start)
         assert client.created() == 1
         node.put(b"a")
@@ -533,7 +542,7 @@ def test_history_is_replayed_without_a_leader_despite_waiting_watches(
 ) -> None:
     monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", 1)
     monkeypatch.setattr(under_test, "LEADERLESS_RETRY_SECONDS", 1000.0)
-    start = node.revision + 1
+    start = node.state.revision + 1
     for _ in range(20):
         node.put(b"past")
     node.watches.cancel_all(NoLeader("none is known"))

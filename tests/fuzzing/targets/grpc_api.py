@@ -85,12 +85,6 @@ def _seeds() -> list[bytes]:
     return [*singly, *(encode_calls(*rng.sample(drawn, 5)) for _ in range(DRAWN))]
 
 
-class FullStatusServer(Server):
-    """A test server whose ``/status`` has the fields of a real node's."""
-
-    program = "tests.fuzzing.support.full_status_server"
-
-
 class Client:
     """Sends inputs to a server that it restarts periodically."""
 
@@ -115,7 +109,7 @@ class Client:
         self._tried += 1
         if self._server is None or self._tried % INPUTS_PER_SERVER == 0:
             self.close()
-            self._server, self._logged = FullStatusServer(), 0
+            self._server, self._logged = Server(), 0
         return self._server
 
     def close(self) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import io
 import json
 import re
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 from unittest import mock
@@ -24,7 +24,7 @@ from anchor.api.kv import queries
 from anchor.api.limits import Limits
 from anchor.security.access_policy import NO_CALLER, current_caller
 from tests.api.auth.secured_app import TABLE, SecuredApp
-from tests.fuzzing.support.full_status_server import extend_status
+from tests.api.stores import running_store
 from tests.fuzzing.support.http_responses import Response
 from tests.fuzzing.target import Target, require
 from tests.fuzzing.targets.calls import TracebackCollector, collecting_tracebacks
@@ -87,6 +87,11 @@ class AppClient:
     def __init__(self, collector: TracebackCollector) -> None:
         self._collector = collector
         self._tried = 0
+        self._node = ExitStack()
+
+    def close(self) -> None:
+        """Stop the application's node."""
+        self._node.close()
 
     def fuzz(self, data: bytes) -> set[str]:
         """Send one request. Declared: the manual's and etcd's errors, except internal ones."""
@@ -97,7 +102,8 @@ class AppClient:
         caller = CALLERS[data[0] % len(CALLERS)]
         self._tried += 1
         if self._tried % INPUTS_PER_APP == 1:
-            self._secured = SecuredApp()
+            self.close()
+            self._secured = SecuredApp(self._node.enter_context(running_store()))
             app = create_app(self._secured.store, Limits(request_timeout=1.0))
             self._apps = {True: self._secured.client.app, False: app}
         before = self._secured.store.content()
@@ -175,15 +181,15 @@ def _label_of(target: bytes, response: Response) -> str:
 @contextmanager
 def open_target(_recorded: Path | None = None) -> Iterator[Target]:
     """Yield the target, with a seed for each route and with all waits shortened."""
-    extend_status()
     with (
         collecting_tracebacks() as collector,
         mock.patch.object(queries, "MAX_WAIT_SECONDS", 0.001),
         mock.patch.object(events, "MAX_WAIT_SECONDS", 0.001),
         mock.patch.object(events, "KEEP_ALIVE_SECONDS", 0.0001),
         mock.patch.object(etcd_gateway, "_FIRST_RESPONSE_SECONDS", 0.001),
+        closing(AppClient(collector)) as client,
     ):
-        yield Target(AppClient(collector).fuzz, _seeds(), head_bytes=1)
+        yield Target(client.fuzz, _seeds(), head_bytes=1)
 
 
 def _seeds() -> list[bytes]:

@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import gevent
+import pytest
 
 from anchor.api.kv.watch_format import ChangeFormat
 from anchor.fsm import KEY_PREFIX, encode_put
 from anchor.node.watch.fan_out import WatchScope
 from anchor.node.watch.unsynced import ChunkCache
-from tests.api.fakes import FakeStore
+from tests.api.stores import NodeStore, running_store
 
 
-def test_chunk_is_encoded_once_and_cached_while_any_user_remains() -> None:
-    store = FakeStore()
+@pytest.fixture
+def store():
+    with running_store() as running:
+        yield running
+
+
+def test_chunk_is_encoded_once_and_cached_while_any_user_remains(store: NodeStore) -> None:
     cache = ChunkCache(store.watches)
     cursor = WatchScope(KEY_PREFIX, is_prefix=True), ChangeFormat(chunked=False), 1
     store.write(encode_put(b"a", b"1"), b"a", 1)
@@ -21,15 +27,15 @@ def test_chunk_is_encoded_once_and_cached_while_any_user_remains() -> None:
             first = cache.after(cursor)
         store.write(encode_put(b"a", b"2"), b"a", 1)
         assert cache.after(cursor) is first
-        both = cache.after(cursor, store.revision)
+        both = cache.after(cursor, store.state.revision)
         assert both.payload.startswith(first.payload)
         assert both.payload.count(b"\n") == 2
         assert cache.after(cursor, first.revision) == first
     assert cache.after(cursor) == both
 
 
-def test_unsynced_watchers_take_turns():
-    cache, log = ChunkCache(FakeStore().watches), []
+def test_unsynced_watchers_take_turns(store):
+    cache, log = ChunkCache(store.watches), []
 
     def catch_up(name):
         for _ in range(3):

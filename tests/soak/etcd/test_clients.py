@@ -1,4 +1,4 @@
-"""The soak's etcd clients accept a correct in-memory store and detect faulty ones."""
+"""The soak's etcd clients accept a correct store and detect faulty ones."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from anchor.etcd.service import EtcdService
-from tests.api.fakes import FakeStore
+from tests.api.stores import NodeStore, running_store
 from tests.etcd.nodes import materialize
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import check
@@ -37,14 +37,20 @@ METHODS = {
 }
 
 
+@pytest.fixture
+def store():
+    with running_store() as running:
+        yield running
+
+
 class MemoryApi:
-    """An etcd API and its only connection, backed by a sequential in-memory store."""
+    """An etcd API and its only connection, backed by a node in this process."""
 
     node = cast("NodeProcess", SimpleNamespace(node_id="memory"))
     is_open = True
 
-    def __init__(self) -> None:
-        self.store = FakeStore()
+    def __init__(self, store: NodeStore) -> None:
+        self.store = store
         self._service = EtcdService(self.store)
 
     def connect(self, _node: NodeProcess, _timeout_seconds: float) -> MemoryApi:
@@ -73,7 +79,7 @@ def history_of(memory: MemoryApi, steps: int = 250) -> tuple[list[Operation], li
     for _ in range(steps):
         for client in clients:
             client._step()  # as its thread does
-    etags = {revision: 2 * revision for revision in range(memory.store.revision + 1)}
+    etags = {revision: 2 * revision for revision in range(memory.store.state.revision + 1)}
     history = [each for client in clients for each in with_etags(client.history, etags)]
     stale = [each for client in clients for each in with_etags(client.stale, etags)]
     violations = [*check(history), check_revisions([*history, *stale])]
@@ -81,9 +87,9 @@ def history_of(memory: MemoryApi, steps: int = 250) -> tuple[list[Operation], li
     return history, failures + [message for client in clients for message in client.failures]
 
 
-def test_history_of_a_correct_store_is_linearizable() -> None:
+def test_history_of_a_correct_store_is_linearizable(store: NodeStore) -> None:
     """It covers puts, deletes, ranges, and successful and failed transactions."""
-    history, failures = history_of(MemoryApi())
+    history, failures = history_of(MemoryApi(store))
     assert failures == []
     assert {each.kind for each in history} == set(Kind)
     assert {each.outcome for each in history} == {Outcome.DONE, Outcome.REJECTED}
@@ -107,8 +113,8 @@ class StaleReads(MemoryApi):
 
     def call(self, request: Message) -> EtcdResult:
         """Read at the previous revision."""
-        if isinstance(request, pb.RangeRequest) and self.store.revision > 2:
-            request.revision = self.store.revision - 1
+        if isinstance(request, pb.RangeRequest) and self.store.state.revision > 2:
+            request.revision = self.store.state.revision - 1
             result = super().call(request)
             result.response.header.revision = request.revision
             return result
@@ -144,6 +150,8 @@ class RetryableErrors(MemoryApi):
         (RetryableErrors, "DEADLINE_EXCEEDED"),
     ],
 )
-def test_faulty_store_is_detected(fault: Callable[[], MemoryApi], message: str) -> None:
-    _, failures = history_of(fault(), steps=60)
+def test_faulty_store_is_detected(
+    store: NodeStore, fault: Callable[[NodeStore], MemoryApi], message: str
+) -> None:
+    _, failures = history_of(fault(store), steps=60)
     assert any(message in each for each in failures), failures

@@ -1,4 +1,4 @@
-"""The soak's transactions, against the application with an in-memory store."""
+"""The soak's transactions, against the application on a node in this process."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from tests.api.fakes import FakeStore
+from tests.api.stores import NodeStore, running_store
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.revisions import check_revisions
 from tests.soak.workloads.connection import Certainty, Reply, parse_number
@@ -17,6 +17,12 @@ from tests.soak.workloads.requests import KeyState, Request
 from tests.soak.workloads.transactions import Transaction, transaction_of
 
 KEYS = ["a", "b", "c"]
+
+
+@pytest.fixture
+def store():
+    with running_store() as running:
+        yield running
 
 
 def send(client: TestClient, transaction: Transaction) -> Reply:
@@ -38,8 +44,8 @@ def draw_transaction(number: int, known: dict[str, KeyState], rng: random.Random
     return transaction_of(parts, known, rng)
 
 
-def test_transaction_history_is_linearizable_for_every_form_of_condition() -> None:
-    client, rng = TestClient(create_app(FakeStore())), random.Random(1)
+def test_transaction_history_is_linearizable_for_every_form_of_condition(store: NodeStore) -> None:
+    client, rng = TestClient(create_app(store)), random.Random(1)
     known: dict[str, KeyState] = {}
     history: list[Operation] = []
     for number in range(300):
@@ -64,10 +70,10 @@ def test_transaction_history_is_linearizable_for_every_form_of_condition() -> No
 
 
 @pytest.mark.parametrize("field", ["value", "mod_revision", "get"])
-def test_self_contradicting_response_is_invalid(field: str) -> None:
+def test_self_contradicting_response_is_invalid(store: NodeStore, field: str) -> None:
     """The transaction reads back what it puts."""
     transaction = Transaction((Request(Kind.PUT, "a", "1"),), ())
-    reply = send(TestClient(create_app(FakeStore())), transaction)
+    reply = send(TestClient(create_app(store)), transaction)
     assert transaction.completed_operations(reply) is not None
     response = json.loads(reply.body)
     response["results"][1][field] = "other"
