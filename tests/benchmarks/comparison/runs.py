@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import groupby
 from typing import TYPE_CHECKING, NamedTuple
@@ -15,7 +16,7 @@ from tests.benchmarks.comparison.results import OURS, Row, Samples
 from tests.benchmarks.comparison.workloads import ROWS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from tests.benchmarks.comparison.clusters import Cluster, Store
     from tests.benchmarks.comparison.workloads import Workload
@@ -31,6 +32,7 @@ class Plan(NamedTuple):
     seconds: float
     sizes: Mapping[str, int]  # overrides fields of the workloads
     hook: str | None = None  # a shell command that runs during each run of the first store
+    beside: Callable[[Cluster, float], None] | None = None  # runs for the seconds of every run
 
 
 def alternating(clusters: Sequence[Cluster], runs: int) -> Iterator[Cluster]:
@@ -70,7 +72,11 @@ def _run(plan: Plan, cluster: Cluster, workload: Workload) -> dict[str, float]:
     term = cluster.term()
     with prepared(cluster.endpoints(), workload, plan.seconds) as load, hooked(plan, cluster):
         servers, client = cluster.cpu_seconds(), cpu_seconds(load.pid)
-        load.run()
+        with ThreadPoolExecutor(1) as pool:
+            other_load = plan.beside and pool.submit(plan.beside, cluster, plan.seconds)
+            load.run()
+        if other_load:
+            other_load.result()
         cluster.settle()
         servers, client = cluster.cpu_seconds() - servers, cpu_seconds(load.pid) - client
         result = load.result()
