@@ -57,6 +57,7 @@ from anchor.node.monitoring.status import build_status
 from anchor.node.monitoring.timeout_advice import TimeoutAdvisor
 from anchor.node.monitoring.view import NodeView
 from anchor.node.reads.queries import Reads
+from anchor.node.reads.scanner import Scanner
 from anchor.node.reads.usage import UsageMeter
 from anchor.node.requests.blocking import BlockingCalls
 from anchor.node.requests.forwarding import Forwarding
@@ -202,7 +203,8 @@ class Node:
             metrics=self.stats.requests,
         )
         read = BlockingCalls(pipeline.submit).read
-        self.reads = Reads(loop, deps, read)
+        self.scanner = Scanner(loop, deps.machine, deps.directory)
+        self.reads = Reads(loop, deps, self.scanner, read)
         admin = Admin(
             membership=self.membership,
             change_witness=self.change_witness,
@@ -330,8 +332,8 @@ class Node:
             membership.join_and_monitor,
             membership.addresses.run,
             stale_check.run,
-            self.reads.maintain_counts,
-            self.reads.trim_caches,
+            self.scanner.maintain_counts,
+            self.scanner.trim_caches,
             self.backup_scheduler.run,
             self._archiver.run,
             allocator.trim_periodically,

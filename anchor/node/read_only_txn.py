@@ -94,7 +94,7 @@ class _Evaluation:
     def _holds(self, comparison: Comparison) -> bool:
         self._context.yielder.maybe_yield()
         key_range, is_empty = key_range_of(comparison.key, comparison.range_end), True
-        for _, record in self._store.reads.between(key_range, self._revision, self._context):
+        for _, record in self._store.reads.scan(key_range, self._revision, self._context).read():
             is_empty = False
             if comparison.range_end:
                 self._scanned_keys += 1

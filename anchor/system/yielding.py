@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any
 import gevent
 from gevent.event import Event
 from gevent.hub import Waiter
-from gevent.lock import BoundedSemaphore
 
 from anchor.system.request_trace import Queueing
 
@@ -35,14 +34,6 @@ def yield_to_loop() -> None:
     """Yield to the event loop, and make it poll the sockets."""
     with Queueing():
         gevent.sleep(MIN_SLEEP_SECONDS)
-
-
-class Slots(BoundedSemaphore):
-    """A semaphore for client requests. The wait for it counts as their queueing."""
-
-    def __enter__(self) -> None:
-        with Queueing():
-            self.acquire()
 
 
 class FairLock:

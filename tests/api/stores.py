@@ -131,8 +131,8 @@ class NodeStore(ApiStore):
 
         Unlike ``write``, this does not yield unless the node is behind with writing its state.
         """
-        batch = encode_batch(0, 0, list(commands), authors)
-        index = self.node.replica.propose_for(self.node.raft.id, [batch]).last_index
+        batch, version = encode_batch(0, 0, list(commands), authors), self.machine.access_version
+        index = self.node.replica.propose_for(self.node.raft.id, [batch], version).last_index
         self.node.loop.step()
         run_until(lambda: self.machine.applied_index >= index)
         return self.machine.revision

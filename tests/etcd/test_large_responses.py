@@ -58,7 +58,7 @@ def service(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[BufferingSe
     monkeypatch.setattr(SPARE_BYTES, "limit", 200_000)
     monkeypatch.setattr(context, "STALL_SECONDS", 0.0)
     yield service
-    node.reads.read_caches((b"", None)).close()
+    node.scanner.caches.close()
     assert (SCAN_SLOTS.used, CACHE_BYTES.used, SPARE_BYTES.used) == (0, 0, 0)
 
 

@@ -18,27 +18,20 @@ from anchor.security.permissions import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from anchor.api.auth.authorizer import Authorizer
-    from anchor.fsm import KeyRange, ListQuery
-    from anchor.node.reads.history import HistoryPage, HistoryRequest
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterator
 
     from anchor.api.auth.authorizer import Authorizer
     from anchor.api.auth.ownership import SessionOwnership
     from anchor.fsm import KeyRange, KeyValue, ListQuery, SessionInfo, Transaction
     from anchor.fsm.queries import Difference, LoggedChange
     from anchor.node.consistency import Consistency
-    from anchor.node.reads.caches import ReadCaches
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.downloads import BackupStream
     from anchor.node.reads.history import HistoryPage, HistoryRequest
     from anchor.node.reads.listing import EntryStream, KeyPage, LockPage
     from anchor.node.reads.pinned_state import PinnedState
     from anchor.node.reads.queries import Reads
+    from anchor.node.reads.scanner import Cursor
     from anchor.node.reads.sessions import ListedSession
 else:
     Reads = object  # Nothing is inherited, so a method without a wrapper cannot be called.
@@ -99,31 +92,9 @@ class AuthorizedReads(Reads):
         self._authorizer.check_reads(key_range)
         return self._reads.get_first(prefix)
 
-    def between(
-        self,
-        key_range: KeyRange,
-        revision: int,
-        context: ReadContext,
-        limit: int = 0,
-        *,
-        keys_only: bool = False,
-    ) -> Iterable[tuple[bytes, bytes]]:
+    def scan(self, key_range: KeyRange, revision: int, context: ReadContext) -> Cursor:
         self._authorizer.check_reads(key_range)
-        return self._reads.between(key_range, revision, context, limit, keys_only=keys_only)
-
-    def read_caches(self, key_range: KeyRange) -> ReadCaches:
-        self._authorizer.check_reads(key_range)
-        return self._reads.read_caches(key_range)
-
-    def count(self, key_range: KeyRange, revision: int, context: ReadContext) -> int | None:
-        self._authorizer.check_reads(key_range)
-        return self._reads.count(key_range, revision, context)
-
-    def start_of_last(
-        self, key_range: KeyRange, revision: int, keys: int, context: ReadContext
-    ) -> bytes:
-        self._authorizer.check_reads(key_range)
-        return self._reads.start_of_last(key_range, revision, keys, context)
+        return self._reads.scan(key_range, revision, context)
 
     def authorize_reads(self, transaction: Transaction) -> None:
         if self._authorizer.permissions() is None:

@@ -24,7 +24,7 @@ from anchor.api.net.http_load import record_import
 from anchor.fsm import lifetime_of_write
 from anchor.replica.errors import CommitUnknown, PartialBatchError
 from anchor.system.request_trace import spawn_with_context
-from anchor.system.yielding import Slots, Yielder
+from anchor.system.yielding import FairLock, Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -51,7 +51,7 @@ class BulkImporter:
         self._limits = limits
         self._count = 0
         # Only one import commits at a time: more would be no faster and would delay other clients.
-        self._commit_lock = Slots()
+        self._commit_lock = FairLock()
 
     def __call__(self, read: Callable[[int], bytes]) -> Response:
         """Import all lines that ``read`` returns and respond with counts; raises Problem."""
@@ -68,7 +68,7 @@ class BulkImporter:
 class BulkImport:
     """One import request."""
 
-    def __init__(self, store: Store, limits: Limits, commit_lock: Slots) -> None:
+    def __init__(self, store: Store, limits: Limits, commit_lock: FairLock) -> None:
         self._store = store
         self._commit_lock = commit_lock
         self._timeout = limits.request_timeout

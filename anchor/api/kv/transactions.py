@@ -250,7 +250,7 @@ class LargeGet(dict[str, object]):
     def read(self) -> KeyValue | None:
         """Read the value. This may wait for a scan slot, and raises a NodeError."""
         key_range = key_range_of(self._key, b"")
-        for _, record in self._store.reads.between(key_range, self._revision, self._context):
+        for _, record in self._store.reads.scan(key_range, self._revision, self._context).read():
             return decode_value(record)
         return None
 

@@ -147,7 +147,7 @@ class MaintenanceService:
         checksum = 0
         # The current revision is pinned at once, so that a compaction cannot overtake the request.
         with closing(ReadContext(after_write=is_current)) as context:
-            for key, record in self._context.store.reads.between(ALL_KEYS, revision, context):
+            for key, record in self._context.store.reads.scan(ALL_KEYS, revision, context).read():
                 value = memoryview(record)[header_bytes(record) :]
                 _, _, *numbers = unpack_header(record)
                 fields = _HASHED_FIELDS.pack(len(key), len(value), *numbers, record_lease(record))

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.fsm import iterate_with_overlay, key_range_of
 from anchor.fsm.reads import MAX_RANGE_KEYS
-from anchor.node.reads.snapshot import MAX_UNSCANNED_BYTES, is_single_key
+from anchor.node.reads.snapshot import is_single_key
 from anchor.settings import MAX_KEY_BYTES
 
 if TYPE_CHECKING:
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from anchor.fsm import KeyRange
     from anchor.node.reads.caches import ReadCaches
     from anchor.node.reads.context import ReadContext
+    from anchor.node.reads.scanner import Cursor
     from anchor.node.store import Store
 
 Undone: TypeAlias = dict[bytes, bytes | None]
@@ -48,20 +49,18 @@ class RangeSource:
 
     def read(self, key_range: KeyRange, limit: int = 0) -> Iterable[Record]:
         """Return the records of a range, at most ``limit`` unless that is 0; a list if few."""
-        records = self._store.reads.between(
-            key_range, self.revision, self.context, limit, keys_only=self.keys_only
-        )
+        records = self._scan(key_range).read(limit, keys_only=self.keys_only)
         self._advance()
         return records
 
     def pin(self, key_range: KeyRange) -> None:
         """Give the context a snapshot, so that the revision stays readable while it yields."""
-        self.context.read_bytes = MAX_UNSCANNED_BYTES + 1
-        self.read(key_range)
+        self._scan(key_range).pin()
+        self._advance()
 
     def caches(self, key_range: KeyRange) -> ReadCaches | None:
         """Return the node's caches, or None if they cannot serve this range."""
-        return self._store.reads.read_caches(key_range) if _suits_index(key_range) else None
+        return self._scan(key_range).caches if _suits_index(key_range) else None
 
     def count(self, key_range: KeyRange) -> int:
         """Return the number of keys in a range."""
@@ -70,7 +69,7 @@ class RangeSource:
 
     def indexed_count(self, key_range: KeyRange) -> int | None:
         """Count a range that suits the index, or return None if that needs a scan."""
-        count = self._store.reads.count(key_range, self.revision, self.context)
+        count = self._scan(key_range).count()
         self._advance()
         return count
 
@@ -78,9 +77,12 @@ class RangeSource:
         """Estimate where the last ``keys`` keys of a range begin."""
         if not _suits_index(key_range):
             return key_range[0]
-        start = self._store.reads.start_of_last(key_range, self.revision, keys, self.context)
+        start = self._scan(key_range).start_of_last(keys)
         self._advance()
         return start
+
+    def _scan(self, key_range: KeyRange) -> Cursor:
+        return self._store.reads.scan(key_range, self.revision, self.context)
 
     def _advance(self) -> None:
         snapshot = self.context.snapshot

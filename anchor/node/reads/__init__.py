@@ -17,6 +17,7 @@ memory is therefore only a cache, which can be dropped and read again.
    the history. It fails only if its revision was compacted in the meantime, and it is not the
    get of a key that is still unchanged.
 
-``queries.py`` has these reads, as ``store.reads``. ``counting.py`` counts a range without reading
-it, and ``usage.py`` measures what takes the space.
+``queries.py`` has these reads, as ``store.reads``, and ``scanner.py`` gives them their slots and
+snapshots. ``counting.py`` counts a range without reading it, and ``usage.py`` measures what takes
+the space.
 """

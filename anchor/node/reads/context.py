@@ -58,7 +58,6 @@ class ReadContext:
         "_has_resumed",
         "_has_spare_bytes",
         "_idle_since",
-        "_requester",
         "_share",
         "_waited_seconds",
         "after_write",
@@ -66,6 +65,7 @@ class ReadContext:
         "cached_bytes",
         "inline_bytes",
         "read_bytes",
+        "requester",
         "snapshot",
         "waits",
         "yielder",
@@ -80,7 +80,7 @@ class ReadContext:
         self.read_bytes = 0  # of the records that were read without a snapshot
         self.yielder = Yielder()
         self.waits = 0  # how often it has waited for a budget, and lost its cache
-        self._requester = current_requester.get()
+        self.requester = current_requester.get()
         self._budget: ReclaimingBudget | None = None
         self._share: tuple[ReclaimingBudget, int] | None = (
             None  # what it holds, or held until suspended
@@ -150,14 +150,14 @@ class ReadContext:
 
     def check_cancelled(self) -> None:
         """Raise RequestTimeout if the client has given up."""
-        check_cancelled(self._requester, others_wait=SCAN_SLOTS.waiting + CACHE_BYTES.waiting > 0)
+        check_cancelled(self.requester, others_wait=SCAN_SLOTS.waiting + CACHE_BYTES.waiting > 0)
 
     def _acquire(self, budget: ReclaimingBudget, size: int) -> None:
         self._release()
         if not budget.try_acquire(self, size):
             self._drop_cache()
             self.waits += 1
-            connection_id = 0 if self._requester is None else self._requester.connection_id
+            connection_id = 0 if self.requester is None else self.requester.connection_id
             if not budget.acquire(
                 self, size, MAX_WAIT_SECONDS, connection_id=connection_id, first=self.after_write
             ):

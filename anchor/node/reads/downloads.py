@@ -18,6 +18,7 @@ from anchor.replica.errors import NoLeader, Overloaded
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from anchor.node.reads.context import ReadContext
     from anchor.node.reads.listing import ReadPosition
     from anchor.node.work_loop import ReadGuard
     from anchor.storage import DataDirectory
@@ -62,10 +63,12 @@ class Downloads:
         self._open.add(stream)
         return stream
 
-    def begin_entries(self, prefix: bytes, position: ReadPosition) -> EntryStream:
+    def begin_entries(
+        self, context: ReadContext, prefix: bytes, position: ReadPosition
+    ) -> EntryStream:
         """Start an export of the keys with a prefix. Non-blocking; raises a NodeError."""
         self._check_capacity()
-        stream = EntryStream(self._directory.state, prefix, position, self._on_close)
+        stream = EntryStream(context, prefix, position, self._on_close)
         self._open.add(stream)
         return stream
 

@@ -1,4 +1,4 @@
-"""Lists keys and locks from a consistent view of the state, a page or a chunk at a time.
+"""Lists keys and locks from a snapshot of the state, a page or a chunk at a time.
 
 The RocksDB binding holds the GIL while it reads, so a native thread would not help. Listings
 therefore run on the event loop and yield regularly (:mod:`anchor.system.yielding`). They do not see
@@ -8,31 +8,25 @@ writes that are applied meanwhile.
 from __future__ import annotations
 
 import time
-from contextlib import closing
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm import (
     KEY_PREFIX,
-    ChangedKeys,
-    HistoryReader,
-    KeysAtRevision,
     ListedKey,
     export_entries,
     list_keys,
     list_locks,
 )
 from anchor.storage import StorageError
-from anchor.storage.state.view import StateView
-from anchor.system.yielding import YIELD_INTERVAL_SECONDS, Yielder, yield_to_loop
+from anchor.system.yielding import YIELD_INTERVAL_SECONDS, yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from anchor.fsm import CommonPrefix, KeyRange, ListQuery, Lock
     from anchor.fsm.listing import IterableStore
-    from anchor.storage import DataDirectory, RocksState
-
-_T = TypeVar("_T")
+    from anchor.node.reads.context import ReadContext
+    from anchor.node.reads.snapshot import ReadSnapshot
 
 CHUNK_BYTES = 64 << 10
 PAGE_BYTES = 16 << 20
@@ -59,7 +53,10 @@ class KeyPage(NamedTuple):
 
 
 def page_of(
-    keys: Iterable[ListedKey | CommonPrefix], limit: int, position: ReadPosition
+    keys: Iterable[ListedKey | CommonPrefix],
+    limit: int,
+    position: ReadPosition,
+    pause: Callable[[], None],
 ) -> KeyPage:
     """Take up to ``limit`` keys, or fewer if their values are large."""
     page: list[ListedKey | CommonPrefix] = []
@@ -68,6 +65,7 @@ def page_of(
         if len(page) == limit or read_bytes > PAGE_BYTES or kept_bytes > VALUES_PAGE_BYTES:
             return KeyPage(page, page[-1].name, position)
         page.append(item)
+        pause()
         if isinstance(item, ListedKey):
             read_bytes += item.size_bytes
             if item.entry is not None:
@@ -83,10 +81,13 @@ class LockPage(NamedTuple):
     position: ReadPosition
 
 
-def page_of_locks(locks: Iterable[Lock | None], limit: int, position: ReadPosition) -> LockPage:
-    """Take up to ``limit`` locks."""
+def page_of_locks(
+    snapshot: ReadSnapshot, query: ListQuery, limit: int, position: ReadPosition
+) -> LockPage:
+    """Return up to ``limit`` of the current locks."""
     page: list[Lock] = []
-    for lock in locks:
+    for lock in list_locks(snapshot.view, query):
+        snapshot.pause()
         if lock is not None:
             if len(page) == limit:
                 return LockPage(page, page[-1].name, position)
@@ -94,109 +95,19 @@ def page_of_locks(locks: Iterable[Lock | None], limit: int, position: ReadPositi
     return LockPage(page, None, position)
 
 
-class KeysView:
-    """The keys as they are now, or at the revision of ``changed``, unaffected by later writes.
-
-    Exhaust ``load_history`` before iterating. The view pins its data on disk until ``close``.
-    """
-
-    def __init__(
-        self,
-        state: RocksState,
-        changed: ChangedKeys | None,
-        on_skip: Callable[[bytes], object] = len,
-        *,
-        fill_cache: bool = False,
-    ) -> None:
-        # Both views see the same state, as no write intervenes. Each supports one iteration.
-        self._views = [
-            StateView(state, on_skip, fill_cache=fill_cache) for _ in range(2 if changed else 1)
-        ]
-        self._history_keys: KeysAtRevision | None = None
-        if changed:
-            present, history = self._views
-            self._history_keys = KeysAtRevision(present, HistoryReader(history), changed, on_skip)
-
-    def load_history(self) -> Iterator[None]:
-        """Find the keys that have changed since the revision, yielding after each step."""
-        return iter(()) if self._history_keys is None else self._history_keys.scan_changes()
-
-    def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
-        return (self._history_keys or self._views[0]).iterate(prefix, start)
-
-    def close(self) -> None:
-        """Release the views of the state."""
-        self._history_keys = None
-        for view in self._views:
-            view.close()
-
-
-def read_page(
-    keys: KeysView,
-    query: ListQuery,
-    limit: int,
-    position: ReadPosition,
-    check_serving: Callable[[], None],
-) -> KeyPage:
-    """Read a page of keys, and close the view."""
-    with closing(keys):
-        for _ in with_yields(keys.load_history(), check_serving):
-            pass
-        return select_page(keys, query, limit, position, check_serving)
-
-
-def select_page(
-    keys: IterableStore,
-    query: ListQuery,
-    limit: int,
-    position: ReadPosition,
-    check_serving: Callable[[], None],
+def page_of_keys(
+    snapshot: ReadSnapshot, query: ListQuery, limit: int, position: ReadPosition
 ) -> KeyPage:
     """Return a page of the keys that match all fields of a query."""
+    keys, pause = snapshot.keys_at(position.as_of, query.prefix), snapshot.pause
     if query.within is not None:
-        keys = KeysInRanges(keys, query.within, yielding(check_serving))
+        keys = KeysInRanges(keys, query.within, pause)
     if query.contains:
-        keys = KeysContaining(keys, query.contains, yielding(check_serving))
-    page = page_of(with_yields(list_keys(keys, query), check_serving), limit, position)
+        keys = KeysContaining(keys, query.contains, pause)
+    page = page_of(list_keys(keys, query), limit, position, pause)
     if isinstance(keys, KeysContaining) and page.next_after is None:
         return page._replace(next_after=keys.stopped_at)
     return page
-
-
-def read_locks(
-    directory: DataDirectory,
-    query: ListQuery,
-    limit: int,
-    position: ReadPosition,
-    check_serving: Callable[[], None],
-) -> LockPage:
-    """Read a page of the current locks."""
-    with closing(StateView(directory.state, yielding(check_serving))) as view:
-        return page_of_locks(with_yields(list_locks(view, query), check_serving), limit, position)
-
-
-def yielding(check_serving: Callable[[], None]) -> Callable[[bytes], None]:
-    """Return an ``on_skip`` callback for a view, which does what ``with_yields`` does."""
-    yielder = Yielder()
-
-    def on_skip(_record: bytes) -> None:
-        if yielder.maybe_yield():
-            check_serving()
-
-    return on_skip
-
-
-def with_yields(items: Iterable[_T], check_serving: Callable[[], None]) -> Iterator[_T]:
-    """Yield the items, letting other greenlets run regularly. Raises if the node stops.
-
-    A stopping node lets every greenlet run once before it closes its files.
-    """
-    yielder = Yielder()
-    for item in items:
-        yield item
-        if yielder.maybe_yield():
-            check_serving()
 
 
 class EntryStream:
@@ -207,28 +118,31 @@ class EntryStream:
 
     def __init__(
         self,
-        state: RocksState,
+        context: ReadContext,
         prefix: bytes,
         position: ReadPosition,
         on_close: Callable[[EntryStream], None],
     ) -> None:
+        """The stream owns ``context``. Give that a snapshot, and ``load`` it."""
         self.position = position
-        changed = ChangedKeys(position.as_of, KEY_PREFIX + prefix) if position.as_of else None
-        self._keys = KeysView(state, changed)
-        self._entries: Iterator[tuple[bytes, bytes]] | None = export_entries(self._keys, prefix)
+        self._context = context
+        self._prefix = prefix
+        self._entries: Iterator[tuple[bytes, bytes]] | None = None
         self._on_close = on_close
 
-    def load_history(self) -> Iterator[None]:
-        """Find the keys that have changed since the revision. Exhaust this before reading."""
-        return self._keys.load_history()
+    def load(self, snapshot: ReadSnapshot) -> None:
+        """Prepare the iteration, which may yield. Raises a NodeError."""
+        keys = snapshot.keys_at(self.position.as_of, self._prefix)
+        self._entries = export_entries(keys, self._prefix)
+        self._context.requester = None  # From now on, a failed send shows that the client is gone.
 
     def __iter__(self) -> Iterator[list[tuple[bytes, bytes]]]:
         return self
 
     def __next__(self) -> list[tuple[bytes, bytes]]:
-        """Yield to other greenlets, then return the next chunk. Raises StorageError."""
+        """Yield, then return the next chunk. Raises StorageError or a NodeError."""
         yield_to_loop()
-        if self._entries is None:
+        if self._entries is None or self._context.snapshot is None:
             raise StorageError("the read was aborted because the node is stopping")
         chunk: list[tuple[bytes, bytes]] = []
         size_bytes, deadline = 0, time.perf_counter() + YIELD_INTERVAL_SECONDS
@@ -243,9 +157,8 @@ class EntryStream:
 
     def close(self) -> None:
         """Release the state. This is idempotent."""
-        if self._entries is not None:
-            self._entries = None  # its iterator also refers to the state
-            self._keys.close()
+        self._entries = None  # its iterator also refers to the state
+        self._context.close()
         self._on_close(self)
 
     def abort(self, _deadline: float) -> None:

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
     from anchor.fsm import KeyRange, StateMachine
     from anchor.fsm.batches import Batch
+    from anchor.fsm.listing import IterableStore
+    from anchor.storage.state.view import StateView
 
 MAX_UNSCANNED_BYTES = 2 << 20
 """Once a request has read this many bytes, its further reads need a scan slot."""
@@ -29,22 +31,30 @@ MAX_UNDONE_REVISIONS = 500
 """A read undoes the changes of this many revisions by itself, if they are still in memory."""
 
 
-class View(Protocol):
-    """The state as it was when the view was opened. It supports one iteration at a time."""
-
-    def get(self, key: bytes) -> bytes | None: ...
-
-    def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]: ...
-
-    def set_keys_only(self, *, keys_only: bool) -> None: ...
-
-    def close(self) -> None: ...
-
-
 class ReadCounter(Protocol):
     """Counts the bytes that one request has read without a snapshot."""
 
     read_bytes: int
+
+
+class Pause(Protocol):
+    """Is called after each step of a long read, perhaps with a record that was skipped."""
+
+    def __call__(self, skipped: bytes = b"", /) -> None: ...
+
+
+def pause_of(check_serving: Callable[[], None]) -> Pause:
+    """Return a function that lets other greenlets run regularly, and then calls ``check_serving``.
+
+    A stopping node lets every greenlet run once before it closes its files.
+    """
+    yielder = Yielder()
+
+    def pause(_skipped: bytes = b"") -> None:
+        if yielder.maybe_yield():
+            check_serving()
+
+    return pause
 
 
 def is_single_key(key_range: KeyRange) -> bool:
@@ -63,7 +73,7 @@ def common_prefix(key_range: KeyRange) -> bytes:
     return start[:shared]
 
 
-def read_at_once(  # noqa: PLR0913, PLR0917 - those of ``between``, and its result so far
+def read_at_once(  # noqa: PLR0913, PLR0917 - those of ``Cursor.read``, and its result so far
     machine: StateMachine,
     key_range: KeyRange,
     revision: int,
@@ -120,25 +130,27 @@ class ReadSnapshot:
 
     It can read every revision that is not compacted, and the recent ones from just before
     ``oldest`` on, which the state machine may have only in memory. ``check_serving`` raises when
-    the node stops or the client has given up.
+    the node stops or the client has given up. ``open_view`` takes the view's ``on_skip``.
+
+    A reader calls ``pause`` after each step, which lets other requests run and then checks that.
     """
 
     def __init__(
         self,
         machine: StateMachine,
-        open_view: Callable[[], View],
-        oldest: int,
+        open_view: Callable[[Pause], StateView],
+        oldest: int | None,
         check_serving: Callable[[], None],
     ) -> None:
         machine.flush()
         self.revision = machine.revision
         self._machine = machine
         self._compacted = machine.compacted
-        self._recent = machine.recent.copy_after(oldest - 1)
+        self._recent = machine.recent.copy_after(self.revision if oldest is None else oldest - 1)
         self._check_serving = check_serving
-        self._views = [open_view(), open_view()]
+        self.pause = pause_of(check_serving)
+        self._views = [open_view(self.pause), open_view(self.pause)]
         self._history = HistoryReader(self._views[1])
-        self._yielder = Yielder()
         self._oldest_read = self.revision
         # Consecutive reads mostly ask for the same revision, so the last result is kept.
         self._undone: tuple[int, dict[bytes, bytes | None]] | None = None
@@ -168,13 +180,11 @@ class ReadSnapshot:
         self, key_range: KeyRange, revision: int, limit: int, head: Batch | None, *, keys_only: bool
     ) -> Iterator[Batch]:
         self._check_serving()
-        if revision < min(self._compacted, self._recent.since):
-            raise Compacted(self._compacted)
-        self._oldest_read = min(self._oldest_read, revision)
+        self._check_revision(revision)
         self._views[0].set_keys_only(keys_only=keys_only)
         start, end = key_range
         if is_single_key(key_range):
-            self._maybe_yield()
+            self.pause()
             if (record := self._get(KEY_PREFIX + start, revision)) is not None:
                 yield [(start, record)]
             return
@@ -182,12 +192,32 @@ class ReadSnapshot:
             start, limit = head[-1][0] + b"\0", limit and limit - len(head)
             for batch in batches_of(head):
                 yield batch
-                self._maybe_yield()
+                self.pause()
             head.clear()
         items = self._iterate(KEY_PREFIX + common_prefix(key_range), KEY_PREFIX + start, revision)
         for batch in stored_batches(items, None if end is None else KEY_PREFIX + end, limit):
             yield batch
-            self._maybe_yield()
+            self.pause()
+
+    @property
+    def view(self) -> StateView:
+        """All records, at the snapshot's own revision."""
+        return self._views[0]
+
+    def keys_at(self, revision: int, prefix: bytes) -> IterableStore:
+        """Return the keys with a prefix as of a revision, or as of now if that is 0.
+
+        This may yield while it reads the changes since then. Raises a NodeError.
+        """
+        if not revision:
+            return self.view
+        self._check_revision(revision)
+        return self._keys_from_history(KEY_PREFIX + prefix, revision)
+
+    def _check_revision(self, revision: int) -> None:
+        if revision < min(self._compacted, self._recent.since):
+            raise Compacted(self._compacted)
+        self._oldest_read = min(self._oldest_read, revision)
 
     def keys_of_session(self, session: bytes, start: bytes = b"") -> Iterator[bytes]:
         """Yield a session's keys from ``start`` on. Raises a NodeError."""
@@ -195,7 +225,7 @@ class ReadSnapshot:
         self._oldest_read = -1  # The index of a session's keys has no history.
         for stored_key in attached_keys(self._views[0], session, start=KEY_PREFIX + start):
             yield stored_key[len(KEY_PREFIX) :]
-            self._maybe_yield()
+            self.pause()
 
     def _get(self, stored_key: bytes, revision: int) -> bytes | None:
         if revision < self._recent.since:
@@ -210,29 +240,25 @@ class ReadSnapshot:
             return iterate_with_overlay(
                 self._views[0].iterate, self._undone_at(revision), prefix, start
             )
+        return self._keys_from_history(prefix, revision).iterate(prefix, start)
+
+    def _keys_from_history(self, prefix: bytes, revision: int) -> KeysAtRevision:
         known = self._history_keys
         if known is None or known[0] != revision or not prefix.startswith(known[1]):
             changed = self._machine.changed_keys.since(revision, prefix)
-            keys = KeysAtRevision(self._views[0], self._history, changed, self._on_change)
+            keys = KeysAtRevision(self._views[0], self._history, changed, self.pause)
             for _ in keys.scan_changes():
-                self._maybe_yield()
+                self.pause()
             known = self._history_keys = revision, changed.prefix, keys
-        return known[2].iterate(prefix, start)
+        return known[2]
 
     def _undone_at(self, revision: int) -> dict[bytes, bytes | None]:
         if self._undone is None or self._undone[0] != revision:
             self._undone = revision, self._recent.previous_records(revision)
         return self._undone[1]
 
-    def _on_change(self, _stored_key: bytes) -> None:
-        self._maybe_yield()  # Reading a record from the history can be slow.
-
-    def _maybe_yield(self) -> None:
-        if self._yielder.maybe_yield():
-            self._check_serving()
-
     def close(self) -> None:
         """Release the views of the state. This is idempotent."""
-        self._history_keys = None  # It refers back to this object.
+        self._history_keys = None
         while self._views:
             self._views.pop().close()

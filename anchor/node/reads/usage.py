@@ -18,11 +18,11 @@ from anchor.fsm import KEY_PREFIX, MalformedStateError
 from anchor.fsm.encoding.records import HEADER_BYTES_BY_FORMAT
 from anchor.fsm.mvcc.key_counts import END_OF_KEYS
 from anchor.node.reads.context import MAX_WAIT_SECONDS, check_cancelled
+from anchor.node.reads.snapshot import pause_of
 from anchor.replica.errors import RequestTimeout
 from anchor.storage.file_usage import measure_files
 from anchor.storage.state.view import StateView
 from anchor.system.request_trace import current_requester
-from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -111,12 +111,7 @@ class UsageMeter:
             self._slots.release()
 
     def _scan(self, query: UsageQuery, check: Callable[[], None]) -> Usage:
-        yielder, tally = Yielder(), Tally(query.prefix, query.separator, query.limit)
-
-        def pause(_skipped: bytes = b"") -> None:
-            if yielder.maybe_yield():
-                check()
-
+        pause, tally = pause_of(check), Tally(query.prefix, query.separator, query.limit)
         self._deps.machine.flush()
         revision = self._deps.machine.revision
         with closing(StateView(self._deps.directory.state, pause)) as view:

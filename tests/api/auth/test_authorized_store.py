@@ -54,10 +54,7 @@ KEY_OPERATIONS: dict[str, Callable[[ApiStore], object]] = {
     "get_as_of": lambda store: store.reads.get_as_of(KEY, 1),
     "last_deletion": lambda store: store.reads.last_deletion(KEY, 1),
     "get_first": lambda store: store.reads.get_first(PREFIX),
-    "between": lambda store: store.reads.between(KEY_RANGE, 1, ReadContext()),
-    "read_caches": lambda store: store.reads.read_caches(KEY_RANGE),
-    "count": lambda store: store.reads.count(KEY_RANGE, 1, ReadContext()),
-    "start_of_last": lambda store: store.reads.start_of_last(KEY_RANGE, 1, 1, ReadContext()),
+    "scan": lambda store: store.reads.scan(KEY_RANGE, 1, ReadContext()),
     "authorize_reads": lambda store: store.reads.authorize_reads(
         Transaction((), (), (Range(KEY),))
     ),
@@ -115,7 +112,7 @@ UNRESTRICTED_STATE = {
     "term",
     "would_compact",
 }
-ONLY_FOR_THE_NODE = {"close", "maintain_counts", "trim_caches"}
+ONLY_FOR_THE_NODE = {"close"}
 
 
 @pytest.fixture

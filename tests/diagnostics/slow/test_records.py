@@ -20,7 +20,7 @@ from anchor.node.recorders.slow_requests import (
 from anchor.node.recorders.timeline import MAX_CHANGES, Timeline
 from anchor.settings import MAX_KEY_BYTES
 from anchor.system.request_trace import Queueing, Trace, current_trace, delivery
-from anchor.system.yielding import Slots
+from anchor.system.yielding import FairLock
 from tests.waiting import run_until
 
 
@@ -111,7 +111,7 @@ def test_the_stages_add_up_even_if_waits_overlap(in_store, waited, sending, tota
 
 
 def test_nested_waits_for_a_slot_count_once():
-    slots = Slots()
+    slots = FairLock()
 
     def request():
         trace = Trace(time.monotonic())

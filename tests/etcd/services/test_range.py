@@ -8,7 +8,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.responses import sorting
 from anchor.fsm import reads
-from anchor.node.reads import queries, snapshot
+from anchor.node.reads import queries, scanner, snapshot
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService
 from tests.etcd.services.support import delete, put
 from tests.etcd.services.value_reads import record_value_reads
@@ -62,7 +62,7 @@ def changed(state, operation, revision):
 def test_ranges_agree_with_a_model_at_every_revision(node, monkeypatch, needs_scans):
     if needs_scans:
         monkeypatch.setattr(reads, "MAX_RANGE_KEYS", 5)
-        monkeypatch.setattr(queries, "_MAX_STEPS_AT_ONCE", 1)
+        monkeypatch.setattr(scanner, "_MAX_STEPS_AT_ONCE", 1)
         monkeypatch.setattr(snapshot, "MAX_UNDONE_REVISIONS", 1)
         monkeypatch.setattr(sorting, "MAX_WINDOW_KEYS", 8)
         monkeypatch.setattr(sorting, "MAX_WINDOW_BYTES", 3000)

@@ -31,7 +31,7 @@ def service(node):
     service = BufferingService(node)
     service.delete_range(pb.DeleteRangeRequest(**WHOLE))
     node.replica.machine.listeners.clear()
-    node.reads.read_caches((b"", None)).close()
+    node.scanner.caches.close()
     return service
 
 
@@ -121,7 +121,7 @@ def test_cached_ranges_and_queues_agree_with_a_model(node, service, monkeypatch,
     for _ in range(60):
         rng.choices((lambda: model.write(rng.randint(1, 5)), model.revoke), (15, 1))[0]()
         if rng.random() < 0.1:
-            node.reads.read_caches((b"", None)).discard_unused()
+            node.scanner.caches.discard_unused()
         for _ in range(3):
             start, end = sorted(rng.sample([b"c/", b"c0", *KEYS], 2))
             model.check(
@@ -193,7 +193,7 @@ def test_unused_caches_free_their_memory_and_cost_writes_nothing(node, service):
     fill(service, 250)
     service.range(pb.RangeRequest(**WHOLE))
     service.range(pb.RangeRequest(**WHOLE, limit=1, sort_target=CREATE))
-    caches, listeners = node.reads.read_caches((b"", None)), node.replica.machine.listeners
+    caches, listeners = node.scanner.caches, node.replica.machine.listeners
     assert (len(listeners), SPARE_BYTES.used > 0) == (2, True)
     caches.discard_unused()
     caches.discard_unused()
@@ -223,7 +223,7 @@ def test_a_long_queue_is_scanned_only_once(node, service, values_read):
 
 
 def blocks_of(node):
-    cache, start, blocks = node.reads.read_caches((b"", None)).with_values, b"c/", []
+    cache, start, blocks = node.scanner.caches.with_values, b"c/", []
     while start < b"c0":
         block = cache.get(start, node.state.revision)
         blocks += [block] if block else []

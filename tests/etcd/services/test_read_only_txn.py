@@ -114,15 +114,15 @@ def test_the_result_is_that_of_the_state_machine(store):
 
 def test_comparisons_see_one_revision_and_restart_if_it_is_compacted(store, monkeypatch):
     store.put_in_txn((b"a", b"v"), (b"b", b"v"))
-    between, calls = store.reads.between, []
+    scan, calls = store.reads.scan, []
 
     def write_between_comparisons(*arguments):
         calls.append(store.put_in_txn((b"a", b"v"), (b"b", b"v")))
         if len(calls) == 1:
             raise Compacted(store.state.revision)
-        return between(*arguments)
+        return scan(*arguments)
 
-    monkeypatch.setattr(store.reads, "between", write_between_comparisons)
+    monkeypatch.setattr(store.reads, "scan", write_between_comparisons)
     request = pb.TxnRequest(compare=[pb.Compare(key=key, version=2) for key in (b"a", b"b")])
     response = EtcdService(store).txn(request)
     assert (response.succeeded, response.header.revision) == (True, calls[0])

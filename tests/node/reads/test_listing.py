@@ -1,87 +1,91 @@
-"""Listing keys from a consistent view, in pages and chunks."""
+"""Listing keys from a snapshot, in pages and chunks."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from contextlib import ExitStack, closing
 
 import gevent
 import pytest
+from gevent.util import wrap_errors
 
-from anchor.fsm import ListedKey, ListQuery
-from anchor.node.reads.downloads import MAX_BACKUPS, Downloads
-from anchor.node.reads.listing import PAGE_BYTES, KeysView, ReadPosition, page_of, read_page
+from anchor.fsm import ListedKey, ListQuery, encode_delete, encode_put
+from anchor.node.consistency import Consistency
+from anchor.node.reads.context import SCAN_SLOTS, ReadContext
+from anchor.node.reads.downloads import MAX_BACKUPS
+from anchor.node.reads.listing import PAGE_BYTES, ReadPosition, page_of
 from anchor.replica.errors import Overloaded, Stopping
 from anchor.storage import StorageError
 from anchor.system import yielding
-from tests.storage.builders import opened
+from tests.api.stores import running_store
+from tests.waiting import run_until
 
-if TYPE_CHECKING:
-    from pathlib import Path
-
-VALUE = b"\x01" + bytes(24) + b"value"
+NOW = Consistency.STALE, 5.0
 
 
-def test_page_does_not_see_concurrent_writes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.fixture
+def store():
+    with running_store() as running:
+        running.commit(*(encode_put(b"%d" % i, b"value") for i in range(1, 9)))
+        yield running
+
+
+def start_listing(store, monkeypatch):
+    """Return a greenlet that has opened its snapshot, and yields after every key."""
     monkeypatch.setattr(yielding, "YIELD_INTERVAL_SECONDS", 0.0)
-    with opened(tmp_path / "d") as directory:
-        state = directory.state
-        state.write({b"k%d" % i: VALUE for i in range(1, 9)})
-        reading = gevent.spawn(
-            read_page, KeysView(state, None), ListQuery(), 5, ReadPosition(7), lambda: None
-        )
+    monkeypatch.setattr(yielding, "MIN_SLICE_SECONDS", 0.0)
+    reading = gevent.spawn(wrap_errors(Stopping, store.reads.keys), ListQuery(), 5, *NOW)
+    while not store.records.views:
         gevent.sleep(0)
-        state.write({b"k2": None, b"k21": VALUE})
-        page = reading.get()
-        assert [key.name for key in page.keys] == [b"1", b"2", b"3", b"4", b"5"]
-        assert (page.next_after, page.position) == (b"5", ReadPosition(7))
-        assert (
-            read_page(
-                KeysView(directory.state, None),
-                ListQuery(after=b"5"),
-                5,
-                ReadPosition(7),
-                lambda: None,
-            ).next_after
-            is None
-        )
+    assert not reading.ready()
+    return reading
 
 
-def test_listing_fails_at_its_next_yield_when_the_node_stops(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(yielding, "YIELD_INTERVAL_SECONDS", 0.0)
-
-    def stopping() -> None:
-        raise Stopping("the node is stopping")
-
-    with opened(tmp_path / "d") as directory:
-        directory.state.write({b"k1": VALUE, b"k2": VALUE})
-        with pytest.raises(Stopping):
-            read_page(KeysView(directory.state, None), ListQuery(), 5, ReadPosition(7), stopping)
+def test_page_does_not_see_concurrent_writes(store, monkeypatch) -> None:
+    position = ReadPosition(store.state.applied_index, store.state.revision)
+    reading = start_listing(store, monkeypatch)
+    store.commit(encode_delete(b"4"), encode_put(b"41", b"value"))
+    store.machine.flush()
+    page = reading.get()
+    assert [key.name for key in page.keys] == [b"1", b"2", b"3", b"4", b"5"]
+    assert (page.next_after, page.position) == (b"5", position)
+    assert store.reads.keys(ListQuery(after=b"5"), 5, *NOW).next_after is None
 
 
-def test_export_does_not_see_later_writes_and_fails_on_shutdown(tmp_path: Path) -> None:
-    with opened(tmp_path / "d") as directory:
-        backups = Downloads(directory, "0")
-        directory.state.write({b"k%d" % i: VALUE for i in range(1, 4)})
-        streams = [backups.begin_entries(b"", ReadPosition(7)) for _ in range(MAX_BACKUPS)]
-        with pytest.raises(Overloaded):
-            backups.begin_entries(b"", ReadPosition(7))
-        directory.state.write({b"k2": None, b"k21": VALUE})
-        assert [entry for chunk in streams[0] for entry in chunk] == [
-            (b"1", b"value"), (b"2", b"value"), (b"3", b"value"),
-        ]  # fmt: skip
-        streams[0].close()
-        backups.begin_entries(b"", ReadPosition(8))
-        backups.abort_all(timeout_seconds=1.0)
-        with pytest.raises(StorageError, match="the node is stopping"):
-            next(streams[1])
-        streams[1].close()
+def test_listing_fails_at_its_next_yield_when_the_node_stops(store, monkeypatch) -> None:
+    reading = start_listing(store, monkeypatch)
+    store.node.stop()
+    assert isinstance(reading.get(), Stopping)
+
+
+def test_a_listing_waits_for_the_scan_slots_of_ranges_but_an_export_does_not(store) -> None:
+    with ExitStack() as ranges:
+        while (context := ranges.enter_context(closing(ReadContext()))).try_scan_slot():
+            last = context
+        listing = gevent.spawn(store.reads.keys, ListQuery(), 9, *NOW)
+        run_until(lambda: SCAN_SLOTS.waiting)
+        with closing(store.reads.entries(b"", *NOW)) as export:
+            assert next(export)
+            last.close()
+            assert len(listing.get(timeout=5).keys) == 8
+
+
+def test_export_does_not_see_later_writes_and_fails_on_shutdown(store) -> None:
+    streams = [store.reads.entries(b"", *NOW) for _ in range(MAX_BACKUPS)]
+    with pytest.raises(Overloaded):
+        store.reads.backup(*NOW)
+    store.commit(encode_delete(b"2"), encode_put(b"21", b"value"))
+    store.machine.flush()
+    exported = [entry for chunk in streams[0] for entry in chunk]
+    assert exported == [(b"%d" % i, b"value") for i in range(1, 9)]
+    streams[0].close()
+    store.reads.entries(b"", *NOW)
+    store.node.stop()
+    with pytest.raises(StorageError, match="the node is stopping"):
+        next(streams[1])
+    streams[1].close()
 
 
 def test_large_values_end_a_page_early() -> None:
     keys = [ListedKey(b"%d" % i, 1, 1, PAGE_BYTES // 2, 1, 1) for i in range(9)]
-    page = page_of(iter(keys), 9, ReadPosition(1))
+    page = page_of(iter(keys), 9, ReadPosition(1), lambda: None)
     assert (len(page.keys), page.next_after) == (3, b"2")

@@ -229,7 +229,7 @@ class CurrentState:
         machine = self._node.replica.machine
         machine.flush()
         position = ReadPosition(machine.applied_index, machine.revision)
-        return page_of(list_keys(StoredView(self._node), key_range), limit, position)
+        return page_of(list_keys(StoredView(self._node), key_range), limit, position, lambda: None)
 
     def seconds_left(self, _: Expiry) -> float:
         """Return 0: lock clients ignore the remaining TTL."""

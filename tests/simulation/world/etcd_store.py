@@ -6,9 +6,8 @@ scheduler resumes.
 
 from __future__ import annotations
 
-from functools import partial
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
@@ -30,7 +29,6 @@ if TYPE_CHECKING:
     from anchor.api.store import ApiStore
     from anchor.fsm import Expiry, KeyRange, KeyValue, StateMachine
     from anchor.node.reads.context import ReadContext
-    from anchor.node.reads.snapshot import View
     from anchor.node.requests.request import Read
     from anchor.node.store import Store
     from anchor.replica.writes import Pending
@@ -187,38 +185,8 @@ class NodeStore:
         invoke(wait)
         return wait.wait()
 
-    def between(
-        self,
-        span: KeyRange,
-        revision: int,
-        context: ReadContext,
-        limit: int = 0,
-        *,
-        keys_only: bool = False,
-    ) -> Iterable[tuple[bytes, bytes]]:
-        """Read a range as ``Reads.between`` does."""
-        head: list[tuple[bytes, bytes]] = []
-        if context.snapshot is None:
-            records = read_at_once(
-                self._machine, span, revision, context, limit, head, keys_only=keys_only
-            )
-            if records is not None:
-                return records
-            open_view = partial(cast("Callable[[Node], View]", StoredView), self._node)
-            context.snapshot = ReadSnapshot(self._machine, open_view, revision, self._check)
-        return context.snapshot.between(span, revision, limit, head, keys_only=keys_only)
-
-    def read_caches(self, _span: KeyRange) -> ReadCaches:
-        return self._caches
-
-    def count(self, span: KeyRange, revision: int, _context: ReadContext) -> int | None:
-        return finish(counter_of(self._machine, self._node.disk.state).count(span, revision))
-
-    def start_of_last(
-        self, span: KeyRange, revision: int, keys: int, _context: ReadContext
-    ) -> bytes:
-        counter = counter_of(self._machine, self._node.disk.state)
-        return finish(counter.start_of_last(span, revision, keys))
+    def scan(self, span: KeyRange, revision: int, context: ReadContext) -> NodeCursor:
+        return NodeCursor(self, span, revision, context)
 
     def keys_of_session(self, session: bytes, _context: ReadContext) -> list[bytes]:
         return self._machine.keys_of_session(session)
@@ -226,3 +194,44 @@ class NodeStore:
     def _check(self) -> None:
         if self._node.raft.is_removed:
             raise Removed("this node was removed from its cluster")
+
+
+class NodeCursor(NamedTuple):
+    """Reads a range as the product's ``Cursor`` does, but never waits for a scan slot."""
+
+    store: NodeStore
+    span: KeyRange
+    revision: int
+    context: ReadContext
+
+    @property
+    def caches(self) -> ReadCaches:
+        return self.store._caches
+
+    def read(self, limit: int = 0, *, keys_only: bool = False) -> Iterable[tuple[bytes, bytes]]:
+        store, span, revision, context = self
+        head: list[tuple[bytes, bytes]] = []
+        if context.snapshot is None:
+            records = read_at_once(
+                store._machine, span, revision, context, limit, head, keys_only=keys_only
+            )
+            if records is not None:
+                return records
+        return self.pin().between(span, revision, limit, head, keys_only=keys_only)
+
+    def pin(self) -> ReadSnapshot:
+        store, _, revision, context = self
+        if context.snapshot is None:
+            context.snapshot = ReadSnapshot(
+                store._machine, lambda _pause: StoredView(store._node), revision, store._check
+            )
+        return context.snapshot
+
+    def count(self) -> int | None:
+        return finish(self._counter().count(self.span, self.revision))
+
+    def start_of_last(self, keys: int) -> bytes:
+        return finish(self._counter().start_of_last(self.span, self.revision, keys))
+
+    def _counter(self):
+        return counter_of(self.store._machine, self.store._node.disk.state)

@@ -1,0 +1,177 @@
+"""The range scanner, which every API uses to read more than one key.
+
+An etcd range or a transaction opens a ``Cursor``, which reads a short range at once and takes a
+scan slot and a snapshot only for a long one. A page of a listing or of the history takes both for
+its duration (``Scanner.page``). An export has a snapshot without a slot, because it lasts for as
+long as its client wants: ``downloads.py`` limits those.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing, contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
+from weakref import WeakSet
+
+import gevent
+
+from anchor.fsm.batches import Scan
+from anchor.node.reads.caches import KEEP_SECONDS, ReadCaches
+from anchor.node.reads.context import SPARE_BYTES, ReadContext
+from anchor.node.reads.counting import RangeCounter
+from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
+from anchor.storage.state.view import StateView, scan_keys
+from anchor.system import aligned_timers
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from anchor.fsm import KeyRange, StateMachine
+    from anchor.fsm.batches import Batch
+    from anchor.node.reads.counting import Steps
+    from anchor.node.work_loop import WorkLoop
+    from anchor.storage import DataDirectory
+
+_T = TypeVar("_T")
+
+_MAX_STEPS_AT_ONCE = 4  # of a query of the count index; more need a scan slot
+
+
+class Scanner:
+    """Opens the snapshots of one node, and owns the indexes that let a read avoid a scan."""
+
+    def __init__(self, loop: WorkLoop, machine: StateMachine, directory: DataDirectory) -> None:
+        self.loop = loop
+        self.machine = machine
+        self.counter = RangeCounter(machine, lambda *span: scan_keys(directory.state, *span))
+        self.caches = ReadCaches(machine, SPARE_BYTES)
+        self._directory = directory
+        self._scanning: WeakSet[ReadContext] = WeakSet()
+
+    def open_snapshot(
+        self, context: ReadContext, oldest: int | None = None, *, fill_cache: bool = True
+    ) -> ReadSnapshot:
+        """Give the context a snapshot: see ``ReadSnapshot``. Raises a NodeError."""
+
+        def check_serving() -> None:
+            self.loop.check_serving()
+            context.check_cancelled()
+
+        check_serving()
+        with self.loop.read_guard:
+            open_view = partial(StateView, self._directory.state, fill_cache=fill_cache)
+            context.snapshot = ReadSnapshot(self.machine, open_view, oldest, check_serving)
+        self._scanning.add(context)
+        return context.snapshot
+
+    @contextmanager
+    def page(self) -> Iterator[ReadSnapshot]:
+        """Wait for a scan slot, and hold it and a snapshot during the block."""
+        with closing(ReadContext()) as context:
+            context.take_scan_slot()
+            snapshot = self.open_snapshot(context)
+            with self.loop.read_guard:
+                yield snapshot
+
+    def checked(self, items: Iterator[_T]) -> Iterator[_T]:
+        """Yield the items, and stop the node if they find the state unreadable."""
+        with self.loop.read_guard:
+            yield from items
+
+    def maintain_counts(self) -> None:
+        """Keep the count index up to date while the node serves."""
+        self.counter.maintain(lambda: self.loop.is_serving)
+
+    def trim_caches(self) -> None:
+        """Discard unused cache entries periodically, forever."""
+        while True:
+            gevent.sleep(aligned_timers.until(KEEP_SECONDS))
+            self.caches.discard_unused()
+
+    def close(self) -> None:
+        """Close all snapshots and caches. Their readers fail, because the node no longer serves."""
+        for context in list(self._scanning):
+            context.close()
+        self.caches.close()
+
+
+class Cursor:
+    """A key range at a revision that is applied here.
+
+    Each method may wait for a scan slot and give the context a snapshot, and raises a NodeError.
+    """
+
+    __slots__ = ("_context", "_key_range", "_revision", "_scanner")
+
+    def __init__(
+        self, scanner: Scanner, key_range: KeyRange, revision: int, context: ReadContext
+    ) -> None:
+        self._scanner = scanner
+        self._key_range = key_range
+        self._revision = revision
+        self._context = context
+
+    @property
+    def caches(self) -> ReadCaches:
+        """The node's caches. The caller is authorized only for their entries in this range."""
+        return self._scanner.caches
+
+    def read(self, limit: int = 0, *, keys_only: bool = False) -> Iterable[tuple[bytes, bytes]]:
+        """Return the keys with their records: at most ``limit``, unless that is 0.
+
+        A short range is returned as a list, and a longer one as a ``Scan``, whose iteration may
+        raise too. With ``keys_only``, a record may end anywhere after its header.
+        """
+        scanner, key_range, revision = self._scanner, self._key_range, self._revision
+        context = self._context
+        head: Batch = []
+        if context.snapshot is None:
+            with scanner.loop.read_guard:
+                found = read_at_once(
+                    scanner.machine, key_range, revision, context, limit, head, keys_only=keys_only
+                )
+            if found is not None:
+                return found
+        scan = self.pin(head).between(key_range, revision, limit, head, keys_only=keys_only)
+        return Scan(scanner.checked(scan.batches))
+
+    def pin(self, held: Batch | None = None) -> ReadSnapshot:
+        """Return the context's snapshot, which keeps the revision readable while it yields.
+
+        ``held`` has the records that were read so far. It is cleared if the request has to wait.
+        """
+        scanner, context = self._scanner, self._context
+        if context.snapshot is not None:
+            return context.snapshot
+        # Without a history, the revision could be gone after the wait.
+        is_urgent = context.after_write or self._revision <= scanner.machine.compacted
+        snapshot = scanner.open_snapshot(context, self._revision) if is_urgent else None
+        if not context.try_scan_slot():
+            if held:
+                held.clear()
+            context.take_scan_slot()
+        return snapshot or scanner.open_snapshot(context, self._revision)
+
+    def count(self) -> int | None:
+        """Count the keys from the index, or return None if that needs a scan."""
+        return self._run(self._scanner.counter.count(self._key_range, self._revision))
+
+    def start_of_last(self, keys: int) -> bytes:
+        """Estimate where the last ``keys`` keys begin."""
+        return self._run(self._scanner.counter.start_of_last(self._key_range, self._revision, keys))
+
+    def _run(self, steps: Steps[_T]) -> _T:
+        loop, steps_at_once = self._scanner.loop, _MAX_STEPS_AT_ONCE
+        while True:
+            try:
+                with loop.read_guard:
+                    next(steps)
+            except StopIteration as stop:
+                result: _T = stop.value
+                return result
+            steps_at_once -= 1
+            if steps_at_once <= 0:
+                self.pin()
+                self._context.yielder.maybe_yield()
+                loop.check_serving()
+                self._context.check_cancelled()
