@@ -19,12 +19,12 @@ from anchor.api.http.wsgi import CERT_USER, JSON_BODY
 from anchor.api.kv.message import MessageHeader
 from anchor.api.kv.single_key import METHODS, SingleKeyHandler
 from anchor.api.limits import Limits
-from anchor.api.net.http_load import HttpLoad
-from anchor.api.net.request_counters import RequestCounters
+from anchor.api.net.accounting import HttpAccounting
 from anchor.api.router import RawRouter
 from anchor.api.routes import create_routes
 from anchor.etcd.gateway import PATHS
 from anchor.etcd.service import EtcdService
+from anchor.node.recorders.slow_requests import TOPIC, SlowLog, SlowRecorder
 from anchor.replica.errors import NodeError
 from anchor.security.access_policy import (
     AUDITED_REQUIREMENTS,
@@ -52,7 +52,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     store: ApiStore,
     limits: Limits | None = None,
     key_values: SingleKeyHandler | None = None,
-    counters: RequestCounters | None = None,
+    accounting: HttpAccounting | None = None,
     etcd: Service | None = None,
     origin_policy: OriginPolicy | None = None,
     *,
@@ -60,13 +60,13 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
 ) -> App:
     """Create the application. It authorizes requests if the store does."""
     limits = limits or Limits()
-    counters = counters or RequestCounters()
+    accounting = accounting or accounting_for(store, limits)
     key_values = key_values or SingleKeyHandler(store, limits)
     authorizer = store.authorizer
     audit = AuditLog(store.admin.events) if authorizer is None else authorizer.audit
     etcd = etcd or etcd_service(store, limits)
     routes = create_routes(
-        store, limits, key_values, counters, etcd, audit, has_console=has_console
+        store, limits, key_values, accounting, etcd, audit, has_console=has_console
     )
     app: App = falcon.App(
         # Falcon calls only ``find``, but its annotations say CompiledRouter.
@@ -76,13 +76,19 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
             HostRequired(),
             origin_policy or OriginPolicy(),
             MessageHeader(),
-            counters,
-            HttpLoad(store.admin.load_meter),
+            accounting,
             *([BrowserRedirect()] if has_console else []),
         ],
     )
     app.add_error_handler(Exception, ErrorHandler(key_values, audit))
     return app
+
+
+def accounting_for(store: ApiStore, limits: Limits) -> HttpAccounting:
+    """Create the accounting of HTTP requests, and let the node report the slow ones."""
+    slow_log = SlowLog(limits.slow_threshold)
+    store.admin.inspection.register(TOPIC, slow_log.report)
+    return HttpAccounting(store.admin.load_meter, SlowRecorder(limits.slow_threshold, slow_log))
 
 
 def etcd_service(store: ApiStore, limits: Limits) -> EtcdService:

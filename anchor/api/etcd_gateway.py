@@ -20,9 +20,10 @@ from gevent.event import Event
 from anchor.api.auth.authorizer import denial_to_etcd_error
 from anchor.api.http.responses import Problem, Response, StreamedResponse, send
 from anchor.api.http.wsgi import CONNECTION, read_request_body
-from anchor.api.net.http_load import MeasuredStream
+from anchor.api.net.accounting import MeasuredStream
 from anchor.api.net.streaming import StreamHandoff, run_while_connected
 from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.accounting import record_call
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.gateway import (
     MAX_BODY_BYTES,
@@ -37,11 +38,10 @@ from anchor.etcd.gateway import (
     parse_requests,
     too_large,
 )
-from anchor.etcd.load import EtcdLoad
 from anchor.etcd.methods import WAITING_METHODS
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse
-from anchor.node.recorders.load_meter import ETCD_JSON
+from anchor.node.recorders.load_meter import ETCD_JSON, current_client
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
 from anchor.system.request_trace import spawn_with_context
 
@@ -82,7 +82,7 @@ class UnaryGateway:
         self, service: Service, error_response: Callable[[Exception], Response], meter: LoadMeter
     ) -> None:
         self._service = service
-        self._load = EtcdLoad(meter, ETCD_JSON)
+        self._meter = meter
         self._error_response = error_response
 
     def handle(self, path: str, read_body: Callable[[], bytes]) -> Response | StreamedResponse:
@@ -115,8 +115,10 @@ class UnaryGateway:
         response_bytes: int = 0,
     ) -> None:
         """Count a call of the current client for ``GET /top``."""
-        if weight := self._load.meter.sample(request_bytes + response_bytes):
-            self._load.record(weight, None, name, request, response_bytes)
+        if weight := self._meter.sample(request_bytes + response_bytes):
+            record_call(
+                self._meter, weight, current_client(ETCD_JSON), name, request, response_bytes
+            )
 
     def auth_error_response(self, path: str, error: Exception, token: bytes | None) -> Response:
         """Count a call that was denied, and convert its error to a response."""

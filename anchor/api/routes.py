@@ -79,7 +79,7 @@ if TYPE_CHECKING:
     from anchor.api.auth.user_admin import UserAdmin
     from anchor.api.kv.single_key import SingleKeyHandler
     from anchor.api.limits import Limits
-    from anchor.api.net.request_counters import RequestCounters
+    from anchor.api.net.accounting import HttpAccounting
     from anchor.api.store import ApiStore
     from anchor.etcd.methods import Service
 
@@ -91,7 +91,7 @@ def create_routes(  # noqa: PLR0913, PLR0917 - components that the worker shares
     store: ApiStore,
     limits: Limits,
     key_values: SingleKeyHandler,
-    counters: RequestCounters,
+    accounting: HttpAccounting,
     etcd: Service,
     audit: AuditLog,
     *,
@@ -99,11 +99,12 @@ def create_routes(  # noqa: PLR0913, PLR0917 - components that the worker shares
 ) -> list[Route]:
     """Return the routes that this node serves. Those for users exist only with authorization."""
     users = cast("UserAdmin", store.user_admin)  # unused without an authorizer
-    watch_limit = counters.watch_limit = WatchLimit(limits.max_watches)
+    watch_limit = accounting.watch_limit = WatchLimit(limits.max_watches)
     key = KeyHandler(key_values, KeyQueries(store, limits, key_values, watch_limit), limits)
     sessions = Sessions(store, limits)
+    readiness = partial(report_checks, store.admin.health)
     subscribers = Subscribers(store.admin.events)
-    metrics = MetricsHandler(store, counters, subscribers, audit.denials)
+    metrics = MetricsHandler(store, accounting, subscribers, audit.denials)
     unary_gateway = UnaryGateway(etcd, key_values.error_response, store.admin.load_meter)
     gateway = GatewayHandler(etcd, unary_gateway, watch_limit)
     routes = [
@@ -144,8 +145,8 @@ def create_routes(  # noqa: PLR0913, PLR0917 - components that the worker shares
         # Monitoring. Health probes have no token.
         Route("GET", "/livez", _ANYONE, partial(report_checks, liveness_checks)),
         Route("GET", "/livez/{name}", _ANYONE, partial(report_checks, liveness_checks)),
-        Route("GET", "/readyz", _ANYONE, partial(report_checks, store.admin.health)),
-        Route("GET", "/readyz/{name}", _ANYONE, partial(report_checks, store.admin.health)),
+        Route("GET", "/readyz", _ANYONE, readiness),
+        Route("GET", "/readyz/{name}", _ANYONE, readiness),
         Route("GET", "/health", _ANYONE, partial(etcd_health, store, limits)),
         Route("GET", "/version", _ANYONE, get_version),
         Route("GET", "/status", _STATE, partial(get_status, store)),

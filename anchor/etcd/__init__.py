@@ -13,7 +13,7 @@ one API is visible through all the others.
 ``error_mapping.py``   maps node errors to etcd's codes and messages
 ``permissions.py``     converts between etcd's permissions and anchor's
 ``txn_limits.py``      counts the operations of a transaction before it is parsed
-``load.py``            counts calls for ``GET /top``
+``accounting.py``      accounts for calls, for ``GET /top`` and ``GET /slow``
 ``require_leader.py``  fails calls with ``hasleader`` metadata while there is no leader
 ``services/``          the KV, Lease, Auth, Cluster and Maintenance services
 ``watch/``             the Watch service

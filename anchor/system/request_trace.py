@@ -6,10 +6,9 @@ Code that blocks a request's greenlet says what it waits for, with :class:`Queue
 
 from __future__ import annotations
 
-import math
 from contextvars import ContextVar, copy_context
 from time import monotonic
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, TypeVar
 
 import gevent
 
@@ -166,35 +165,6 @@ class Sending:
     def __exit__(self, *_: object) -> None:
         if self._trace is not None:
             self._trace.sending += monotonic() - self._began_at
-
-
-class Recorder(Protocol):
-    """Takes the requests that have lasted at least ``threshold_seconds``."""
-
-    threshold_seconds: float
-
-    def admits(self, seconds: float) -> bool:
-        """Count a slow request, and return whether to ``record`` it."""
-
-    def record(  # noqa: PLR0913 - the fields of a request
-        self, trace: Trace, api: str, operation: str, status: str, *, failed: bool, client: str
-    ) -> None:
-        """Record a request of the current caller that has just ended."""
-
-
-class _NoRecorder:
-    """Considers no request slow."""
-
-    threshold_seconds = math.inf
-
-    def admits(self, seconds: float) -> bool:  # noqa: ARG002 - as in the protocol
-        return False
-
-    def record(self, *_: object, **__: object) -> None:
-        """Discard the request."""
-
-
-NO_RECORDER: Recorder = cast("Recorder", _NoRecorder())
 
 
 # --------------------------------------------------------------------- request context

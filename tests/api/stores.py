@@ -13,7 +13,7 @@ from __future__ import annotations
 import inspect
 import os
 from contextlib import contextmanager
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 from unittest import mock
@@ -21,6 +21,7 @@ from unittest import mock
 import gevent
 
 from anchor.api.store import ApiStore
+from anchor.diagnostics.topics import register_topics
 from anchor.fsm import KEY_PREFIX, encode_batch
 from anchor.node import open_node
 from anchor.node.membership import bootstrap_expect
@@ -41,6 +42,8 @@ if TYPE_CHECKING:
     from anchor.node.requests.request import OnDone, Request
 
 FIRST_INDEX = 3  # after the configuration and the leader's no-op
+_ADDRESSES = {"advertise": "127.0.0.1:9001", "http_advertise": "127.0.0.1:8001"}  # never contacted
+_LAUNCH = {"deployment": "process", "program": ["anchor"], "options": {}, "settings": {}}
 _BLOCK_CACHE_BYTES = 1 << 20
 
 
@@ -156,8 +159,8 @@ class NodeStore(ApiStore):
         return {key: value for key, value in found.items() if value is not None}
 
     def content(self) -> dict[bytes, bytes]:
-        """Return all records except the metadata, which even a command without effect changes."""
-        return {key: value for key, value in self.records.iterate(b"") if key[:1] != b"m"}
+        """Return all records, except those that even a command without effect changes."""
+        return {key: value for key, value in self.records.iterate(b"") if key[:1] not in b"mo"}
 
 
 def _describe(request: Request) -> tuple[object, ...]:
@@ -207,8 +210,8 @@ def start_leader(directory: Path, fatal: Callable[..., None], **settings: object
             mock.patch.object(raft_database, "_kernel_sync", return_value=None),
             mock.patch.object(bootstrap_expect, "PERSIST_POLL_SECONDS", 0),
         ):
-            alone = Settings("node1", 0, directory, is_alone=True, **settings)
-            node = open_node(alone, fatal, VERSION, prepare=_prepare)
+            alone = Settings("node1", 0, directory, is_alone=True, **_ADDRESSES, **settings)
+            node = open_node(alone, fatal, VERSION, prepare=partial(_prepare, alone))
             run_until(lambda: node.state.applied_index >= FIRST_INDEX - 1)
     finally:
         os.umask(umask)  # a node sets it for the whole process
@@ -216,8 +219,9 @@ def start_leader(directory: Path, fatal: Callable[..., None], **settings: object
     return node
 
 
-def _prepare(node: Node, dependencies: NodeDependencies) -> None:
+def _prepare(settings: Settings, node: Node, dependencies: NodeDependencies) -> None:
     """Treat the log as durable once it is written, so that one step commits a proposal."""
+    register_topics(settings, None, _LAUNCH, node, dependencies)
     replica = node.replica
     work, begin_sync = replica.work, replica.begin_sync
 

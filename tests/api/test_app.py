@@ -6,6 +6,7 @@ import json
 import logging
 import re
 from typing import TYPE_CHECKING
+from unittest.mock import Mock
 
 import pytest
 from falcon.testing import TestClient
@@ -35,7 +36,7 @@ def client(store: NodeStore) -> TestClient:
 def test_a_write_returns_ok_and_its_etag(client: TestClient, store: NodeStore, method: str) -> None:
     response = client.simulate_request(method, "/kv/k", body=b"\0value")
     assert (response.status_code, response.content) == (200, b"OK")
-    assert response.headers["etag"] == '"2"'
+    assert response.headers["etag"] == '"3"'
     assert store.values[b"k"].value == b"\0value"
     assert store.calls == [("write", b"k", 1.5)]
 
@@ -50,14 +51,14 @@ def test_a_read_returns_the_value_and_the_node_state(client: TestClient, store: 
         "content-type": "application/octet-stream",
         "cache-control": "no-store",
         "content-length": "5",
-        "etag": '"2"',
+        "etag": '"3"',
         "vary": "Accept",
         "x-content-type-options": "nosniff",
         "x-revision": "2",
         "x-applied-index": "9",
         "x-consistency": "linearizable",
         "x-raft-leader": "node1",
-        "x-raft-term": "3",
+        "x-raft-term": "2",
     }
 
 
@@ -102,9 +103,9 @@ def test_error_responses_include_the_node_state(
     store.state.leader_id = leader
     store.error = errors.NoLeader("no leader was found in time")
     response = client.simulate_request(method, "/kv/k")
-    assert response.headers["x-applied-index"] == "1"
+    assert response.headers["x-applied-index"] == "2"
     assert response.headers["x-raft-leader"] == (leader or "")
-    assert response.headers["x-raft-term"] == "3"
+    assert response.headers["x-raft-term"] == "2"
     assert response.json["leader"] == leader
     assert ("x-consistency" in response.headers) == (method == "GET")
 
@@ -234,10 +235,10 @@ def test_status_returns_the_nodes_status_for_any_query(
 
 
 def test_readiness_needs_a_leader_and_liveness_does_not(
-    client: TestClient, store: NodeStore
+    client: TestClient, store: NodeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert client.simulate_get("/readyz").status_code == 200
-    store.state.leader_id = None
+    monkeypatch.setattr(type(store.node.raft), "leader_id", property(lambda _: None), raising=False)
     assert problem(client.simulate_get("/readyz")) == (503, "no_leader")
     assert client.simulate_get("/livez").status_code == 200
 
@@ -266,8 +267,8 @@ def test_remove_passes_the_id_to_the_store(client: TestClient, store: NodeStore)
 def test_members_and_leader_come_from_the_store(client: TestClient, store: NodeStore) -> None:
     assert client.simulate_get("/members").json == store.node.membership.members()
     response = client.simulate_get("/leader")
-    assert response.json == {"leader_id": "node1", "http_address": "h:1", "term": 3}
-    store.error = errors.NoLeader("no leader is known here")
+    assert response.json == {"leader_id": "node1", "http_address": "127.0.0.1:8001", "term": 2}
+    store.admin.membership.leader = Mock(side_effect=errors.NoLeader("no leader is known here"))
     assert problem(client.simulate_get("/leader")) == (503, "no_leader")
 
 
@@ -275,7 +276,7 @@ def test_a_node_in_the_wrong_cluster_reports_no_leader(
     client: TestClient, store: NodeStore
 ) -> None:
     """A client that has several endpoints then tries the next one."""
-    store.wrong_cluster = "it is missed"
+    store.admin.status = lambda: {"wrong_cluster": "it is missed"}
     response = client.simulate_get("/leader")
     assert problem(response) == (503, "wrong_cluster")
     assert response.json["detail"] == "it is missed"
@@ -284,7 +285,7 @@ def test_a_node_in_the_wrong_cluster_reports_no_leader(
 def test_a_member_list_is_an_array_or_an_object(client: TestClient, store: NodeStore) -> None:
     """Members are voters by default, and ``force`` is off."""
     listed = [{"id": "n1", "addr": "h:1"}, {"id": "n2", "addr": "h:2", "voter": False}]
-    targets = (TargetMember("n1", "h:1"), TargetMember("n2", "h:2", voter=False))
+    targets = [TargetMember("n1", "h:1"), TargetMember("n2", "h:2", voter=False)]
     for body in (listed, {"members": listed}, {"members": listed, "force": True}):
         response = client.simulate_post("/members", body=json.dumps(body))
         assert (response.status_code, response.text) == (200, "OK")

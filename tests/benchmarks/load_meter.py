@@ -7,17 +7,14 @@ a node that gets a quarter of a core spends four times the share of its time on 
 """
 
 import argparse
-import inspect
 import itertools
 import os
-import re
 import select
 import socket
 import statistics
 import struct
 import sys
 import tempfile
-import textwrap
 import time
 from contextlib import ExitStack
 from hashlib import blake2s
@@ -45,29 +42,19 @@ def counts_in(number: int) -> bool:
 
 
 def run_node(*, is_counting: bool) -> int:
-    """Run a node that counts in half of the phases. In the others, the code for it is cut out."""
+    """Run a node that counts in half of the phases. In the others, it takes no samples."""
     from anchor.__main__ import main  # noqa: PLC0415, I001 - first, because it patches for gevent
     from anchor.api.server.dispatch import Dispatcher  # noqa: PLC0415
+    from anchor.node.recorders import load_meter  # noqa: PLC0415
     import gevent  # noqa: PLC0415
 
-    def alternate(dispatcher):
-        server, meter = dispatcher._grpc_server, dispatcher._meter
-        counting, plain = (Dispatcher._serve_fast, Dispatcher._respond_from_loop), []
-        for method in counting:
-            source = re.sub(r"\n +meter(\.distance -| )= .*", "", inspect.getsource(method))
-            namespace = dict(method.__globals__)
-            source = textwrap.dedent(source).replace("meter.distance <= 0", "False")
-            exec(f"from __future__ import annotations\n{source}", namespace)  # noqa: S102
-            plain.append(namespace[method.__name__])
-        load = server and server.load
-        meter.samples_per_second /= 2  # The budget refills in the other phases too.
+    def alternate(_dispatcher):
+        counting, plain = load_meter.LoadMeter.sample, staticmethod({}.get)
+        load_meter.SAMPLES_PER_SECOND /= 2  # The budget refills in the other phases too.
         while True:
             gevent.sleep(PHASE_SECONDS - time.monotonic() % PHASE_SECONDS + 0.001)
             counts = is_counting and counts_in(phase())
-            for method in counting if counts else plain:
-                setattr(Dispatcher, method.__name__, method)
-            if server is not None:
-                server.load = load if counts else None
+            load_meter.LoadMeter.sample = counting if counts else plain
 
     Dispatcher.refresh_date = alternate  # type: ignore[method-assign, assignment]
     return main()

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     import falcon
     from prometheus_client import CollectorRegistry, Metric
 
-    from anchor.api.net.request_counters import RequestCounters
+    from anchor.api.net.accounting import HttpAccounting
     from anchor.api.net.subscribers import Subscribers
     from anchor.node.monitoring.metrics import Family
     from anchor.node.store import Store
@@ -35,13 +35,13 @@ class MetricsHandler:
     def __init__(
         self,
         store: Store,
-        counters: RequestCounters,
+        accounting: HttpAccounting,
         subscribers: Subscribers,
         denials: Mapping[str, int],
     ) -> None:
         self._store = store
         self._denials = denials
-        self._counters = counters
+        self._accounting = accounting
         self._subscribers = subscribers
         self._registry: CollectorRegistry | None = None
 
@@ -57,15 +57,15 @@ class MetricsHandler:
 
     def collect(self) -> Iterator[Metric]:
         """Return the current value of every metric."""
-        node, grpc_server = self._store.admin.metrics(), self._counters.grpc_server
+        node, grpc_server = self._store.admin.metrics(), self._accounting.grpc_server
         grpc = () if grpc_server is None else grpc_families(grpc_server)
         return map(_to_prometheus, [*node, *self._http_metrics(), *aliased_families(node), *grpc])
 
     def _http_metrics(self) -> Iterator[Family]:
-        counters = self._counters
-        yield family("http_requests_total", counters.totals())
+        accounting = self._accounting
+        yield family("http_requests_total", accounting.totals())
         yield family("http_refusals_total", self._denials)
-        yield family("http_connections", len(counters.connections or ()))
+        yield family("http_connections", len(accounting.connections or ()))
         yield family("http_event_listeners", self._subscribers.count)
 
 

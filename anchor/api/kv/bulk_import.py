@@ -20,7 +20,7 @@ from anchor.api.http.revision_header import require_revisions, revision_header
 from anchor.api.kv.ndjson import NdjsonReader
 from anchor.api.kv.single_key import to_problem
 from anchor.api.kv.ttl import attach_error
-from anchor.api.net.http_load import record_import
+from anchor.api.net.accounting import record_import
 from anchor.fsm import lifetime_of_write
 from anchor.replica.errors import CommitUnknown, PartialBatchError
 from anchor.system.request_trace import spawn_with_context

@@ -22,7 +22,7 @@ from anchor.api.kv.preconditions import REPLAYED_HEADER, parse_write_conditions,
 from anchor.api.kv.transaction_parser import TransactionParser
 from anchor.api.kv.ttl import attach_error
 from anchor.api.kv.watch_format import value_fields
-from anchor.api.net.http_load import TRANSACTION
+from anchor.api.net.accounting import TRANSACTION
 from anchor.fsm import (
     MAX_SCANNED_KEYS,
     AbortReason,

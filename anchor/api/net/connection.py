@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 RECEIVE_BYTES = 64 << 10
 LINGER_SECONDS = 2.0
 LINGER_PAUSE_SECONDS = 0.005
+DISCONNECTED = -1  # the status of a request whose response could not be sent in full
 NEVER = math.inf
 SMALL_BYTES = 64 << 10  # Bodies and responses up to this size need no reservation.
 _READ = 1  # the event loop's flag for "readable"

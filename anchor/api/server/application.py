@@ -138,32 +138,23 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
             fatal(str(error) or type(error).__name__)
 
     def _load(self) -> object:
-        from anchor.api.app import create_app, etcd_service  # noqa: PLC0415 - only in the worker
+        # These are imported only in the worker.
+        from anchor.api.app import accounting_for, create_app, etcd_service  # noqa: PLC0415
         from anchor.api.etcd_gateway import UnaryGateway  # noqa: PLC0415
         from anchor.api.kv.single_key import SingleKeyHandler  # noqa: PLC0415
-        from anchor.api.net.http_load import HttpLoad  # noqa: PLC0415
-        from anchor.api.net.request_counters import RequestCounters  # noqa: PLC0415
-        from anchor.node.recorders.slow_requests import (  # noqa: PLC0415
-            TOPIC,
-            SlowLog,
-            SlowRecorder,
-        )
 
-        store, limits, counters = self._start_node(), self.limits, RequestCounters()
+        store, limits = self._start_node(), self.limits
         self.etcd = etcd_service(store, limits)
         key_values = SingleKeyHandler(store, limits)
         gateway = UnaryGateway(self.etcd, key_values.error_response, store.admin.load_meter)
-        load = HttpLoad(store.admin.load_meter)
-        slow_log = SlowLog(limits.slow_threshold)
-        store.admin.inspection.register(TOPIC, slow_log.report)
-        recorder = SlowRecorder(limits.slow_threshold, slow_log)
+        accounting = accounting_for(store, limits)
         tls = self.security.tls_acceptor
-        self.context = ServerContext(store, tls, key_values, gateway, counters, load, recorder)
+        self.context = ServerContext(store, tls, key_values, gateway, accounting)
         return create_app(
             store,
             limits,
             key_values,
-            counters,
+            accounting,
             self.etcd,
             self.security.origin_policy,
             has_console=self.security.has_console,

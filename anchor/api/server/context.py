@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.system.request_trace import NO_RECORDER, Recorder
-
 if TYPE_CHECKING:
     from anchor.api.etcd_gateway import UnaryGateway
     from anchor.api.kv.single_key import SingleKeyHandler
-    from anchor.api.net.http_load import HttpLoad
-    from anchor.api.net.request_counters import RequestCounters
+    from anchor.api.net.accounting import HttpAccounting
     from anchor.api.net.tls_accept import TlsAcceptor
     from anchor.api.store import ApiStore
 
@@ -22,6 +19,4 @@ class ServerContext(NamedTuple):
     tls_acceptor: TlsAcceptor | None
     key_values: SingleKeyHandler
     gateway: UnaryGateway
-    counters: RequestCounters
-    load: HttpLoad
-    slow_recorder: Recorder = NO_RECORDER
+    accounting: HttpAccounting

@@ -39,13 +39,10 @@ from anchor.api.http.responses import (
     serialize_response,
 )
 from anchor.api.http.target import KEY_PREFIX
-from anchor.api.net import slow_requests
 from anchor.api.net.chunked import ChunkedBody
-from anchor.api.net.connection import NEVER, RECEIVE_BYTES, SMALL_BYTES, Connection
+from anchor.api.net.connection import DISCONNECTED, NEVER, RECEIVE_BYTES, SMALL_BYTES, Connection
 from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
-from anchor.api.net.request_counters import NO_ROUTE
 from anchor.api.net.response_budget import try_reserve
-from anchor.api.net.slow_requests import DISCONNECTED
 from anchor.api.server.fallback import GunicornFallback, GunicornWorker
 from anchor.system.request_trace import (
     Trace,
@@ -100,12 +97,8 @@ class Dispatcher:
         self._gateway = context.gateway
         self.connections = connections
         self._limits = connections.limits
-        self._counters = context.counters
-        self._slow_recorder = context.slow_recorder
-        self._slow_seconds = context.slow_recorder.threshold_seconds
+        self._accounting = context.accounting
         self._grpc_server = grpc_server
-        self._status_counts = self._counters.by_status
-        self._meter, self._record = context.load.meter, context.load.record
         self._date_line = b""
 
     def _submit_from_loop(self, connection: Connection, data: bytes) -> bool:
@@ -140,22 +133,13 @@ class Dispatcher:
         except Exception:
             connection.resume(b"")  # closes it, so that the client does not wait for ever
             raise
-        size = len(response.body)
-        if size > SMALL_BYTES and method == b"GET":
+        if method == b"GET" and len(response.body) > SMALL_BYTES:
             connection.large_response = response  # it needs a reservation, which may block
             connection.trace = Trace.of_callback(connection.submitted_at)
             del response  # the greenlet may have to drop it while it waits
             connection.retry_on_greenlet(data)
             return
-        self._status_counts[response.status] += 1
-        meter = self._meter
-        meter.distance -= len(data) + size + meter.request_cost
-        if meter.distance <= 0 and (head := parse_head(data, self._limits.max_value_bytes)):
-            self._record(connection.host, head, response)
-        seconds = monotonic() - connection.submitted_at
-        if seconds >= self._slow_seconds and self._slow_recorder.admits(seconds):
-            trace = Trace.of_callback(connection.submitted_at)
-            slow_requests.record(self._slow_recorder, connection.host, trace, data, response.status)
+        self._accounting.finish_callback(connection, data, response)
         close = not self._worker.alive
         payload = serialize_response(
             response, self._date_line, without_body=method == b"HEAD", close=close
@@ -244,9 +228,7 @@ class Dispatcher:
             raise
         finally:
             current_trace.set(None)
-            if connection.status and monotonic() - trace.started_at >= self._slow_seconds:
-                recorder, host = self._slow_recorder, connection.host
-                slow_requests.report_if_slow(recorder, host, trace, buffer, connection.status)
+            self._accounting.finish(connection, buffer, trace)
 
     def _serve_other(
         self, listener: socket.socket, connection: Connection, buffer: bytes
@@ -307,10 +289,9 @@ class Dispatcher:
                 rejection = self._authenticate(authorizer, connection, method, target, token)
         response: Response | StreamedResponse
         if rejection is not None:
-            response, connection.large_response, size = rejection, None, len(rejection.body)
+            response, connection.large_response = rejection, None
         elif is_gateway:
             response = self._gateway.handle(target[len(GATEWAY_PREFIX) :].decode(), read_body)
-            size = 0  # The gateway counts its own requests.
         else:
             response = connection.large_response or self._key_values.handle(
                 method, target, options, read_body
@@ -321,16 +302,11 @@ class Dispatcher:
                 del response  # The request waits without the value, and reads it again.
                 read = partial(self._key_values.handle, method, target, options, read_body)
                 response = self._read_when_reserved(connection, size, read)
-                size = len(response.body)
-        connection.status = status = response.status
-        if is_gateway:
-            self._counters.record(GATEWAY_ROUTE, status)
+        connection.status = response.status
+        if is_gateway or isinstance(response, StreamedResponse):  # The gateway counts its own keys.
+            self._accounting.count_status(response.status, GATEWAY_ROUTE)
         else:
-            self._status_counts[status] += 1
-            meter = self._meter
-            meter.distance -= end + size + meter.request_cost
-            if meter.distance <= 0:  # Only the gateway's responses are streamed.
-                self._record(connection.host, head, response)  # type: ignore[arg-type]
+            self._accounting.count_key(connection, buffer, end, response)
         if connection.body_bytes:
             connection.release_body()
         close = close or len(buffer) < end or not self._worker.alive
@@ -428,7 +404,7 @@ class Dispatcher:
         if self._authorizer is not None:
             self._authorizer.clear_caller()  # the current caller is that of the previous request
         response = self._key_values.error_response(problem)
-        self._counters.record(NO_ROUTE, response.status)
+        self._accounting.count_status(response.status)
         connection.send(
             serialize_response(response, self._date_line, without_body=False, close=True)
         )

@@ -72,15 +72,14 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         """Start the node and create the servers for HTTP and gRPC."""
         # Deferred, because the parent process also imports this module and must stay small.
         from anchor.api.auth.authorizer import authorize_grpc_call  # noqa: PLC0415
+        from anchor.etcd.accounting import CallAccounting  # noqa: PLC0415
         from anchor.etcd.grpc import GrpcServer  # noqa: PLC0415
-        from anchor.etcd.load import EtcdLoad  # noqa: PLC0415
         from anchor.etcd.services.fast_path import FastPathService  # noqa: PLC0415
-        from anchor.node.recorders.load_meter import GRPC  # noqa: PLC0415
 
         application = self.app.wsgi()
         context, limits = self.app.context, self.app.limits
-        counters, authorizer = context.counters, context.store.authorizer
-        connections = counters.connections = Connections(limits)
+        accounting, authorizer = context.accounting, context.store.authorizer
+        connections = accounting.connections = Connections(limits)
         admit = None if authorizer is None else partial(authorize_grpc_call, authorizer)
         fast_path = FastPathService(
             context.store,
@@ -88,11 +87,14 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
             limits.max_value_bytes,
             context.store.submit_as,
         )
-        self.grpc_server = counters.grpc_server = GrpcServer(
-            self.app.etcd, context.store, admit, fast_path, counters.watch_limit
+        self.grpc_server = accounting.grpc_server = GrpcServer(
+            self.app.etcd,
+            context.store,
+            CallAccounting(accounting.meter, accounting.slow),
+            admit,
+            fast_path,
+            accounting.watch_limit,
         )
-        self.grpc_server.load = EtcdLoad(context.store.admin.load_meter, GRPC)
-        self.grpc_server.recorder = context.slow_recorder
         self.dispatcher = Dispatcher(self, context, connections, self.grpc_server)
         self.wsgi = partial(self.dispatcher.fallback.call_wsgi, application)
 

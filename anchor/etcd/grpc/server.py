@@ -8,14 +8,14 @@ from contextlib import nullcontext
 from contextvars import Context
 from functools import partial
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 import gevent
 from gevent import Greenlet, GreenletExit, get_hub, getcurrent
 from google.protobuf.message import Message
 
 from anchor.etcd.errors import Code, EtcdError, server_error
-from anchor.etcd.grpc import frames, slow_calls
+from anchor.etcd.grpc import frames
 from anchor.etcd.grpc.call import NEVER, PLAIN_HTTP, Call, Handler
 from anchor.etcd.grpc.connection import Connection
 from anchor.etcd.grpc.http_bridge import serve_http
@@ -30,7 +30,6 @@ from anchor.etcd.responses.large import serialize
 from anchor.http2.frames import NO_ERROR, rst_stream
 from anchor.system import aligned_timers
 from anchor.system.request_trace import (
-    NO_RECORDER,
     Trace,
     client_address,
     current_message,
@@ -48,11 +47,9 @@ if TYPE_CHECKING:
 
     from anchor.etcd.grpc.frames import RequestHead
     from anchor.etcd.grpc.socket_protocol import ClientSocket, WatchLimit
-    from anchor.etcd.load import EtcdLoad
     from anchor.etcd.methods import Method, Service
     from anchor.etcd.require_leader import LeaderSource
     from anchor.etcd.services.fast_path import FastPathService
-    from anchor.system.request_trace import Recorder
 
     Authenticate: TypeAlias = Callable[[bytes | None, ClientSocket, str], None]
     """Authenticates a call, given its token, its connection and the method name.
@@ -77,13 +74,26 @@ _MAX_IDLE_WORKERS = 256  # worker greenlets kept for reuse
 _RawGreenlet: type[greenlet] = Greenlet.__mro__[1]
 
 
+class Accounting(Protocol):
+    """What the server reports of its calls: see :mod:`anchor.etcd.accounting`."""
+
+    def finish(
+        self, host: str, call: Call, trace: Trace | None = None, response_bytes: int = 0
+    ) -> None: ...
+
+    def count(self, host: str, call: Call, response_bytes: int = 0) -> None: ...
+
+    def time(self, host: str, call: Call, trace: Trace | None, code: int) -> None: ...
+
+
 class GrpcServer:
     """Serves etcd's API over gRPC. Run ``run_sweeper`` in a greenlet."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917 - injected dependencies
         self,
         service: Service,
         store: LeaderSource,
+        accounting: Accounting,
         authenticate: Authenticate | None = None,
         fast_path: FastPathService | None = None,
         watch_limit: WatchLimit | None = None,
@@ -94,8 +104,7 @@ class GrpcServer:
         of every other streaming method.
         """
         self.resources = NodeResources()
-        self.load: EtcdLoad | None = None  # counts the calls for ``GET /top``
-        self.recorder: Recorder = NO_RECORDER  # of slow calls
+        self.accounting = accounting
         self._watch_limit = watch_limit
         self._open_streams: Counter[str] = Counter()  # by method name
         self.now = 0.0  # seconds; each sweep advances it
@@ -246,15 +255,6 @@ class GrpcServer:
                 return
         self.run_in_worker(connection, call, message)
 
-    def count(self, connection: Connection, call: Call, response_bytes: int = 0) -> None:
-        """Count a call for ``GET /top``, unless that has been done. Its caller must be current."""
-        message, load = call.uncounted, self.load
-        call.uncounted = None
-        if message is None or load is None:
-            return
-        if weight := load.meter.sample(len(message) + response_bytes):
-            load.record(weight, connection.client.host, call.handler.name, message, response_bytes)
-
     def run_in_worker(self, connection: Connection, call: Call, message: bytes) -> None:
         """Run the call in a worker greenlet, where it may block."""
         call.message, call.is_running = message, True
@@ -275,10 +275,8 @@ class GrpcServer:
             current_trace.set(trace)
             try:
                 self._run_unary(connection, call)
-                if monotonic() - call.started_at >= self.recorder.threshold_seconds:
-                    self._report(connection, call, trace, call.status)
             finally:
-                self.count(connection, call)  # if it has failed
+                self.accounting.finish(connection.client.host, call, trace)
                 current_requester.set(None)
                 connection.running_calls -= 1
                 if call.held_bytes or call.reserved_bytes:
@@ -292,10 +290,6 @@ class GrpcServer:
             self._idle_workers.append(getcurrent())
             connection, call, trace = hub.switch()
 
-    def _report(self, connection: Connection, call: Call, trace: Trace, code: int) -> None:
-        host, name = connection.client.host, call.handler.name
-        slow_calls.report_if_slow(self.recorder, host, name, trace, code)
-
     def report_undispatched(self, connection: Connection, call: Call) -> None:
         """Report a call that may have ended before its handler started, if it did and was slow."""
         if call.assembler is None and not (call.held_bytes or call.reserved_bytes):
@@ -306,7 +300,7 @@ class GrpcServer:
         trace.sending = call.upload_seconds + (seconds if is_uploading else 0.0)
         trace.waited = seconds - trace.sending
         # The current caller, if any, is that of another call.
-        Context().run(self._report, connection, call, trace, call.status)
+        Context().run(self.accounting.time, connection.client.host, call, trace, call.status)
 
     def _identify(self, connection: Connection, call: Call) -> None:
         """Make the call's client that of the current greenlet. Raises EtcdError."""
@@ -318,7 +312,7 @@ class GrpcServer:
             self._authenticate(call.token, connection.client, call.handler.name)
         except EtcdError:
             call.uncounted = b""  # It counts for its client only, and is never parsed.
-            self.count(connection, call)
+            self.accounting.count(connection.client.host, call)
             raise
 
     def _run_unary(self, connection: Connection, call: Call) -> None:
@@ -350,7 +344,7 @@ class GrpcServer:
                 execute(parse_request(handler.parse, call.message or b""))
             )
             size = response.length if isinstance(response, ChunkedMessage) else len(response)
-            self.count(connection, call, size)
+            self.accounting.count(connection.client.host, call, size)
             if isinstance(response, ChunkedMessage):
                 size = min(size, CHUNK_BYTES)  # Its producer has a budget for the rest.
             elif connection.try_respond(call, response):
@@ -370,11 +364,11 @@ class GrpcServer:
             self.resources.sending_time.wait()
 
     def _run_streaming(self, connection: Connection, call: Call, requests: RequestQueue) -> None:
-        stream_reporter.set(partial(self._report, connection, call))
+        stream_reporter.set(partial(self.accounting.time, connection.client.host, call))
         try:
             self._identify(connection, call)
             call.uncounted = b""
-            self.count(connection, call)
+            self.accounting.count(connection.client.host, call)
             with require_leader(self._store) if call.requires_leader else nullcontext():
                 call.handler.execute(requests, _StreamSender(connection, call))
             connection.finish(call)
@@ -451,31 +445,17 @@ class _CallbackCall:
 
     def respond(self, response: bytes) -> None:
         """Send the response, from a new greenlet if it has to wait for flow control."""
-        call, connection, load = self._call, self._connection, self._server.load
-        if load is not None:  # This is ``GrpcServer.count`` without its two calls.
-            meter, size = load.meter, len(call.uncounted or b"") + len(response)
-            meter.distance -= size + meter.request_cost
-            if meter.distance <= 0:
-                host, name = connection.client.host, call.handler.name
-                load.record(meter.weight(size), host, name, call.uncounted, len(response))
-        call.uncounted = None
+        call, connection, accounting = self._call, self._connection, self._server.accounting
         if call.is_running:
             call.is_running = False
             connection.release_request(call)
-        if not connection.try_respond(call, response):
-            spawn_with_context(self._send, response, self._trace())
-        elif monotonic() - call.started_at >= self._server.recorder.threshold_seconds:
-            self._record()
+        if connection.try_respond(call, response):
+            accounting.finish(connection.client.host, call, None, len(response))
+        else:
+            accounting.count(connection.client.host, call, len(response))
+            trace = Trace.of_callback(call.started_at, call.upload_seconds)
+            spawn_with_context(self._send, response, trace)
         connection.running_calls -= 1
-
-    def _trace(self) -> Trace:
-        return Trace.of_callback(self._call.started_at, self._call.upload_seconds)
-
-    def _record(self) -> None:
-        call, recorder = self._call, self._server.recorder
-        if recorder.admits(monotonic() - call.started_at):
-            host = self._connection.client.host
-            slow_calls.record(recorder, host, call.handler.name, self._trace(), call.status)
 
     def _send(self, response: bytes, trace: Trace) -> None:
         connection, call = self._connection, self._call
@@ -484,18 +464,15 @@ class _CallbackCall:
         if connection.send(call, response):
             connection.finish(call)
         connection.responses.release(call)
-        recorder, host = self._server.recorder, connection.client.host
-        slow_calls.report_if_slow(recorder, host, call.handler.name, trace, call.status)
+        self._server.accounting.finish(connection.client.host, call, trace)
 
     def fail(self, error: EtcdError) -> None:
         """End the call with an error."""
-        self._server.count(self._connection, self._call)
         self._connection.running_calls -= 1
         self._connection.finish(self._call, error.code, error.text)
         if self._call.is_running:
             self._connection.release_request(self._call)
-        if monotonic() - self._call.started_at >= self._server.recorder.threshold_seconds:
-            self._record()
+        self._server.accounting.finish(self._connection.client.host, self._call)
 
     def run_on_greenlet(self, request: bytes, resume: Callable[[Any], Any] | None = None) -> None:
         """Continue the call in a worker greenlet, with ``resume`` or else its ordinary handler."""

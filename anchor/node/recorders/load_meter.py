@@ -2,7 +2,7 @@
 
 A protocol adapter calls ``meter.sample(size_bytes)`` once for each request that it has served. If
 that returns a weight, it works out which keys the request touched and calls ``meter.record``. Most
-requests of a busy node pay only for one subtraction and one comparison.
+requests of a busy node pay only for that call.
 
 :mod:`anchor.node.monitoring.load_report` keeps the counts, and reports them.
 ``python -m tests.benchmarks.load_meter`` measures the cost.
@@ -63,12 +63,11 @@ class LoadMeter:
         "_adjust_timer",
         "_budget",
         "_clock",
+        "_distance",
         "_interval",
         "_refilled_at",
         "_rng",
         "_sink",
-        "distance",
-        "request_cost",
     )
 
     def __init__(
@@ -83,25 +82,19 @@ class LoadMeter:
         self._budget = float(BURST_SAMPLES)
         self._refilled_at = clock()
         self._interval = 0.0  # the mean distance between two samples; 0 samples every request
-        self.request_cost = _REQUEST_COST
-        self.distance = 0  # to the next sample
+        self._distance = 0  # to the next sample
         # Without it, the first requests after a busy period would be sampled like that period's.
         self._adjust_timer = Timer(_ADJUST_SECONDS, self._adjust)
 
     def sample(self, size_bytes: int) -> float:
-        """Return 0, or the weight with which the caller must ``record`` a request of this size.
-
-        The fast paths do these two steps themselves, because the call would cost as much again.
-        """
-        self.distance -= size_bytes + self.request_cost
-        return self.weight(size_bytes) if self.distance <= 0 else 0.0
-
-    def weight(self, size_bytes: int) -> float:
-        """Return the weight of the request that has used up the distance, and draw the next."""
+        """Return 0, or the weight with which the caller must ``record`` a request of this size."""
+        self._distance -= size_bytes + _REQUEST_COST
+        if self._distance > 0:
+            return 0.0
         if not self._interval:
             return 1.0
         self._draw_distance()
-        return -1.0 / math.expm1(-(size_bytes + self.request_cost) / self._interval)
+        return -1.0 / math.expm1(-(size_bytes + _REQUEST_COST) / self._interval)
 
     def record(self, weight: float, client: Client, access: Access) -> None:
         """Record a sampled request."""
@@ -129,7 +122,7 @@ class LoadMeter:
         refill = (now - self._refilled_at) * SAMPLES_PER_SECOND
         self._budget, self._refilled_at = min(self._budget + refill, BURST_SAMPLES), now
         if self._budget >= 0:
-            self._interval, self.distance = 0.0, 0
+            self._interval, self._distance = 0.0, 0
             return
         doublings = min(-self._budget / _DEBT_PER_DOUBLING, _MAX_DOUBLINGS)
         self._interval = _REQUEST_COST * 2.0**doublings
@@ -137,7 +130,7 @@ class LoadMeter:
         self._adjust_timer.set()
 
     def _draw_distance(self) -> None:
-        self.distance = math.ceil(self._interval * self._rng.expovariate(1.0))
+        self._distance = math.ceil(self._interval * self._rng.expovariate(1.0))
 
 
 # --------------------------------------------------------------------- accesses

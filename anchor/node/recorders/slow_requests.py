@@ -170,7 +170,7 @@ OUTLIER_FACTOR = 1.25
 
 
 class SlowRecorder:
-    """An :class:`anchor.system.request_trace.Recorder`. A threshold of 0 turns it off."""
+    """Takes the requests that have lasted at least ``threshold_seconds``. 0 turns it off."""
 
     def __init__(self, threshold_seconds: float, log: SlowLog) -> None:
         self.threshold_seconds = threshold_seconds or math.inf

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def client(store: NodeStore) -> TestClient:
+    """Return a client whose node reports ``store.checks``, once a test has set them."""
+    store.admin.health = lambda: getattr(store, "checks", None) or store.node.health()
     return TestClient(create_app(store), headers={"Host": "h"})
 
 
@@ -26,13 +28,19 @@ def test_a_healthy_node_returns_ok_and_lists_checks_only_if_verbose(client: Test
         response = client.simulate_get(path)
         assert (response.status_code, response.text) == (200, "OK")
     response = client.simulate_get("/readyz?verbose")
-    assert (response.status_code, response.text) == (200, "[+] leader: node1 leads term 3\n")
+    assert response.status_code == 200
+    assert response.text.splitlines() == [
+        "[+] membership: this node is a voter",
+        "[+] leader: node1 leads term 2",
+        "[+] caught_up: 2 of 2 committed entries are applied",
+        "[+] disk: the disk accepts writes",
+    ]
 
 
 def test_an_unready_node_lists_all_failures_with_the_code_of_the_first(
     client: TestClient, store: NodeStore
 ) -> None:
-    store.admin.health = lambda: [
+    store.checks = [
         Check("membership", True, "this node is a voter"),
         Check("leader", False, "no leader is known here", "no_leader"),
         Check("disk", False, "the disk is full"),
@@ -57,7 +65,7 @@ def test_a_node_outside_the_cluster_is_not_retryable(
     client: TestClient, store: NodeStore, code: str
 ) -> None:
     """It needs an operator."""
-    store.admin.health = lambda: [Check("membership", False, "why", code)]
+    store.checks = [Check("membership", False, "why", code)]
     response = client.simulate_get("/readyz")
     assert (response.status_code, response.json["code"], response.json["retryable"]) == (
         503,
@@ -100,20 +108,18 @@ def test_health_fails_if_a_read_fails_and_names_no_member(client, store):
 
 def test_health_also_fails_if_the_node_is_not_ready(client, store):
     """A read can succeed on a leader whose disk hangs."""
-    store.admin.health = lambda: [Check("disk", False, "the disk does not respond")]
+    store.checks = [Check("disk", False, "the disk does not respond")]
     response = client.simulate_get("/health?exclude=NOSPACE")
     assert (response.status_code, response.json["reason"]) == (503, "the disk does not respond")
     assert client.simulate_get("/health?serializable=true").status_code == 200
-    store.admin.health = lambda: [Check("disk", False, "the disk is full", etcd_name="NOSPACE")]
+    store.checks = [Check("disk", False, "the disk is full", etcd_name="NOSPACE")]
     assert client.simulate_get("/health?exclude=NOSPACE").status_code == 200
-    store.admin.health = lambda: [
-        Check("caught_up", False, "the periodic measurement lags behind the read")
-    ]
+    store.checks = [Check("caught_up", False, "the periodic measurement lags behind the read")]
     assert client.simulate_get("/health").status_code == 200
 
 
 def test_checks_are_selected_and_excluded_by_either_name(client, store):
-    store.admin.health = lambda: [
+    store.checks = [
         Check("membership", False, "joining"),
         Check("leader", False, "none", etcd_name="linearizable_read"),
         Check("disk", True, "fine"),

@@ -61,7 +61,7 @@ def test_keys_are_listed_in_order_with_their_metadata(client: TestClient) -> Non
             {
                 "key": key,
                 "key_encoding": encoding,
-                "mod_index": number,
+                "mod_index": number + 1,
                 "version": 1,
                 "size_bytes": 5,
                 "create_revision": number,
@@ -76,10 +76,10 @@ def test_keys_are_listed_in_order_with_their_metadata(client: TestClient) -> Non
         "next": None,
         "next_encoding": None,
     }
-    assert response.headers["x-applied-index"] == "4"
+    assert response.headers["x-applied-index"] == "5"
     assert response.headers["x-consistency"] == "linearizable"
     assert response.headers["x-raft-leader"] == "node1"
-    assert response.headers["x-raft-term"] == "3"
+    assert response.headers["x-raft-term"] == "2"
     assert response.headers["cache-control"] == "no-store"
 
 
@@ -131,7 +131,7 @@ def test_an_export_can_be_imported_again(client: TestClient, store: NodeStore) -
     client.simulate_put("/kv/a/%00", body=b"\x80")
     response = client.simulate_get("/kv?prefix=a/", headers={"Accept": "text/plain, " + NDJSON})
     assert response.headers["content-type"] == NDJSON
-    assert response.headers["x-applied-index"] == "6"
+    assert response.headers["x-applied-index"] == "7"
     assert response.headers["x-consistency"] == "linearizable"
     assert [json.loads(each) for each in response.text.splitlines()] == [
         {"key": "a/\0", "value": "gA==", "encoding": "base64"},
@@ -141,7 +141,7 @@ def test_an_export_can_be_imported_again(client: TestClient, store: NodeStore) -
     before = {key: entry.value for key, entry in store.values.items()}
     assert client.simulate_post("/kv", body=response.content, headers={"Content-Type": NDJSON}).json
     assert {key: entry.value for key, entry in store.values.items()} == before
-    assert store.open_backups == 0
+    assert not store.records.views
 
 
 def test_an_export_rejects_pagination(client: TestClient) -> None:
@@ -172,8 +172,8 @@ def test_lines_are_applied_in_order(client: TestClient, store: NodeStore) -> Non
         b"a": "ä".encode(),
         b"c": b"v",
     }
-    assert (store.values[b"a"].mod_index, store.values[b"a"].version) == (2, 2)
-    assert response.headers["x-applied-index"] == "2"
+    assert (store.values[b"a"].mod_index, store.values[b"a"].version) == (3, 2)
+    assert response.headers["x-applied-index"] == "3"
     assert response.headers["x-raft-leader"] == "node1"
 
 

@@ -444,11 +444,11 @@ def test_if_none_match_gives_304_for_a_cached_value(client: TestClient, method: 
             "cache-control": "no-store",
             "vary": "Accept",
             "etag": etag,
-            "x-applied-index": "2",
+            "x-applied-index": "3",
             "x-revision": "2",
             "x-consistency": "linearizable",
             "x-raft-leader": "node1",
-            "x-raft-term": "3",
+            "x-raft-term": "2",
         }
     response = client.simulate_request(method, "/kv/k", headers={"If-None-Match": '"9", W/"1"'})
     assert (response.status_code, response.headers["content-length"]) == (200, "5")
@@ -507,7 +507,7 @@ def test_a_key_is_returned_as_json_on_request(client: TestClient, method: str) -
         assert int(response.headers["content-length"]) == len(response.content)
         assert response.json == {
             "key": "k/", "key_encoding": "utf-8", "value": "ü", "encoding": "utf-8",
-            "create_index": 2, "mod_index": 3, "version": 2,
+            "create_index": 3, "mod_index": 4, "version": 2,
             "create_revision": 2, "mod_revision": 3,
         }  # fmt: skip
     else:

@@ -226,7 +226,7 @@ def test_revision_features_are_rejected_until_all_members_are_upgraded(
     client: TestClient, store: NodeStore, method: str, path: str, query: str
 ) -> None:
     """Plain reads and writes still work."""
-    store.state.supports_history = False
+    store.state.supports_history, store.state.revision = False, 0
     assert client.simulate_put("/kv/a", body=b"v").status_code == 200
     body = '{"revision": 1}' if path == "/compact" else "{}"
     response = client.simulate_request(

@@ -15,6 +15,7 @@ from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.api.kv.support import open_session, put
 from tests.api.server.both_parsers import fast_request
+from tests.api.stores import running_store
 
 if TYPE_CHECKING:
     from falcon.testing import Result as Response
@@ -193,15 +194,17 @@ def test_the_expiry_is_part_of_an_idempotent_write(client: TestClient) -> None:
     assert put(client, "ttl=6s", **by_key).json["code"] == "idempotency_key_reused"
 
 
-def test_a_full_session_rejects_more_keys(
-    client: TestClient, monkeypatch: pytest.MonkeyPatch
+def test_a_full_session_rejects_more_keys_before_protocol_5(
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(expiry, "MAX_ATTACHED", AttachedKeys(0, 0))
-    session = open_session(client)
-    response = put(client, f"session={session}")
-    assert (response.status_code, response.json["code"]) == (409, "session_full")
-    body = json.dumps({"then": [{"put": "k", "value": "v", "session": session}]})
-    assert client.simulate_post("/txn", body=body).json["code"] == "session_full"
+    with running_store(stay_at_protocol=4) as store:
+        client = TestClient(create_app(store))
+        session = open_session(client)
+        response = put(client, f"session={session}")
+        assert (response.status_code, response.json["code"]) == (409, "session_full")
+        body = json.dumps({"then": [{"put": "k", "value": "v", "session": session}]})
+        assert client.simulate_post("/txn", body=body).json["code"] == "session_full"
 
 
 def test_sessions_that_hold_keys_are_not_evicted_for_a_new_one(client: TestClient) -> None:

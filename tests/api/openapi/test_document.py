@@ -33,7 +33,7 @@ def test_every_query_parameter_is_described(store):
         if method == "head":
             continue
         target = re.sub(r"{\w+}", "a", route) + "?unknown=1"
-        text = app.request("admin", method.upper(), target).text
+        text = app.request("admin", method.upper(), target).content.decode(errors="replace")
         if found := re.search(r"no parameter 'unknown'; there are ([a-z_, ]*)", text):
             parameters = operation.get("parameters", ())
             described = {each["name"] for each in parameters if each["in"] == "query"}

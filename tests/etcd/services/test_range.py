@@ -8,7 +8,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.responses import sorting
 from anchor.fsm import reads
-from anchor.node.reads import queries, scanner, snapshot
+from anchor.node.reads import scanner, snapshot
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService
 from tests.etcd.services.support import delete, put
 from tests.etcd.services.value_reads import record_value_reads
@@ -119,9 +119,9 @@ def test_the_index_is_rebuilt_in_the_background_after_the_state_is_replaced(node
     machine.flush()
     machine.load(node._deps.directory.state)
     run_until(lambda: not machine.counts.needs_refining, TIMEOUT_SECONDS)
-    scans, scan_keys = [], queries.scan_keys
+    scans, scan_keys = [], scanner.scan_keys
     monkeypatch.setattr(
-        queries, "scan_keys", lambda *span: scans.append(scan_keys(*span)) or scans[-1]
+        scanner, "scan_keys", lambda *span: scans.append(scan_keys(*span)) or scans[-1]
     )
     request = pb.RangeRequest(key=b"b/0010", range_end=b"b/0990", count_only=True)
     assert service.range(request).count == 980

@@ -302,11 +302,11 @@ def test_writes_during_the_first_scan_are_not_lost(service, monkeypatch, options
     fill(service, 1000)
     doomed = [b"c/0999", b"c/0000"]
 
-    def write(_):
+    def write(_skipped=b""):
         if doomed:
             service.delete_range(pb.DeleteRangeRequest(key=doomed.pop()))
 
-    monkeypatch.setattr(snapshot.ReadSnapshot, "_maybe_yield", write)
+    monkeypatch.setattr(snapshot, "pause_of", lambda _check: write)
     request = pb.RangeRequest(**WHOLE, **options)
     during, after = service.range(request), service.range(request)
     assert (during.count, during.kvs[0].key) == (1000, b"c/0000")
@@ -338,5 +338,7 @@ def test_the_caches_do_not_outlive_an_installed_snapshot(node, service, values_r
 
 def test_a_short_queue_is_not_counted(node, service, monkeypatch):
     service.put(pb.PutRequest(key=b"c/owner"))
-    monkeypatch.setattr(node.reads, "count", lambda *_: pytest.fail("A count may flush the state."))
+    monkeypatch.setattr(
+        node.scanner.counter, "count", lambda *_: pytest.fail("A count may flush the state.")
+    )
     assert service.range(pb.RangeRequest(**WHOLE, limit=1, sort_target=CREATE)).count == 1

@@ -27,6 +27,7 @@ from anchor.security.access_policy import Policy
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import USER, Token, User, hash_token, token_record_name
 from tests.etcd.compatibility.random_requests import RequestGenerator
+from tests.etcd.grpc.accounting import discarding
 from tests.etcd.grpc.raw_client import DATA, END_HEADERS, END_STREAM, HEADERS, RawClient, frame
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, running_node
 
@@ -68,6 +69,7 @@ def connected(store, authorizer=None):
     server = GrpcServer(
         EtcdService(store, TIMEOUT_SECONDS),
         store,
+        discarding(),
         authorizer and partial(authorize_grpc_call, authorizer),
         FastPathService(store, TIMEOUT_SECONDS, 1 << 20, authorizer and store.submit_as),
     )

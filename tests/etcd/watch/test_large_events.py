@@ -184,7 +184,7 @@ class Recorder:
         self.behind_at = revision
 
     def cancel(self, error: NodeError) -> None:
-        raise error
+        assert error.code == "stopping"
 
 
 @pytest.fixture

@@ -374,7 +374,7 @@ def test_watch_may_start_at_the_compact_revision_unless_it_was_evicted(
         assert client.read_events(2) == [(deleted, b"a", None), (deleted + 1, b"a", b"v")]
         newest = node.put(b"a")
         client.read_events(1)
-        node.commit(encode_command(Compact(kept_bytes=1)))
+        node.commit(encode_command(Compact(newest - 1, kept_bytes=1)))
         node.machine.load(node.records)  # empties the in-memory history
         client.create(b"a", start_revision=newest - 1)
         client.created()

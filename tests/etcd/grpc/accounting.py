@@ -1,0 +1,9 @@
+"""Accounting for the gRPC servers of tests that do not look at it."""
+
+from anchor.etcd.accounting import CallAccounting
+from anchor.node.recorders.load_meter import LoadMeter
+from anchor.node.recorders.slow_requests import SlowLog, SlowRecorder
+
+
+def discarding() -> CallAccounting:
+    return CallAccounting(LoadMeter(lambda _sample: None), SlowRecorder(0, SlowLog(0)))
