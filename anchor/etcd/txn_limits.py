@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, server_error
+from anchor.fsm.encoding.fast_path import read_varint
 from anchor.fsm.transaction import MAX_OPERATIONS, MAX_TOTAL_OPERATIONS
 
 if TYPE_CHECKING:
@@ -48,23 +49,13 @@ def _check_operations(encoded: bytes) -> None:
 def _fields(encoded: bytes, offset: int, end: int) -> Iterator[tuple[int, int, int]]:
     """Yield the number of each field and the bounds of its content, which a scalar lacks."""
     while offset < end:
-        tag, offset = _varint(encoded, offset)
+        tag, offset = read_varint(encoded, offset)
         wire_type, size = tag & 7, 0
         if wire_type == _LENGTH_DELIMITED:
-            size, offset = _varint(encoded, offset)
+            size, offset = read_varint(encoded, offset)
         elif wire_type == _VARINT:
-            _, offset = _varint(encoded, offset)
+            _, offset = read_varint(encoded, offset)
         else:
             offset += {_FIXED_64: 8, _FIXED_32: 4}.get(wire_type, 0)
         yield tag >> 3, offset, offset + size
         offset += size
-
-
-def _varint(encoded: bytes, offset: int) -> tuple[int, int]:
-    number = 0
-    for count in range(10):
-        byte = encoded[offset + count]
-        number |= (byte & 0x7F) << 7 * count
-        if byte < 0x80:
-            return number, offset + count + 1
-    raise ValueError("a varint has more than 10 bytes")

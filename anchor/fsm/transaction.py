@@ -152,6 +152,16 @@ def key_range_of(key: bytes, range_end: bytes) -> KeyRange:
     return key, None if range_end == FROM_KEY else range_end
 
 
+def common_prefix(first: bytes, second: bytes) -> bytes:
+    """Return the common prefix of two keys, which every key between them has too.
+
+    It avoids a loop over the bytes, because the bounds of a range may fill a whole request.
+    """
+    length = min(len(first), len(second))
+    difference = int.from_bytes(first[:length]) ^ int.from_bytes(second[:length])
+    return first[: length - (difference.bit_length() + 7) // 8]
+
+
 def prefix_end(prefix: bytes) -> bytes:
     """Return the ``range_end`` that selects all keys with ``prefix``."""
     kept = prefix.rstrip(b"\xff")

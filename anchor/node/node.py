@@ -162,8 +162,8 @@ class Node:
             deps.thresholds,
             deps.events,
             die=loop.stop_on_error,
+            before_taking=deps.machine.flush,
         )
-        self.snapshots.before_taking = deps.machine.flush
         self.watches = WatchHub(deps.machine)
         load_meter = create_meter(self.inspection, self.watches)
         self.state = NodeState(loop, deps, self.membership)

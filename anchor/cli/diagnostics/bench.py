@@ -13,11 +13,23 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from anchor.bench.engine import Benchmark, RequestError
-from anchor.bench.plan import PROGRESS_SECONDS, Plan, unused_prefix
+from anchor.bench.plan import (
+    HIGHEST_MAX_BYTES,
+    MAX_CLIENTS,
+    MAX_DURATION_SECONDS,
+    MAX_VALUE_BYTES,
+    MIN_DURATION_SECONDS,
+    PROGRESS_SECONDS,
+    Plan,
+    unused_prefix,
+)
 from anchor.cli.diagnostics.routes import reading
 from anchor.cli.errors import fail
 from anchor.cli.history.printer import write_lines
+from anchor.cli.options import value_types
+from anchor.cli.options.options import DRY_RUN_SWITCH, OWN, Option
 from anchor.cli.output import ERROR, OK, write_json
+from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.progress import StatusLine, progress_bar
 from anchor.client import ClientError, Refused
 from anchor.client.connections import NotSent, describe_error
@@ -270,3 +282,30 @@ def _to_error(status: int, content: bytearray) -> RequestError:
         return RequestError(status, str(problem["code"]), str(problem["detail"]))
     except PARSE_ERRORS:
         return RequestError(status, f"http_{status}", "the response is not from an anchor node")
+
+
+OPTIONS = (
+    Option("duration", "TIME",
+           value_types.milliseconds(int(1000 * MIN_DURATION_SECONDS),
+                                    1000 * MAX_DURATION_SECONDS, 1000),
+           OWN, "how long to write, and then to read (default 3s)"),
+    Option("clients", "N", value_types.integer(1, MAX_CLIENTS), OWN,
+           "concurrent connections, spread over the endpoints (default 16)"),
+    Option("value-bytes", "SIZE", value_types.byte_count(0, MAX_VALUE_BYTES), OWN,
+           "size of each value (default 100)"),
+    Option("max-bytes", "SIZE", value_types.byte_count(1, HIGHEST_MAX_BYTES), OWN,
+           "stop writing after this much (default 16MiB, or less to spare the history)"),
+    Option("prefix", "PREFIX", str, OWN,
+           "where to create the test's own prefix (default: where you may write)"),
+)  # fmt: skip
+
+SUBCOMMANDS = {
+    "bench": Subcommand(
+        run, (0, 0),
+        "Writes and then reads keys below a new, random prefix, and prints the throughput, "
+        "percentiles and a latency histogram of each. The keys are deleted afterwards, also if "
+        "bench is killed. The writes stay in the history, so their number is limited. Exits with 1 "
+        "if a request failed (see 'help diagnostics').",
+        options=OPTIONS, switches=(DRY_RUN_SWITCH,), is_read=True,
+    ),
+}  # fmt: skip

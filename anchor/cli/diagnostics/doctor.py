@@ -11,9 +11,12 @@ from typing import TYPE_CHECKING, Any
 from anchor.cli.diagnostics.routes import fetch_from, reading
 from anchor.cli.errors import fail, print_note
 from anchor.cli.history.printer import write_lines
+from anchor.cli.options import value_types
+from anchor.cli.options.options import OWN, Option
 from anchor.cli.output import ERROR, OK, write_json
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
 from anchor.cli.parse.launch import command_for
+from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.streams import is_standard_output
 from anchor.client import ClientError, Refused, Unreachable
 from anchor.client.core.responses import UPGRADING, json_object
@@ -132,3 +135,22 @@ def _failure(check: str, message: str, advice: str, subcommand: str) -> Document
     finding = {"check": check, "result": "fail", "members": [], "message": message}
     findings = [finding | {"advice": advice, "command": command}]
     return {"result": "fail", "node_id": None, "missing": [], "findings": findings}
+
+
+OPTIONS = (
+    Option("bundle", "FILE", value_types.directory, OWN,
+           "also write a support archive without values or secrets"),
+)  # fmt: skip
+
+SUBCOMMANDS = {
+    "doctor": Subcommand(
+        run, (0, 0),
+        "Checks the quorum, lag, disks, network, clocks, settings, versions, TLS and backups of "
+        "all members, and prints a command for each warning or failure. It changes nothing and "
+        "needs no leader. Exits with 1 if a check fails or no node responds. The bundle is a "
+        ".tar.gz file with the findings and each member's status, settings, metrics and events. "
+        "The default --timeout is 20s (see 'help diagnostics').",
+        options=OPTIONS,
+        timeout_ms=20_000,  # it may wait twice for a slow member
+    ),
+}  # fmt: skip

@@ -9,6 +9,9 @@ from typing import TYPE_CHECKING
 from anchor.cli import output
 from anchor.cli.diagnostics.routes import fetch, reading
 from anchor.cli.history.printer import write_lines
+from anchor.cli.options import value_types
+from anchor.cli.options.options import OWN, Option
+from anchor.cli.parse.subcommands import Subcommand
 from anchor.reports.slow import describe_missing, summary_lines, table_lines
 
 if TYPE_CHECKING:
@@ -35,3 +38,19 @@ def run(client: Client, plan: RunSubcommand) -> int:
     for text in missing:
         print(f"warning: {text}", file=sys.stderr)
     return output.OK
+
+
+OPTIONS = (
+    Option("limit", "N", value_types.integer(1, 1000), OWN,
+           "how many requests to list (default 20)"),
+)  # fmt: skip
+
+SUBCOMMANDS = {
+    "slow": Subcommand(
+        run, (0, 0),
+        "Lists the last requests of all members that took longer than the nodes' "
+        "--slow-threshold, with the time split into queueing, replication, disk, apply and "
+        "sending (see 'help diagnostics').",
+        options=OPTIONS,
+    ),
+}  # fmt: skip

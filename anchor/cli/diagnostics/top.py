@@ -14,7 +14,10 @@ from typing import TYPE_CHECKING, Any, Self
 
 from anchor.cli.diagnostics.routes import fetch, reading
 from anchor.cli.history.printer import write_lines
+from anchor.cli.options import value_types
+from anchor.cli.options.options import OWN, Option
 from anchor.cli.output import OK, describe_error, write_json
+from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.streams import write_unescaped
 from anchor.client import ClientError
 from anchor.reports.lines import Style
@@ -160,3 +163,23 @@ class Screen:
             return os.read(_STDIN, 1).decode("latin-1").lower() or "q"
         except OSError:  # The terminal has hung up.
             return "q"
+
+
+OPTIONS = (
+    Option("once", "", value_types.boolean, OWN, "print the last minute and exit", "switch"),
+    Option("by", "ORDER", value_types.one_of("requests", "bytes"), OWN,
+           "rank by requests (default) or bytes"),
+    Option("seconds", "N", value_types.integer(5, 60), OWN,
+           "the period, 5 to 60 (default 60, live 10)"),
+    Option("limit", "N", value_types.integer(1, 100), OWN, "rows per table (default 10)"),
+)  # fmt: skip
+
+SUBCOMMANDS = {
+    "top": Subcommand(
+        run, (0, 1),
+        "Ranks them across all members, and lists the watchers that are behind. On a terminal it "
+        "shows the last 10 seconds and refreshes until you press q; otherwise it prints the last "
+        "minute. PREFIX narrows the keys, prefixes and watchers (see 'help diagnostics').",
+        options=OPTIONS,
+    ),
+}  # fmt: skip

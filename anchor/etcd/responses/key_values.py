@@ -7,7 +7,7 @@ from functools import cache, lru_cache
 from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.fsm.encoding.fast_path import varint
+from anchor.fsm.encoding.fast_path import read_varint, varint
 from anchor.fsm.encoding.records import (
     FORMAT_WITH_REVISIONS,
     HEADER_WITH_REVISIONS_BYTES,
@@ -104,14 +104,8 @@ def split_block(block: bytes) -> Iterator[memoryview]:
     """Yield the content of each field of a block."""
     view, position = memoryview(block), 0
     while position < len(block):
-        size = shift = 0
-        while True:
-            position += 1
-            size |= (block[position] & 0x7F) << shift
-            if block[position] < 0x80:
-                break
-            shift += 7
-        position += 1 + size
+        size, position = read_varint(block, position + 1)
+        position += size
         yield view[position - size : position]
 
 

@@ -15,6 +15,7 @@ from anchor.etcd.gateway import encode_response
 from anchor.etcd.responses.key_values import encode_key_values
 from anchor.fsm import KEY_PREFIX, prefix_end
 from anchor.fsm.encoding.fast_path import varint
+from anchor.fsm.transaction import common_prefix
 from anchor.node.watch.fan_out import WatchScope
 from anchor.node.watch.splitting import in_steps
 
@@ -124,17 +125,9 @@ def parse_watch_request(
     if range_end == prefix_end(key):
         return WatchScope(stored_key, is_prefix=True), event_format
     end = KEY_PREFIX + range_end
-    return WatchScope(_common_prefix(stored_key, end), is_prefix=True), event_format._replace(
+    return WatchScope(common_prefix(stored_key, end), is_prefix=True), event_format._replace(
         first=stored_key, end=end
     )
-
-
-def _common_prefix(key: bytes, other: bytes) -> bytes:
-    """Return the common prefix of two keys, which every key between them has too."""
-    size = 0
-    while key[size : size + 1] == other[size : size + 1] != b"":
-        size += 1
-    return key[:size]
 
 
 # --------------------------------------------------------------------- fragments

@@ -31,6 +31,7 @@ TTL_TAG, SESSION_TAG = 0x61, 0x6A
 
 _SHORT = 0x80  # a length below it takes one byte
 _MEDIUM = _SHORT**2  # a length below it takes two bytes
+_MAX_VARINT_BYTES = 10
 _ONE_BYTE = [bytes((number,)) for number in range(_SHORT)]
 
 # A short write starts with six bytes: the tag and length of the command, of the operation and of
@@ -89,6 +90,20 @@ def varint(number: int) -> bytes:
     return bytes(encoded)
 
 
+def read_varint(encoded: bytes, offset: int = 0) -> tuple[int, int]:
+    """Return the varint at an offset, and the offset after it.
+
+    Raises IndexError if it is incomplete, and ValueError if it is too long.
+    """
+    number = 0
+    for count in range(_MAX_VARINT_BYTES):
+        byte = encoded[offset + count]
+        number |= (byte & 0x7F) << 7 * count
+        if byte < _SHORT:
+            return number, offset + count + 1
+    raise ValueError(f"a varint has more than {_MAX_VARINT_BYTES} bytes")
+
+
 def encode_put(key: bytes, value: bytes) -> bytes:
     """Encode a put command."""
     key_bytes, value_bytes = len(key), len(value)
@@ -115,11 +130,8 @@ def write_options_offset(command: bytes) -> int:
     size = command[1]
     if size < _SHORT:
         return 2 + size
-    size, offset, shift = size & 0x7F, 2, 7
-    while command[offset] >= _SHORT:
-        size |= (command[offset] & 0x7F) << shift
-        offset, shift = offset + 1, shift + 7
-    return offset + 1 + size + (command[offset] << shift)
+    size, offset = read_varint(command, 1)
+    return offset + size
 
 
 def session_of_options(options: bytes) -> bytes:
@@ -240,7 +252,7 @@ def _layout_of_longer(batch: bytes, begin: int) -> _Layout | None:
     layout = _longer_layouts.get(head)
     if layout is not None:
         return layout
-    size, put_bytes, key_bytes = map(_read_varint, found.groups())
+    size, put_bytes, key_bytes = (read_varint(length)[0] for length in found.groups())
     left_bytes = put_bytes - (len(head) - (found.end(2) - begin)) - key_bytes
     # The value has a tag, and a length of one to three bytes.
     value_bytes = left_bytes - 2 - (left_bytes > _SHORT + 1) - (left_bytes > _MEDIUM + 2)
@@ -256,13 +268,6 @@ def _layout_of_longer(batch: bytes, begin: int) -> _Layout | None:
             _longer_layouts.clear()
         _longer_layouts[head] = layout
     return layout
-
-
-def _read_varint(encoded: bytes) -> int:
-    number = 0
-    for digit in reversed(encoded):
-        number = number << 7 | digit & 0x7F
-    return number
 
 
 def _layout(sizes: tuple[int, int, int, int], value_head: bytes) -> _Layout | None:

@@ -13,6 +13,7 @@ from anchor.fsm import (
 )
 from anchor.fsm.batches import Scan, batches_of, stored_batches
 from anchor.fsm.encoding.records import unpack_header
+from anchor.fsm.transaction import common_prefix
 from anchor.replica.errors import Compacted
 from anchor.system.yielding import Yielder
 
@@ -60,17 +61,6 @@ def pause_of(check_serving: Callable[[], None]) -> Pause:
 def is_single_key(key_range: KeyRange) -> bool:
     """Return whether the key range can contain only one key."""
     return key_range[1] == key_range[0] + b"\0"
-
-
-def common_prefix(key_range: KeyRange) -> bytes:
-    """Return the prefix that all keys of a range share."""
-    start, end = key_range
-    if end is None:
-        return b""
-    shared = 0
-    while start[shared : shared + 1] == end[shared : shared + 1] != b"":
-        shared += 1
-    return start[:shared]
 
 
 def read_at_once(  # noqa: PLR0913, PLR0917 - those of ``Cursor.read``, and its result so far
@@ -194,7 +184,9 @@ class ReadSnapshot:
                 yield batch
                 self.pause()
             head.clear()
-        items = self._iterate(KEY_PREFIX + common_prefix(key_range), KEY_PREFIX + start, revision)
+        items = self._iterate(
+            KEY_PREFIX + common_prefix(key_range[0], end or b""), KEY_PREFIX + start, revision
+        )
         for batch in stored_batches(items, None if end is None else KEY_PREFIX + end, limit):
             yield batch
             self.pause()

@@ -16,7 +16,7 @@ import time
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias, TypeVar
 
 from anchor.fsm import Put, Range, Transaction, prefix_end
-from anchor.fsm.transaction import FROM_KEY
+from anchor.fsm.transaction import FROM_KEY, common_prefix
 from anchor.node.sync import Timer
 from anchor.security.access_policy import current_caller
 from anchor.system.request_trace import client_address
@@ -162,16 +162,9 @@ def range_access(key: bytes, range_end: bytes, size_bytes: int = 0, *, is_write:
         return Access(key or None, False, is_write, size_bytes)
     if range_end == FROM_KEY:
         return Access(b"", True, is_write, size_bytes)
-    shared = _common_prefix(key, range_end)
+    shared = common_prefix(key, range_end)
     longer = key[: len(shared) + 1]  # A later page of a listing still ends with its prefix.
     return Access(longer if prefix_end(longer) == range_end else shared, True, is_write, size_bytes)
-
-
-def _common_prefix(first: bytes, second: bytes) -> bytes:
-    """Avoids a loop over the bytes, because the bounds of a range may fill a whole request."""
-    length = min(len(first), len(second))
-    difference = int.from_bytes(first[:length]) ^ int.from_bytes(second[:length])
-    return first[: length - (difference.bit_length() + 7) // 8]
 
 
 def transaction_accesses(transaction: Transaction) -> Iterator[Access]:

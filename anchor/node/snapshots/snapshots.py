@@ -79,8 +79,12 @@ class SnapshotManager:
         events: Events,
         *,
         die: Callable[[StorageError], None],
+        before_taking: Callable[[], None] = lambda: None,
     ) -> None:
-        """``die`` is called with a storage error from which the node cannot recover."""
+        """``die`` is called with a storage error from which the node cannot recover.
+
+        ``before_taking`` is called before each snapshot, and must take at most a few ms.
+        """
         self._directory = directory
         self._events = events
         self._die = die
@@ -94,7 +98,7 @@ class SnapshotManager:
         self._retained_after: dict[str, int] = {}
         self._paused_until = 0.0
         self._disk_was_full = False
-        self.before_taking: Callable[[], None] = lambda: None  # must take at most a few ms
+        self._before_taking = before_taking
         self.archived_index: Callable[[], int] = lambda: sys.maxsize  # later entries are retained
         self._demand_until = 0.0
         self._installed_by: int | None = None  # number of the Ready that installed a snapshot
@@ -115,7 +119,7 @@ class SnapshotManager:
             if snapshot is None:
                 self._check_space()
                 started_at = time.monotonic()
-                self.before_taking()
+                self._before_taking()
                 snapshot = self._in_thread(self._directory.create_snapshot)
                 self.save_durations.add(time.monotonic() - started_at)
                 self._record(snapshot.metadata)
@@ -286,7 +290,7 @@ class SnapshotManager:
         """
         with self._lock:
             self._check_space()
-            self.before_taking()
+            self._before_taking()
             metadata: SnapshotMetadata = self._directory.state_metadata()
             self._in_thread(self._directory.state.flush)
             self._record(metadata)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.fsm.encoding.fast_path import read_varint
 from anchor.storage.errors import CorruptionError
 from anchor.storage.rocksdb_files.record_file import records
 
@@ -24,7 +25,7 @@ _END_OF_FILE_FIELDS = 1
 
 
 class _Reader:
-    """Reads varints from a version edit. Raises IndexError at its end.
+    """Reads varints from a version edit. Raises IndexError at its end, or ValueError.
 
     The methods that skip data return how much they skipped.
     """
@@ -37,14 +38,8 @@ class _Reader:
         return self._position >= len(self._edit)
 
     def number(self) -> int:
-        shift = number = 0
-        while True:
-            byte = self._edit[self._position]
-            self._position += 1
-            number |= (byte & 0x7F) << shift
-            if byte < 0x80:
-                return number
-            shift += 7
+        number, self._position = read_varint(self._edit, self._position)
+        return number
 
     def string(self) -> int:
         length = self.number()
@@ -134,7 +129,7 @@ def read_manifest(path: Path, size_bytes: int | None = None) -> Manifest | None:
                     tables.discard(values[1])
                 elif field in _NEW_FILES:
                     tables.add(values[1])
-        except IndexError:
+        except (IndexError, ValueError):
             raise CorruptionError(path, "has a truncated edit") from None
     return Manifest(last_sequence, tables, oldest_log)
 
