@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     import falcon
-    from prometheus_client import CollectorRegistry, Metric
+    from prometheus_client import CollectorRegistry
+    from prometheus_client import Metric as Samples
 
     from anchor.api.net.accounting import HttpAccounting
     from anchor.api.net.subscribers import Subscribers
@@ -55,7 +56,7 @@ class MetricsHandler:
         resp.set_header("Cache-Control", "no-store")
         resp.data = exposition.generate_latest(self._registry)
 
-    def collect(self) -> Iterator[Metric]:
+    def collect(self) -> Iterator[Samples]:
         """Return the current value of every metric."""
         node, grpc_server = self._store.admin.metrics(), self._accounting.grpc_server
         grpc = () if grpc_server is None else grpc_families(grpc_server)
@@ -79,7 +80,7 @@ def _registry(collector: MetricsHandler) -> CollectorRegistry:
     return registry
 
 
-def _to_prometheus(values: Family) -> Metric:
+def _to_prometheus(values: Family) -> Samples:
     from prometheus_client import metrics_core as core  # noqa: PLC0415 - see above
 
     name, kind, help_text, labels = values.metric

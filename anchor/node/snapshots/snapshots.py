@@ -71,7 +71,7 @@ class HeldSnapshot:
 class SnapshotManager:
     """Takes snapshots and compacts the log. Start ``run`` in its own greenlet."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - injected dependencies
         self,
         directory: DataDirectory,
         raft: Raft,

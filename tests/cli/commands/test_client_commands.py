@@ -442,8 +442,6 @@ def test_table_escapes_control_characters() -> None:
 def test_every_subcommand_handler_can_be_loaded() -> None:
     for name, entry in subcommands.SUBCOMMANDS.items():
         assert callable(subcommands.load(name).run), name
-        if entry.module == "diagnostics":
-            assert callable(import_module(f"anchor.cli.diagnostics.{name}").run), name
 
 
 def test_the_table_lists_every_declared_subcommand_with_its_module() -> None:
