@@ -23,13 +23,13 @@ def main() -> int:
     # These come first, because they affect the remaining imports.
     gc_tuning.raise_threshold()
 
-    from anchor.cli.process import sanitize  # noqa: PLC0415 - see above
+    from anchor.cli import process  # noqa: PLC0415 - see above
 
-    sanitize.reset_streams_and_signals()
+    process.reset_streams_and_signals()
     if os.getpid() == 1:
-        from anchor.cli.process import pid1  # noqa: PLC0415 - only needed in a container
+        from anchor.cli import process  # noqa: PLC0415 - only needed in a container
 
-        pid1.fork_init()
+        process.fork_init()
     from anchor.cli.help import program_name  # noqa: PLC0415 - see above
     from anchor.cli.parse import parse_command_line  # noqa: PLC0415 - see above
 

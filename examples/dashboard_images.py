@@ -33,7 +33,7 @@ from anchor.tui.terminal import BOLD, DEFAULT, theme_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.tui.widgets.canvas import Canvas, Cell
+    from anchor.tui.canvas import Canvas, Cell
 
 HERE = Path(__file__).resolve().parent
 COLUMNS, LINES = 100, 30

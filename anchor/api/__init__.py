@@ -45,9 +45,8 @@ The files
 ``sessions.py``      ``/sessions``
 ``store.py``         the node's store, with or without authorization
 ``limits.py``        the limits on what a client may use
-``admin/``           membership, users, health and ``/doctor``, metrics, events and backups
+``admin/``           membership, users, health, metrics, events, backups and the diagnostics
 ``auth/``            authentication, authorization and the audit log
-``diagnostics/``     ``/du``, ``/top``, ``/slow`` and ``/bench``
 ``http/``            request parsing and response encoding
 ``kv/``              keys, listings, transactions, locks, watches and the history
 ``net/``             connections, deadlines, TLS and memory budgets

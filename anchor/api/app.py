@@ -11,18 +11,18 @@ import falcon
 
 from anchor.api.auth.audit import AuditLog
 from anchor.api.console import BrowserRedirect
-from anchor.api.etcd_gateway import auth_error_for
+from anchor.api.etcd_gateway import GatewayError, auth_error_for
 from anchor.api.http.origin_policy import FOREIGN_PAGE, OriginPolicy
+from anchor.api.http.request_headers import CERT_USER, JSON_BODY
 from anchor.api.http.responses import Problem, bad_request, method_not_allowed, send
 from anchor.api.http.target import HOST, KEY_ROUTE
-from anchor.api.http.wsgi import CERT_USER, JSON_BODY
-from anchor.api.kv.message import MessageHeader
 from anchor.api.kv.single_key import METHODS, SingleKeyHandler
 from anchor.api.limits import Limits
 from anchor.api.net.accounting import HttpAccounting
 from anchor.api.router import RawRouter
 from anchor.api.routes import create_routes
-from anchor.etcd.gateway import PATHS
+from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.gateway import PATHS, encode_error
 from anchor.etcd.service import EtcdService
 from anchor.node.recorders.slow_requests import TOPIC, SlowLog, SlowRecorder
 from anchor.replica.errors import NodeError
@@ -34,6 +34,8 @@ from anchor.security.access_policy import (
     meets_requirement,
 )
 from anchor.security.tokens import parse_authorization
+from anchor.settings import decode_message
+from anchor.system.request_trace import current_message
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -206,3 +208,27 @@ class ErrorHandler:
         if isinstance(error, Problem) and error.code == FOREIGN_PAGE:
             self._audit.record_denial(FOREIGN_PAGE, str(error), "a browser")
         send(self._key_values.error_response(error), resp)
+
+
+# --------------------------------------------------------------------- message
+# The ``X-Message`` header of the requests that Falcon serves.
+
+
+class MessageHeader:
+    """Middleware that attaches the request's message to its writes, or rejects an invalid one."""
+
+    def process_resource(
+        self,
+        req: falcon.Request,
+        _resp: falcon.Response,
+        _resource: object,
+        params: Mapping[str, str],
+    ) -> None:
+        field = req.env.get("HTTP_X_MESSAGE")
+        try:
+            current_message.set(decode_message(field.encode("latin-1")) if field else "")
+        except ValueError as error:
+            detail = f"X-Message: {error}; nothing was done"
+            if "call" in params:  # etcd's JSON gateway
+                raise GatewayError(EtcdError(Code.INVALID_ARGUMENT, detail), encode_error) from None
+            raise Problem(400, "bad_message", detail) from None

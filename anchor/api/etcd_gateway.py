@@ -18,8 +18,8 @@ from gevent import GreenletExit
 from gevent.event import Event
 
 from anchor.api.auth.authorizer import denial_to_etcd_error
+from anchor.api.http.request_headers import CONNECTION, read_request_body
 from anchor.api.http.responses import Problem, Response, StreamedResponse, send
-from anchor.api.http.wsgi import CONNECTION, read_request_body
 from anchor.api.net.accounting import MeasuredStream
 from anchor.api.net.streaming import StreamHandoff, run_while_connected
 from anchor.etcd import etcd_pb2 as pb
@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.net.connection import Connection
-    from anchor.api.net.watch_limit import WatchLimit
+    from anchor.api.net.subscribers import WatchLimit
     from anchor.etcd.gateway import AnyMessage
     from anchor.etcd.methods import Service
     from anchor.node.recorders.load_meter import LoadMeter

@@ -19,6 +19,8 @@ from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from anchor.api.admin.backup import confirm_location, download_backup
+from anchor.api.admin.bench import BenchHandler
+from anchor.api.admin.du import get_usage
 from anchor.api.admin.events import get_events
 from anchor.api.admin.health import (
     etcd_health,
@@ -29,7 +31,6 @@ from anchor.api.admin.health import (
     liveness_checks,
     report_checks,
 )
-from anchor.api.admin.index import describe_api
 from anchor.api.admin.membership import (
     add_member,
     get_leader,
@@ -44,6 +45,9 @@ from anchor.api.admin.membership import (
     transfer_leadership,
 )
 from anchor.api.admin.metrics import MetricsHandler
+from anchor.api.admin.sessions import list_sessions
+from anchor.api.admin.slow import list_slow_requests
+from anchor.api.admin.top import get_top
 from anchor.api.admin.users import (
     change_user,
     create_token,
@@ -54,22 +58,15 @@ from anchor.api.admin.users import (
     revoke_token,
 )
 from anchor.api.console import get_file, redirect_to_console
-from anchor.api.diagnostics.bench import BenchHandler
-from anchor.api.diagnostics.du import get_usage
-from anchor.api.diagnostics.sessions import list_sessions
-from anchor.api.diagnostics.slow import list_slow_requests
-from anchor.api.diagnostics.top import get_top
 from anchor.api.etcd_gateway import GatewayHandler, UnaryGateway, reject_v2
-from anchor.api.kv.bulk_import import BulkImporter
-from anchor.api.kv.collection import delete_keys, get_keys, import_keys
+from anchor.api.kv.collection import BulkImporter, delete_keys, get_keys, import_keys
 from anchor.api.kv.history import compact, list_changes, list_differences, resolve_point
 from anchor.api.kv.locks import list_locks
 from anchor.api.kv.queries import KeyHandler, KeyQueries
 from anchor.api.kv.transactions import apply_transaction
 from anchor.api.kv.watch import WatchHandler
-from anchor.api.net.subscribers import Subscribers
-from anchor.api.net.watch_limit import WatchLimit
-from anchor.api.openapi.route import DocumentHandler
+from anchor.api.net.subscribers import Subscribers, WatchLimit
+from anchor.api.openapi.route import DocumentHandler, describe_api
 from anchor.api.router import Route
 from anchor.api.sessions import Sessions
 from anchor.security.access_policy import Requirement

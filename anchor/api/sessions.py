@@ -14,8 +14,8 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.api.http.body import parse_object
+from anchor.api.http.request_headers import read_json_body
 from anchor.api.http.responses import Problem, Response, bad_request, json_response, ok, send
-from anchor.api.http.wsgi import read_json_body
 from anchor.fsm import (
     BATCH_POSITION_BITS,
     MAX_LEGACY_SESSION_TTL_MS,

@@ -1,14 +1,19 @@
 """Backups: full backups, the continuous archive, and restoring from either.
 
-Each directory imports only those below it. A node runs the first two, and passes them what they
-need as a ``Host`` (``scheduled/host.py``). The command line uses the others.
+Each row imports only those below it. A node runs the first two, and passes them what they need as a
+``Host`` (``scheduled/host.py``). The command line uses the others.
 
-===============  ===================================================================================
-``continuous/``  copies the log to the location, and checks regularly that the result restores
-``scheduled/``   takes full backups on a schedule, and applies retention
-``replay/``      rebuilds a past state from a full backup and the segments after it
-``files/``       the format of a full backup; restoring one, and ``recover``
-``archive/``     the format and the names of segments, gap records and markers
-``locations/``   directories and S3, and encryption
-===============  ===================================================================================
+=====================  =============================================================================
+``continuous/``        copies the log to the location, and checks regularly that the result restores
+``scheduled/``         takes full backups on a schedule, and applies retention
+``replay/``            rebuilds a past state from a full backup and the segments after it
+``recovery.py``        ``recover``, which restarts a cluster from one member's data
+``segment_writer.py``  writes segments and gap records
+``restore.py``         restores a full backup
+``file_writer.py``     produces a full backup from a node's state
+``timelines.py``       timelines, their markers, and how far each reaches
+``file_format.py``     the format of a full backup
+``segments.py``        the format and the names of segments and gap records
+``locations/``         directories and S3, and encryption
+=====================  =============================================================================
 """

@@ -8,7 +8,7 @@ import sys
 
 from anchor.cli import journal
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
-from anchor.system.escaping import printable, printable_lines
+from anchor.system.text import printable, printable_lines
 
 _ENDPOINTS_HINT = "; specify your nodes with --endpoints HOST:PORT,… or ANCHOR_ENDPOINTS"
 

@@ -21,15 +21,15 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli import preflight
+from anchor.cli.children import Child, EventQueue, Printer, describe_exit
 from anchor.cli.help import program_name
 from anchor.cli.logs import color_enabled
 from anchor.cli.options.options import SUPERVISED_VARIABLE
 from anchor.cli.output import ERROR, OK
 from anchor.cli.preflight import StartError
-from anchor.cli.process.children import Child, EventQueue, Printer, describe_exit
 from anchor.cli.streams import OutputError
 from anchor.client import Client, ClientError
-from anchor.client.core.members import peers_in
+from anchor.client.core.operations.cluster import peers_in
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, TextIO
 
 from anchor.cli import journal
 from anchor.cli.options.options import SUPERVISED_VARIABLE
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterable, Sequence
 
 from anchor.client import ClientError, Refused
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 OK, ERROR, USAGE, NOT_FOUND, PRECONDITION_FAILED, NO_LEADER, LOCKED = 0, 1, 2, 3, 4, 5, 6
 UNREACHABLE = 7

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE, S3_SCHEME, join_address
 from anchor.system import listening
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

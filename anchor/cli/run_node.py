@@ -18,11 +18,10 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, NoReturn
 
-from anchor.cli import logs, preflight
+from anchor.cli import logs, preflight, process
 from anchor.cli.options import address_checks
 from anchor.cli.parse.launch import describe_launch
 from anchor.cli.preflight import StartError
-from anchor.cli.process import sanitize
 from anchor.settings import DISK_FULL_EXIT_CODE, VERSION, split_address
 from anchor.system import gc_tuning
 from anchor.system.sd_notify import ServiceManager
@@ -72,7 +71,7 @@ def run(plan: RunNode) -> int:
         settings.address,
         settings.directory,
     )
-    sanitize.clean_environment()
+    process.clean_environment()
 
     from anchor.api.limits import Limits
     from anchor.api.server import application

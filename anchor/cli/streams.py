@@ -12,8 +12,8 @@ from io import BufferedWriter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, cast
 
-from anchor.system.escaping import printable_lines
 from anchor.system.fsync import atomic_write
+from anchor.system.text import printable_lines
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

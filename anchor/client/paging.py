@@ -10,7 +10,7 @@ from anchor.client.sync_io import run_sync
 
 if TYPE_CHECKING:
     from anchor.client.history.reader import PageReader
-    from anchor.client.items.reader import ItemReader
+    from anchor.client.items import ItemReader
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)

@@ -11,8 +11,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from anchor.node.inspection import UNREACHABLE, missing_members
-from anchor.system.plurals import counted, joined
 from anchor.system.quorum import combine_witness, count_quorum, parse_witness
+from anchor.system.text import counted, joined
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from anchor.diagnostics.doctor.report import TOPIC, Reporter
+from anchor.diagnostics.report import TOPIC, Reporter
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NodeError
 

@@ -8,16 +8,13 @@ one API is visible through all the others.
 =====================  =========================================================================
 ``service.py``         assembles the services into one object
 ``methods.py``         the table of RPC methods and their request types
-``context.py``         shared state: the store, the request timeout and response headers
+``context.py``         what services share: the store, response headers and the mapping of errors
 ``errors.py``          ``EtcdError`` and the status codes
-``error_mapping.py``   maps node errors to etcd's codes and messages
 ``permissions.py``     converts between etcd's permissions and anchor's
-``txn_limits.py``      counts the operations of a transaction before it is parsed
 ``accounting.py``      accounts for calls, for ``GET /top`` and ``GET /slow``
 ``require_leader.py``  fails calls with ``hasleader`` metadata while there is no leader
-``services/``          the KV, Lease, Auth, Cluster and Maintenance services
+``services/``          the KV, Lease, Lock, Election, Auth, Cluster and Maintenance services
 ``watch/``             the Watch service
-``locks/``             the Lock and Election services
 ``responses/``         builds large responses in bounded memory
 ``snapshot/``          etcd's snapshot file format
 ``grpc/``              the gRPC server, with flow control and overload protection

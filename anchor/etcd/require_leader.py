@@ -16,7 +16,7 @@ from anchor.replica.errors import NodeError, NoLeader
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.node.state import NodeState
+    from anchor.node.store import NodeState
     from anchor.node.watch.fan_out import WatchHub
 
 UNREACHABLE_REVISION = 2**64

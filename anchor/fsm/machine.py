@@ -25,7 +25,7 @@ from anchor.fsm.apply.context import NEVER_MS, Grace
 from anchor.fsm.apply.expiry_index import TtlQueueHead
 from anchor.fsm.apply.history import history_bytes, resolve_limits, trimmed_key_range, would_compact
 from anchor.fsm.apply.idempotency import IdempotencySummary
-from anchor.fsm.apply.purge import next_purge_step
+from anchor.fsm.apply.kv import next_purge_step
 from anchor.fsm.apply.sessions import Sessions
 from anchor.fsm.commands import NUMBER_BYTES
 from anchor.fsm.encoding import records

@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 
     from anchor.node.events import Events
     from anchor.node.recorders.timing import TimedMachine
-    from anchor.node.snapshots.compaction import Thresholds
     from anchor.node.snapshots.receiving import SnapshotInbox
+    from anchor.node.snapshots.snapshots import Thresholds
     from anchor.raft import Member, Raft
     from anchor.storage import DataDirectory
     from anchor.transport import Transport

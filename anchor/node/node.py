@@ -35,7 +35,7 @@ from anchor.backup.continuous.archiver import Archiver
 from anchor.backup.continuous.timeline import Peers
 from anchor.backup.scheduled.scheduler import BackupScheduler
 from anchor.node.diskspace.manager import DiskSpaceManager
-from anchor.node.diskspace.storage_load import DirectoryLoad
+from anchor.node.diskspace.monitor import DirectoryLoad
 from anchor.node.failure_detection import FollowerProbe, LeaderProbe
 from anchor.node.inspection import Inspection
 from anchor.node.log_sync import LogSyncer
@@ -59,16 +59,20 @@ from anchor.node.monitoring.view import NodeView
 from anchor.node.reads.queries import Reads
 from anchor.node.reads.scanner import Scanner
 from anchor.node.reads.usage import UsageMeter
-from anchor.node.requests.blocking import BlockingCalls
 from anchor.node.requests.forwarding import Forwarding
-from anchor.node.requests.group_commit import QUIET_SECONDS, GroupCommitPolicy, IdleFlushPolicy
+from anchor.node.requests.group_commit import (
+    QUIET_SECONDS,
+    GroupCommitPolicy,
+    IdleFlushPolicy,
+    IntervalPolicy,
+    SharedRounds,
+    WanPipelining,
+)
 from anchor.node.requests.pipeline import RequestPipeline
-from anchor.node.requests.shared_rounds import SharedRounds
-from anchor.node.requests.wan_pipelining import IntervalPolicy, WanPipelining
+from anchor.node.requests.request import BlockingCalls
 from anchor.node.snapshots.sending import SnapshotSender
 from anchor.node.snapshots.snapshots import SnapshotManager
-from anchor.node.state import NodeState
-from anchor.node.store import Admin, Store
+from anchor.node.store import Admin, NodeState, Store
 from anchor.node.sync import Timer, Waiter
 from anchor.node.watch.fan_out import WatchHub
 from anchor.node.watch.leader_loss import LeaderLossGuard

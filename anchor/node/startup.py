@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.backup.files.recovery import latest_configuration
+from anchor.backup.recovery import latest_configuration
 from anchor.backup.scheduled.host import BackupOptions
 from anchor.fsm import Compact
 from anchor.node.dependencies import JoinOptions, NodeDependencies
@@ -22,8 +22,8 @@ from anchor.node.membership.protocol_version import unsupported_protocol_message
 from anchor.node.node import TICKS_PER_HEARTBEAT, Fatal, Node
 from anchor.node.peer_handler import PeerHandler
 from anchor.node.recorders.timing import TimedMachine
-from anchor.node.snapshots.compaction import Thresholds
 from anchor.node.snapshots.receiving import SnapshotInbox
+from anchor.node.snapshots.snapshots import Thresholds
 from anchor.raft import Member, Options, Raft
 from anchor.replica.auto_compaction import MIN_REVISIONS_KEPT
 from anchor.security.witness_location import WitnessCredentials

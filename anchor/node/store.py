@@ -5,7 +5,7 @@
 ``reads``    ranges, listings, the history and backups (``reads/queries.py``)
 ``watches``  the watch fan-out (``watch/fan_out.py``)
 ``admin``    membership, monitoring and diagnostics
-``state``    the node's identity and its position in the log (``state.py``)
+``state``    the node's identity and its position in the log (``store.py``)
 ===========  ======================================================================================
 
 With ``--secure``, the APIs get a store whose first four parts authorize the current caller.
@@ -18,11 +18,15 @@ from typing import TYPE_CHECKING, Protocol
 
 from anchor.fsm import Compact, encode_command
 from anchor.node.consistency import Consistency
-from anchor.node.requests.blocking import BlockingCalls
+from anchor.node.requests.request import BlockingCalls
+from anchor.replica.leader_clock import SESSIONS_PROTOCOL
+from anchor.settings import COMPACTION_PERMISSION_PROTOCOL, HISTORY_PROTOCOL
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
+    from anchor.fsm import Expiry
+    from anchor.node.dependencies import NodeDependencies
     from anchor.node.events import Events
     from anchor.node.inspection import Inspection
     from anchor.node.membership.membership import Membership
@@ -31,8 +35,9 @@ if TYPE_CHECKING:
     from anchor.node.reads.queries import Reads
     from anchor.node.reads.usage import Usage, UsageQuery
     from anchor.node.recorders.load_meter import LoadMeter
-    from anchor.node.state import NodeState
     from anchor.node.watch.fan_out import WatchHub
+    from anchor.node.work_loop import WorkLoop
+    from anchor.security.access_policy import AccessRecords
     from anchor.transport.requests import WitnessAction
 
 
@@ -91,3 +96,88 @@ def ensure_revisions(store: Store, timeout_seconds: float) -> bool:
         # Revisions start with the first client command. This one has no other effect.
         store.write(encode_command(Compact()), None, timeout_seconds)
     return True
+
+
+# --------------------------------------------------------------------- state
+# The read-only state of a node. Nothing here blocks, or returns a key or a value.
+#
+# Handlers must not pass the secret IDs of sessions, or the access records, on to a client.
+
+
+class NodeState:
+    """The node's identity and its position in the log. It is not subject to authorization.
+
+    ``access_records`` are the users, tokens and permissions that this node has applied. When they
+    change, ``access_change_callbacks`` run before later watch events are sent. ``can_read`` and
+    ``session`` are those of the state machine.
+    """
+
+    def __init__(self, loop: WorkLoop, deps: NodeDependencies, membership: Membership) -> None:
+        self._loop = loop
+        self._raft = deps.raft
+        self._machine = deps.machine
+        self._membership = membership
+        self.election_timeout_seconds = deps.election_timeout_seconds
+        self.access_records: AccessRecords = deps.machine
+        self.access_change_callbacks: list[Callable[[], None]] = []
+        self.can_read = deps.machine.can_read
+        self.session = deps.machine.session
+
+    @property
+    def applied_index(self) -> int:
+        """The index of the last applied log entry."""
+        return self._machine.applied_index
+
+    @property
+    def supports_sessions(self) -> bool:
+        """Whether all members support sessions, idempotency keys and conditions."""
+        return self._raft.cluster_supports(SESSIONS_PROTOCOL)
+
+    @property
+    def supports_history(self) -> bool:
+        """Whether all members support revisions, transactions and history."""
+        return self._raft.cluster_supports(HISTORY_PROTOCOL)
+
+    @property
+    def supports_compaction_permission(self) -> bool:
+        """Whether all members can read a user that has the compaction permission."""
+        return self._raft.cluster_supports(COMPACTION_PERMISSION_PROTOCOL)
+
+    @property
+    def revision(self) -> int:
+        """The revision of the last applied change; 0 until revisions are enabled."""
+        return self._machine.revision
+
+    @property
+    def compacted(self) -> int:
+        """The oldest revision that can be read."""
+        return self._machine.compacted
+
+    @property
+    def cluster_id(self) -> str:
+        """Empty until this node is in a cluster."""
+        return self._membership.cluster_id
+
+    @property
+    def member_id(self) -> str:
+        """This node's id."""
+        return self._raft.id
+
+    @property
+    def leader_id(self) -> str | None:
+        """The leader known to this node."""
+        return self._raft.leader_id
+
+    @property
+    def term(self) -> int:
+        return self._raft.term
+
+    def seconds_left(self, expiry: Expiry) -> float:
+        """Estimate the seconds until a key with this expiry is deleted, unless it is renewed."""
+        expires_at_ms = self._machine.expires_at_ms(expiry) or 0
+        return max(0.0, expires_at_ms - self._loop.replica.clock.estimated_ms()) / 1000
+
+    def would_compact(self, command: Compact) -> bool:
+        """Return whether the command would advance the compaction or remove old records."""
+        with self._loop.read_guard:
+            return self._machine.would_compact(command)

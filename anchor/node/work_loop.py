@@ -17,7 +17,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.fsm import FsmError
-from anchor.node.recorders.timeline import Timeline
+from anchor.node.recorders.timing import Timeline
 from anchor.raft import Role
 from anchor.replica.errors import NodeError, Removed, Stopping
 from anchor.settings import DISK_FULL_EXIT_CODE

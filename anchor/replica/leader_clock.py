@@ -17,7 +17,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.fsm import EXPIRY_INTERVAL_MS, LIMITS_GRACE_SUFFIX, clock_suffix, wall_suffix
-from anchor.fsm.mvcc.clock_runs import MAX_ADVANCE_US
+from anchor.fsm.mvcc.records import MAX_ADVANCE_US
 from anchor.raft import Role
 
 if TYPE_CHECKING:
@@ -133,7 +133,7 @@ class LeaderClock:
 # --------------------------------------------------------------------- wall clock
 # The Unix time that a leader writes into its entries. It dates the history and nothing else.
 #
-# The time is written as the host reports it. :mod:`anchor.fsm.mvcc.clock_runs` deals with its
+# The time is written as the host reports it. :mod:`anchor.fsm.mvcc.records` deals with its
 # jumps.
 
 ATTRIBUTION_PROTOCOL = 5  # the first in which batches have a wall-clock time and authors

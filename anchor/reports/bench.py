@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any
 
-from anchor.bench.engine import LABELS, SESSION_TTL_SECONDS
+from anchor.bench import LABELS, SESSION_TTL_SECONDS
 from anchor.reports.lines import Style, show_key
-from anchor.system.plurals import counted
+from anchor.system.text import counted
 from anchor.system.units import format_latency
 
 if TYPE_CHECKING:

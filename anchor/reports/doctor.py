@@ -8,8 +8,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 from anchor.reports.lines import Style
-from anchor.system.escaping import printable
-from anchor.system.plurals import counted
+from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from anchor.reports.lines import ItemLine, Style, bytes_of, show_key
-from anchor.system.escaping import printable
-from anchor.system.plurals import counted
+from anchor.system.text import counted, printable
 from anchor.system.units import format_size
 
 if TYPE_CHECKING:

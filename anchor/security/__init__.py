@@ -1,9 +1,9 @@
 """TLS, certificates, users and permissions. Independent of HTTP, gRPC and Raft.
 
 - Certificates: ``pki_directory.py`` issues them, and ``credentials.py`` loads, validates and
-  reloads those of a node, with the help of ``x509``. ``identity.py`` decides which nodes
-  or user a certificate identifies.
-- Connections: ``handshakes.py`` establishes them, and ``tls.py`` makes them look like sockets.
+  reloads those of a node, with the help of ``validation.py`` and ``x509.py``. It also decides which
+  nodes or user a certificate identifies.
+- Connections: ``tls.py`` establishes them, and makes them look like sockets.
 - Users: ``users.py`` defines the replicated records, and ``access_policy.py`` identifies callers
   and defines what each route requires.
 """

@@ -64,12 +64,12 @@ Corruption checks
 =================
 
 A crash or a power cut may leave unsynced writes truncated or with zero-filled holes. Opening
-discards them (:mod:`~anchor.storage.torn_tails`). Any other damage raises ``CorruptionError`` in
+discards them (:mod:`~anchor.storage.inspection`). Any other damage raises ``CorruptionError`` in
 the start, read or scrub that finds it:
 
 - RocksDB verifies the checksum of each log record at start-up, and of each table block on reading.
 - RocksDB does not notice wrong lengths, holes or missing logs
-  (:mod:`~anchor.storage.rocksdb_files.write_ahead_log`), or lost synced writes
+  (:mod:`~anchor.storage.rocksdb_files`), or lost synced writes
   (:mod:`~anchor.storage.log.sync_mark`). This package checks for them before RocksDB can attempt a
   repair (:mod:`~anchor.storage.inspection`).
 - Every open checks the identity and format, that the log has no gaps, that the hard state is not
@@ -91,13 +91,13 @@ from anchor.storage.errors import (
 )
 from anchor.storage.log.rocks_log import RocksLog
 from anchor.storage.log.stable import Identity
-from anchor.storage.snapshots.manifest import (
+from anchor.storage.snapshot_manifest import (
     SNAPSHOT_FORMAT,
     TABLE_SUFFIX,
     SnapshotManifest,
     checked_file,
 )
-from anchor.storage.snapshots.store import Snapshot, SnapshotStaging, SnapshotStore
+from anchor.storage.snapshots import Snapshot, SnapshotStaging, SnapshotStore
 from anchor.storage.state.database import RocksState
 
 __all__ = [

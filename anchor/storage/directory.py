@@ -14,7 +14,14 @@ from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE
 from anchor.storage import formats, inspection
-from anchor.storage.directory_lock import HOLDER_FILE, DirectoryLock
+from anchor.storage.directory_lock import (
+    FILE_SYSTEM_ENTRIES,
+    HOLDER_FILE,
+    DirectoryLock,
+    make_private,
+    permission_denied_message,
+    warn_root,
+)
 from anchor.storage.disk_space import BALLAST_FILE, DiskSpace
 from anchor.storage.errors import (
     CorruptionError,
@@ -23,22 +30,16 @@ from anchor.storage.errors import (
     translate_os,
 )
 from anchor.storage.hard_links import TableLinker
+from anchor.storage.inspection import discard_torn_tails
 from anchor.storage.log import stable
 from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, WriteCounts
 from anchor.storage.log.rocks_log import RocksLog
 from anchor.storage.log.stable import Identity
 from anchor.storage.log.sync_mark import SyncMark
-from anchor.storage.ownership import (
-    FILE_SYSTEM_ENTRIES,
-    make_private,
-    permission_denied_message,
-    warn_root,
-)
 from anchor.storage.rocks import SLICE_SPACE_FACTOR, sizes_on
 from anchor.storage.scrub import Scrub
-from anchor.storage.snapshots.store import Snapshot, SnapshotStore, metadata_of
+from anchor.storage.snapshots import Snapshot, SnapshotStore, metadata_of
 from anchor.storage.state.database import RocksState
-from anchor.storage.torn_tails import discard_torn_tails
 from anchor.system.failpoints import point
 from anchor.system.fsync import sync_ancestors, sync_directory
 
@@ -51,7 +52,7 @@ MARK_FILE = "synced"
 RAFT_DATABASE = "raft.db"
 STATE = "state"
 SNAPSHOTS = "snapshots"
-WITNESS_FILE = "witness-seen"  # see anchor.node.witness.memory
+WITNESS_FILE = "witness-seen"  # see anchor.node.witness.service
 BACKUP_LOCATION_FILE = "backup-location"  # see anchor.backup.scheduled.location_memory
 RESTORE_CHECK_DIRECTORY = "restore-check"  # see anchor.backup.continuous.restore_check
 
@@ -150,7 +151,7 @@ class DataDirectory:
     ) -> None:
         """Atomically and durably set the cluster id and append the entries. Blocking.
 
-        Only :mod:`anchor.backup.files.recovery` may call this; it explains when that is safe.
+        Only :mod:`anchor.backup.recovery` may call this; it explains when that is safe.
         """
         before = self.identity
         succeeds = before.succeeds if before.cluster_id == cluster_id else before.cluster_id

@@ -3,7 +3,7 @@
 The binding holds the GIL in ``write``, ``get`` and ``create_checkpoint``, and releases it in
 ``flush_wal``, ``flush``, ``compact_range`` and ``close``. A write is therefore never synchronous.
 It goes to the page cache (a few µs, non-blocking), and is made durable by ``flush_wal`` in a native
-thread or by the kernel (:mod:`anchor.storage.log.kernel_sync`). Checkpoints bypass the binding
+thread or by the kernel (:mod:`anchor.storage.log.raft_database`). Checkpoints bypass the binding
 (:mod:`anchor.storage.state.database`).
 
 For the same reason RocksDB must never stall a write until a flush or compaction has finished: that
@@ -37,8 +37,7 @@ from rocksdict import (
 from anchor.fsm import prefix_end
 from anchor.storage.disk_space import is_small
 from anchor.storage.errors import translate
-from anchor.storage.rocksdb_files.manifest import current_manifest
-from anchor.storage.rocksdb_files.record_file import check_kinds
+from anchor.storage.rocksdb_files import check_kinds, current_manifest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -217,7 +216,7 @@ def open_raft(path: Path, *, create: bool = False, read_only: bool = False) -> R
     options.create_if_missing(create)
     options.create_missing_column_families(create)
     # Both families are flushed together, so that no table is ahead of a log that others need,
-    # and a log that is missing is noticed (anchor.storage.rocksdb_files.write_ahead_log).
+    # and a log that is missing is noticed (anchor.storage.rocksdb_files).
     # The limit on the WAL does that. An atomic flush would too, but it syncs the directory while it
     # holds the database's mutex, for which other calls then wait with the GIL held.
     options.set_max_total_wal_size(sizes.log_buffer_bytes)

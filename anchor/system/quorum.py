@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from anchor.system.plurals import joined
+from anchor.system.text import joined
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping

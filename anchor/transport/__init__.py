@@ -114,6 +114,7 @@ move. Transfers complete at any speed and never restart because they are slow:
 
 from __future__ import annotations
 
+from anchor.transport.dependencies import TransportHandler
 from anchor.transport.errors import (
     BindFailed,
     CallRejected,
@@ -124,10 +125,9 @@ from anchor.transport.errors import (
     TransportError,
     Unreachable,
 )
-from anchor.transport.handler import TransportHandler
 from anchor.transport.options import LocalMember, TransportOptions
+from anchor.transport.outgoing.channel import ProbeResult
 from anchor.transport.outgoing.forwarding import ForwardStream
-from anchor.transport.outgoing.probe import ProbeResult
 from anchor.transport.peer_auth import Claim
 from anchor.transport.requests import (
     AdminRequest,

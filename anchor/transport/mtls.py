@@ -3,7 +3,7 @@
 Each side presents a certificate that lists node IDs, and these are verified instead of the host
 name. The dialing side rejects a certificate without the expected ID, and :class:`PeerAuthenticator`
 rejects messages whose sender the certificate does not cover. User certificates contain no node ID.
-An ordinary certificate that :mod:`anchor.security.identity` accepts covers every ID.
+An ordinary certificate that :mod:`anchor.security.credentials` accepts covers every ID.
 
 While TLS is being enabled or disabled, a cluster has nodes of both kinds. A permissive node accepts
 plaintext connections, and redials in plaintext if a peer does not support TLS.
@@ -22,10 +22,14 @@ import gevent
 
 from anchor.http2.frames import PREFACE
 from anchor.http2.grpc_framing import TIMED_OUT, CallFailed, Status
-from anchor.security.handshakes import HANDSHAKE_PREFIX, HANDSHAKE_TIMEOUT_SECONDS, run_handshake
-from anchor.security.identity import NotANode
+from anchor.security.credentials import NotANode
 from anchor.security.names import covers_node
-from anchor.security.tls import RECORD_BYTES
+from anchor.security.tls import (
+    HANDSHAKE_PREFIX,
+    HANDSHAKE_TIMEOUT_SECONDS,
+    RECORD_BYTES,
+    run_handshake,
+)
 from anchor.transport.rpc.connection import PEER_WITHOUT_TLS, Handshake, describe_error
 
 if TYPE_CHECKING:
@@ -33,7 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.security.credentials import Credentials, TlsContexts
-    from anchor.security.handshakes import TlsHandshake
+    from anchor.security.tls import TlsHandshake
 
 _log = logging.getLogger("anchor.transport")
 

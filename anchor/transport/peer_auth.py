@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.security.names import covers_node
 from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL
-from anchor.system.plurals import counted
+from anchor.system.text import counted
 from anchor.transport import codec
 from anchor.transport.rpc import Status
 

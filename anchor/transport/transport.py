@@ -29,11 +29,10 @@ from anchor.transport.errors import CallRejected, Unreachable
 from anchor.transport.incoming.server import PeerServer
 from anchor.transport.options import LocalMember, TransportOptions
 from anchor.transport.outgoing import channel as channels
-from anchor.transport.outgoing.channel import Channel, to_transport_error
+from anchor.transport.outgoing.channel import Channel, ProbeResult, probe, to_transport_error
 from anchor.transport.outgoing.forwarding import ForwardStream
 from anchor.transport.outgoing.link import TrafficClass
 from anchor.transport.outgoing.peer import Peer
-from anchor.transport.outgoing.probe import ProbeResult, probe
 from anchor.transport.outgoing.snapshot_sender import SnapshotSender
 from anchor.transport.peer_auth import PeerAuthenticator
 from anchor.transport.rpc import CallFailed
@@ -43,7 +42,7 @@ if TYPE_CHECKING:
 
     from anchor.raft.configuration import Member
     from anchor.raft.messages import InstallSnapshot
-    from anchor.transport.handler import TransportHandler
+    from anchor.transport.dependencies import TransportHandler
     from anchor.transport.peer_auth import Claim
     from anchor.transport.requests import (
         AdminRequest,

@@ -7,16 +7,16 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from anchor.client import Client, CommitUnknown
-from anchor.system.plurals import counted
-from anchor.tui.widgets.canvas import Style, format_count
-from anchor.tui.widgets.confirm import ConfirmDialog
+from anchor.system.text import counted
+from anchor.tui.canvas import Style, format_count
+from anchor.tui.widgets import ConfirmDialog
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.tui.model.cluster import Cluster
     from anchor.tui.views.context import ViewContext
-    from anchor.tui.widgets.table import Text
+    from anchor.tui.widgets import Text
 
 MEMBERSHIP_TIMEOUT_SECONDS = 35.0
 """Longer than a node's 30 s timeout for a membership change, so that its response arrives."""

@@ -5,27 +5,27 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from anchor.tui.canvas import Canvas, Style, clip, width_of
 from anchor.tui.commands import CommandRunner
 from anchor.tui.views.diagnostics import DiagnosticsView
 from anchor.tui.views.events import EventsView
-from anchor.tui.views.health_banner import HEALTH_STYLES, summary_line
 from anchor.tui.views.help import HelpView
 from anchor.tui.views.key_list import parent_of
 from anchor.tui.views.keys import KeysView
 from anchor.tui.views.locks import LocksView
 from anchor.tui.views.nodes import ClusterView, NodeView
+from anchor.tui.views.overview import HEALTH_STYLES, summary_line
 from anchor.tui.views.prompt import Prompt
-from anchor.tui.widgets.canvas import Canvas, Style, clip, width_of
-from anchor.tui.widgets.confirm import ConfirmDialog
+from anchor.tui.widgets import ConfirmDialog
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from anchor.tui.model.cluster import ViewModel
     from anchor.tui.model.tasks import TaskRunner
-    from anchor.tui.model.view_model import ViewModel
     from anchor.tui.model.watcher import KeysChanged
     from anchor.tui.views.context import View
-    from anchor.tui.widgets.table import Text
+    from anchor.tui.widgets import Text
 
 MIN_WIDTH, MIN_HEIGHT = 40, 12
 """Below this size, only a one-line summary is shown."""

@@ -20,12 +20,12 @@ from typing import TYPE_CHECKING, Any, Self
 from asciimatics.event import KeyboardEvent, MouseEvent
 from asciimatics.screen import Screen
 
-from anchor.tui.widgets.canvas import Style, width_of
+from anchor.tui.canvas import Style, width_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
 
-    from anchor.tui.widgets.canvas import Canvas, Cell
+    from anchor.tui.canvas import Canvas, Cell
 
 ESCAPE_MS = 25
 """How long curses waits for the rest of an escape sequence; its default is one second."""

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.api.server.application import fatal
-from anchor.backup.files.file_format import BackupHeader
+from anchor.backup.file_format import BackupHeader
 from anchor.raft import Configuration
 from anchor.replica.errors import Overloaded
 from anchor.storage import StorageError

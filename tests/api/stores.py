@@ -25,8 +25,7 @@ from anchor.diagnostics.topics import register_topics
 from anchor.fsm import KEY_PREFIX, encode_batch
 from anchor.node import open_node
 from anchor.node.membership import bootstrap_expect
-from anchor.node.requests.blocking import execute
-from anchor.node.requests.request import Read, Txn, Write
+from anchor.node.requests.request import Read, Txn, Write, execute
 from anchor.settings import VERSION, Settings
 from anchor.storage.log import raft_database
 from anchor.storage.state import database

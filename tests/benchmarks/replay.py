@@ -15,7 +15,7 @@ import time
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
-from anchor.backup.archive.segments import SEGMENT_BYTES
+from anchor.backup.segments import SEGMENT_BYTES
 from anchor.fsm import Write
 from anchor.fsm.replay import ReplayMachine
 from tests.storage.replay.archives import Archived

@@ -48,7 +48,7 @@ class SpecialCase(NamedTuple):
 
 SPECIAL_CASES = {
     "shared-rounds": SpecialCase(
-        "anchor/node/requests/shared_rounds.py",
+        "anchor/node/requests/group_commit.py",
         "if not arrived and writes > 1:",
         "if False:",
         ("put", "update"),

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from anchor.client.config import tree as trees
-from anchor.client.config.tree import EMPTY, TreeBuilder
+from anchor.client.config import snapshot as trees
+from anchor.client.config.snapshot import EMPTY, TreeBuilder
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -11,12 +11,12 @@ import warnings
 
 import pytest
 
-from anchor.client import sockets
-from anchor.client.aio import sockets as aio_sockets
+from anchor.client import sync_io
+from anchor.client.aio import connection as aio_sockets
 
 
 def blocking_handshake(client, context):
-    sockets.TimedSocket(client, time.monotonic() + 60).start_tls(context, "localhost")
+    sync_io.TimedSocket(client, time.monotonic() + 60).start_tls(context, "localhost")
 
 
 def asyncio_handshake(client, context):

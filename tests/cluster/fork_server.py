@@ -16,7 +16,7 @@ import runpy
 import socket
 import sys
 
-from anchor.cli.process import sanitize
+from anchor.cli import process
 
 MAX_REQUEST_BYTES = 1 << 20
 DONE = b"done"
@@ -48,7 +48,7 @@ MODULES = (
 
 
 def import_modules() -> None:
-    sanitize.clean_environment()
+    process.clean_environment()
     for name in MODULES:
         importlib.import_module(name)
     mimetypes.init()  # Falcon reads the system's tables for its first application

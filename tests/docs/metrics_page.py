@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from anchor.api.admin.etcd_metrics import ETCD_METRICS
+from anchor.api.admin.metrics import ETCD_METRICS
 from anchor.cli import manual
 from anchor.node.monitoring.metrics import SECTIONS, Metric
 

@@ -18,8 +18,7 @@ from anchor.etcd.responses import large, sorting
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse, serialize
 from anchor.node.reads import context
-from anchor.node.reads.context import CACHE_BYTES, SCAN_SLOTS, SPARE_BYTES
-from anchor.node.reads.stream import CHUNK_BYTES
+from anchor.node.reads.context import CACHE_BYTES, CHUNK_BYTES, SCAN_SLOTS, SPARE_BYTES
 from anchor.storage import rocks
 from anchor.system import yielding
 from anchor.system.request_trace import current_requester

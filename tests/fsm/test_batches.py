@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from anchor.fsm.batches import BATCH_BYTES, Scan, batches_of, stored_batches
+from anchor.fsm.reads import BATCH_BYTES, Scan, batches_of, stored_batches
 
 SIZES = (0, 100, 16_000, 70_000)
 

@@ -14,7 +14,7 @@ import pytest
 from anchor.cli.parse.actions import RunNode
 from anchor.cli.parse.launch import describe_launch
 from anchor.cli.parse.parser import parse_command_line
-from anchor.diagnostics.doctor.deployments import Pod
+from anchor.diagnostics.deployments import Pod
 from tests.kubernetes.rendering import Manifest, render
 from tests.kubernetes.specification import expand
 

@@ -12,7 +12,7 @@ import pytest
 
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunNode
-from anchor.client.ticks.record import Record
+from anchor.client.ticks.protocol import Record
 from tests import debian
 from tests.packaging.containers import OFFLINE, RunningContainer
 from tests.packaging.dockerfile import StepError, steps, variables

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from anchor.security.pki_directory import CertificateAuthority
-from anchor.security.x509.validation import preload_chain
+from anchor.security.validation import preload_chain
 from tests.security.pki import intermediate_ca
 from tests.tiers import UNSUPPORTED
 

@@ -12,11 +12,10 @@ from typing import TYPE_CHECKING
 import gevent
 from gevent import socket as green
 
-from anchor.security import handshakes
+from anchor.security import tls
 from anchor.security.credentials import load
-from anchor.security.handshakes import TlsHandshake, run_handshake
 from anchor.security.names import uris_in
-from anchor.security.tls import RECORD_BYTES
+from anchor.security.tls import RECORD_BYTES, TlsHandshake, run_handshake
 from tests.security.pki import create_pki, files_in
 
 if TYPE_CHECKING:
@@ -65,7 +64,7 @@ def test_a_resumed_session_has_no_identity_after_its_certificate_expires(
     assert again.session_reused
     assert seen_again.certificate == seen.certificate
     later = time.time() + YEARS_SECONDS
-    monkeypatch.setattr(handshakes, "time", SimpleNamespace(time=lambda: later))
+    monkeypatch.setattr(tls, "time", SimpleNamespace(time=lambda: later))
     again, seen_again = handshake_in_memory(contexts_by_role, context, first.session)
     assert again.session_reused
     assert not seen_again.certificate
@@ -107,9 +106,9 @@ class StepRecorder:
             return step(handshake, received)
 
         monkeypatch.setattr(TlsHandshake, "step", recording_step)
-        monkeypatch.setattr(handshakes, "_pools", [])
+        monkeypatch.setattr(tls, "_pools", [])
         clock = SimpleNamespace(perf_counter=lambda: self.now, time=time.time)
-        monkeypatch.setattr(handshakes, "time", clock)
+        monkeypatch.setattr(tls, "time", clock)
 
     def run(self, *contexts: ssl.SSLContext, has_fast_key: bool = True) -> list[list[bool]]:
         """Handshake with one client per context, all arriving in the same loop iteration."""

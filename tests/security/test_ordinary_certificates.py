@@ -9,10 +9,9 @@ import pytest
 
 from anchor.api.auth.certificate_monitor import CertificateMonitor
 from anchor.node.events import Events
-from anchor.security.credentials import Credentials, load
-from anchor.security.identity import Identities
+from anchor.security.credentials import Credentials, Identities, load
 from anchor.security.users import is_valid_name
-from anchor.security.x509.der import allows_server_authentication
+from anchor.security.x509 import allows_server_authentication
 from anchor.settings import CredentialFiles, IdentityRules, TlsFiles
 from tests.security.ordinary import BOTH, CLIENT, SERVER, Issued
 from tests.security.support import load_error

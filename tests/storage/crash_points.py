@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm import StateMachine
 from anchor.storage import DataDirectory
-from anchor.storage.snapshots.store import SnapshotStore
+from anchor.storage.snapshots import SnapshotStore
 from tests.storage.builders import NODE_ID, configuration, opened, table_linker
 from tests.storage.snapshots.support import copy_snapshot, grow, join
 

@@ -10,7 +10,7 @@ import select
 import sys
 from pathlib import Path
 
-from anchor.node.diskspace.storage_load import DirectoryLoad
+from anchor.node.diskspace.monitor import DirectoryLoad
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.replica.back_pressure import FULL_BACKLOG
 from anchor.storage import DataDirectory

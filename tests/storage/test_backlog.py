@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.diskspace.storage_load import DirectoryLoad
+from anchor.node.diskspace.monitor import DirectoryLoad
 from tests.cluster.shims import compile_shim
 from tests.storage import hung_syncs
 from tests.storage.builders import opened

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.backup.files.recovery import examine, recover
-from anchor.backup.files.restore import restore
+from anchor.backup.recovery import examine, recover
+from anchor.backup.restore import restore
 from anchor.fsm.encoding.records import APPLIED_KEY
 from anchor.raft import HardState
 from anchor.settings import NEWEST_PROTOCOL

@@ -13,15 +13,20 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.backup.files.recovery import examine, recover
-from anchor.backup.files.restore import check_empty
+from anchor.backup.recovery import examine, recover
+from anchor.backup.restore import check_empty
 from anchor.fsm import StateMachine
 from anchor.storage import CorruptionError, DataDirectory, ForeignDirectoryError
 from anchor.storage.log.raft_database import RaftDatabase, WriteCounts, encode_receipt
 from anchor.storage.log.sync_mark import SyncMark
-from anchor.storage.rocksdb_files.manifest import current_manifest
-from anchor.storage.rocksdb_files.record_file import BLOCK_BYTES, HEADER
-from anchor.storage.rocksdb_files.unwritten import SECTOR_BYTES, Tail, find_tails
+from anchor.storage.rocksdb_files import (
+    BLOCK_BYTES,
+    HEADER,
+    SECTOR_BYTES,
+    Tail,
+    current_manifest,
+    find_tails,
+)
 from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
 from tests.storage.torn_tails import PAGE_BYTES, append, newest_log, put, zero
 from tests.tiers import UNSUPPORTED

@@ -1,6 +1,6 @@
 """Counts in messages."""
 
-from anchor.system.plurals import counted
+from anchor.system.text import counted
 
 
 def test_only_one_is_singular():

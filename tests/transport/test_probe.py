@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 
-from anchor.transport.outgoing.probe import ProbeResult, probe
+from anchor.transport.outgoing.channel import ProbeResult, probe
 
 
 def test_a_slow_process_a_silent_host_and_a_closed_port_differ() -> None:

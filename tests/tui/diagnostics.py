@@ -1,6 +1,6 @@
 """Documents of the diagnostics' routes."""
 
-from anchor.bench.plan import Plan
+from anchor.bench import Plan
 
 
 def counts(requests, writes, read_bytes, written_bytes):

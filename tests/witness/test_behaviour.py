@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from anchor.backup.files.recovery import examine
+from anchor.backup.recovery import examine
 from anchor.client import Client
 from anchor.node.witness.stores.directory import RECORD_DIRECTORY
 from anchor.raft import WitnessRecord

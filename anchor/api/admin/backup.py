@@ -5,7 +5,7 @@
 The backup reflects the log entry named by ``X-Applied-Index``, at the consistency level given in
 ``X-Consistency``. By default it contains every write acknowledged before the request. Its length is
 not known in advance, so the response is chunked. A truncated response lacks the final chunk, and
-the file lacks its end marker (:mod:`anchor.backup.files.file_format`).
+the file lacks its end marker (:mod:`anchor.backup.file_format`).
 
 The node retains the backup's state while it is read. A client therefore gets
 ``Limits.send_timeout`` for each chunk, and only a few backups may run at once.

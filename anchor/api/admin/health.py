@@ -21,8 +21,7 @@ from anchor.api.http.responses import (
 )
 from anchor.api.http.target import parse_query
 from anchor.diagnostics.cluster import describe_cluster
-from anchor.etcd.services.cluster import ETCD_CLUSTER_VERSION, ETCD_VERSION
-from anchor.etcd.services.health import health_failure
+from anchor.etcd.services.cluster import ETCD_CLUSTER_VERSION, ETCD_VERSION, health_failure
 from anchor.node.monitoring.health import Check
 from anchor.replica.errors import Removed, WrongCluster
 from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL, VERSION
@@ -143,7 +142,7 @@ def get_cluster(store: Store, _req: falcon.Request, resp: falcon.Response) -> No
 
 def get_findings(store: Store, req: falcon.Request, resp: falcon.Response) -> None:
     """Run the checks. With ``reports=true``, also return what they were given."""
-    from anchor.diagnostics.doctor.examination import examine  # noqa: PLC0415 - rare
+    from anchor.diagnostics.doctor import examine  # noqa: PLC0415 - rare
 
     query = parse_query(req.query_string.encode("latin-1"), ("reports",))
     reports = query.get("reports", b"false")

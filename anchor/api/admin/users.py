@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, cast
 from anchor.api.auth.user_admin import describe_permissions, removes_last_admin
 from anchor.api.http.body import check_object, parse_object
 from anchor.api.http.key_json import bytes_field
+from anchor.api.http.request_headers import read_json_body
 from anchor.api.http.responses import Problem, bad_request, json_response, not_found, ok, send
-from anchor.api.http.wsgi import read_json_body
 from anchor.api.kv.ndjson import text_to_bytes
 from anchor.security.access_policy import current_caller
 from anchor.security.permissions import (

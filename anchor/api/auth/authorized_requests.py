@@ -36,8 +36,7 @@ from anchor.fsm import (
     write_options_offset,
 )
 from anchor.fsm.commands import make_tuple
-from anchor.node.requests.blocking import author_tag, execute
-from anchor.node.requests.request import Read, Txn, Write, WriteAll
+from anchor.node.requests.request import Read, Txn, Write, WriteAll, author_tag, execute
 from anchor.replica.errors import PermissionsChanged
 from anchor.security.access_policy import Requirement, current_caller
 from anchor.security.permissions import ALL_KEYS, single_key_range

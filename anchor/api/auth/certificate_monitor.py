@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.node.monitoring.metrics import family
-from anchor.system.plurals import counted
+from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

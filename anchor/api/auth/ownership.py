@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 
     from anchor.api.auth.authorizer import Authorizer
     from anchor.fsm import Command, KeyRange, Operation, SessionInfo
-    from anchor.node.reads.sessions import ListedSession
+    from anchor.node.reads.listing import ListedSession
     from anchor.node.store import Store
     from anchor.security.access_policy import Caller
     from anchor.security.permissions import Permissions

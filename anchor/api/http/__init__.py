@@ -1,4 +1,5 @@
 """HTTP parsing and serialization shared by the handlers.
 
-``fast_parser.py`` (the fast path) and ``wsgi.py`` (Falcon) both produce ``request_headers.py``.
+``fast_parser.py`` produces the same ``request_headers.py`` for the fast path that Falcon's requests
+get.
 """

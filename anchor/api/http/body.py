@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NoReturn, Protocol
 
 from anchor.api.http.responses import Problem, bad_request
 from anchor.system.json_limits import JsonLimitError, check_json_limits
-from anchor.system.plurals import counted
+from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -29,11 +29,10 @@ from anchor.api.kv.ttl import (
 from anchor.api.sessions import require_sessions
 from anchor.fsm import Status, encode_delete, encode_lifetime, encode_put
 from anchor.node.consistency import Consistency
-from anchor.node.requests.blocking import author_tag, current_author, wait_for
-from anchor.node.requests.request import Read, Write
+from anchor.node.requests.request import Read, Write, author_tag, current_author, wait_for
 from anchor.replica.errors import NodeError, Unauthenticated
-from anchor.system.plurals import counted
 from anchor.system.request_trace import current_message
+from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from anchor.api.http.body import parse_json
 from anchor.api.http.key_json import bytes_field, bytes_to_text
+from anchor.api.http.request_headers import read_request_body, reject_query, request_headers
 from anchor.api.http.responses import (
     Problem,
     Response,
@@ -17,7 +18,6 @@ from anchor.api.http.responses import (
     send,
 )
 from anchor.api.http.revision_header import require_revisions, revision_header
-from anchor.api.http.wsgi import read_request_body, reject_query, request_headers
 from anchor.api.kv.preconditions import REPLAYED_HEADER, parse_write_conditions, result_to_problem
 from anchor.api.kv.transaction_parser import TransactionParser
 from anchor.api.kv.ttl import attach_error
@@ -45,8 +45,7 @@ from anchor.fsm import (
 from anchor.fsm.transaction import is_read_only
 from anchor.node.consistency import Consistency
 from anchor.node.read_only_txn import evaluate_read_only
-from anchor.node.reads.context import INLINE_BYTES, ReadContext
-from anchor.node.reads.stream import ResponseStream
+from anchor.node.reads.context import INLINE_BYTES, ReadContext, ResponseStream
 from anchor.replica.errors import Compacted, FutureRevision, NodeError
 
 if TYPE_CHECKING:
@@ -58,7 +57,7 @@ if TYPE_CHECKING:
     from anchor.api.limits import Limits
     from anchor.api.store import ApiStore
     from anchor.fsm import KeyValue, Operation, SessionResult
-    from anchor.node.reads.stream import Section
+    from anchor.node.reads.context import Section
     from anchor.node.store import Store
 
 MAX_BYTES = 3 << 20

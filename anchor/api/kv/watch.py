@@ -14,8 +14,7 @@ from anchor.api.kv.watch_format import ChangeFormat
 from anchor.api.net.streaming import StreamHandoff
 from anchor.fsm import KEY_PREFIX
 from anchor.node.consistency import Consistency
-from anchor.node.recorders.load_meter import HTTP
-from anchor.node.recorders.watchers import Position
+from anchor.node.recorders.load_meter import HTTP, Position
 from anchor.node.watch.fan_out import PROGRESS_SECONDS, WatchScope
 from anchor.node.watch.unsynced import ChunkCache, HistoryChunk
 from anchor.replica.errors import Compacted, NodeError
@@ -25,7 +24,7 @@ if TYPE_CHECKING:
 
     from anchor.api.limits import Limits
     from anchor.api.net.connection import Connection
-    from anchor.api.net.watch_limit import WatchLimit
+    from anchor.api.net.subscribers import WatchLimit
     from anchor.node.store import Store
 
 _PARAMETERS = ("key", "prefix", "since", "previous")

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.api.http.key_json import bytes_field, metadata_fields
 from anchor.api.kv.ttl import describe_expiry
 from anchor.fsm import KEY_PREFIX, decode_value, has_expired
-from anchor.node.watch.splitting import in_steps
+from anchor.node.watch.fan_out import in_steps
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

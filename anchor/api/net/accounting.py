@@ -17,8 +17,8 @@ from time import monotonic
 from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
+from anchor.api.http.request_headers import BODY_BYTES
 from anchor.api.http.target import KEY_PREFIX, KEY_ROUTE, origin_form
-from anchor.api.http.wsgi import BODY_BYTES
 from anchor.api.net.connection import DISCONNECTED
 from anchor.api.net.streaming import StreamHandoff
 from anchor.etcd.errors import Code
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from anchor.api.http.responses import Response
     from anchor.api.net.connection import Connection
     from anchor.api.net.connections import Connections
-    from anchor.api.net.watch_limit import WatchLimit
+    from anchor.api.net.subscribers import WatchLimit
     from anchor.etcd.grpc import GrpcServer
     from anchor.fsm import Transaction
     from anchor.node.recorders.load_meter import Client, LoadMeter

@@ -1,4 +1,4 @@
-"""Streaming responses that take over the connection from Gunicorn and Falcon.
+"""Streaming responses, which are generated while they are sent.
 
 Those libraries keep a lot of state for each response in progress. Once they have produced the
 status and headers, their request objects are released, and the stream costs little more than an
@@ -7,17 +7,19 @@ idle connection.
 
 from __future__ import annotations
 
+import logging
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import gevent
 from gevent.socket import wait_read
 
+from anchor.api.net.connection import NEVER
 from anchor.api.net.subscribers import has_hung_up
-from anchor.system.request_trace import spawn_with_context
+from anchor.system.request_trace import Sending, spawn_with_context
 
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Generator, Iterable, Iterator
 
     from anchor.api.net.connection import Connection
 
@@ -89,3 +91,53 @@ def _await_disconnect(sock: socket.socket) -> None:
     wait_read(sock.fileno())
     while not has_hung_up(sock):  # it has sent more bytes, which must stay unread
         gevent.sleep(_POLL_SECONDS)
+
+
+# --------------------------------------------------------------------- chunked
+# Responses that are generated chunk by chunk while they are sent.
+
+_log = logging.getLogger("anchor.api")
+
+
+class ChunkedBody:
+    """Iterates over the chunks of a response, with a send deadline for each.
+
+    Any error aborts the connection: the head has been sent, so truncation is the only way to report
+    it. If the response ends when the connection does (HTTP/1.0, which many proxies use), a normal
+    close would look like a complete response. Until the last chunk is sent, any close is therefore
+    a TCP reset, even if this process dies. Gunicorn always calls ``close``.
+    """
+
+    def __init__(self, chunks: Iterable[bytes], connection: Connection) -> None:
+        self._chunks = chunks
+        self._connection = connection
+        self._iterator: Generator[bytes, None, None] | None = None
+
+    def __iter__(self) -> Iterator[bytes]:
+        """Yield each chunk after the previous one has been sent."""
+        self._iterator = self._generate()
+        return self._iterator
+
+    def _generate(self) -> Generator[bytes, None, None]:
+        connection = self._connection
+        connection.set_reset_on_close(True)
+        try:
+            for chunk in self._chunks:
+                connection.set_send_deadline(len(chunk))
+                with Sending():
+                    yield chunk
+                connection.deadline = NEVER  # generating the next chunk is not the client's time
+        except Exception as error:  # noqa: BLE001 - every error aborts the connection
+            _log.error("a streamed response was aborted: %s", error)
+            raise ConnectionAbortedError from None
+        connection.set_reset_on_close(False)
+        connection.set_send_deadline(0)
+
+    def close(self) -> None:
+        """Release the source of the chunks."""
+        if self._iterator is not None:
+            self._iterator.close()  # ends the time of an interrupted chunk
+            self._iterator = None
+        close = getattr(self._chunks, "close", None)
+        if close is not None:
+            close()

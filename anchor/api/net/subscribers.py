@@ -1,4 +1,4 @@
-"""Limits the clients that wait for events, and detects when they disconnect.
+"""Limits the clients that wait for events or changes, and detects when they disconnect.
 
 The server sees a disconnect only if it checks. Without the check, a client that has gone would keep
 its slot until its timeout.
@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from gevent.monkey import get_original
 
 from anchor.api.http.responses import Problem
+from anchor.system.text import counted
 
 if TYPE_CHECKING:
     import socket
@@ -77,3 +78,29 @@ def has_hung_up(sock: socket.socket | None) -> bool:
     poll = get_original("select", "poll")()
     poll.register(sock.fileno(), select.POLLIN | _PEER_CLOSED)
     return any(events != select.POLLIN for _, events in poll.poll(0))
+
+
+# --------------------------------------------------------------------- watch limit
+# Limits concurrent watches across all APIs, leaving connections for reads and writes.
+
+
+class WatchLimit:
+    """Counts watches. ``with`` takes a slot, and raises Problem if none is free."""
+
+    def __init__(self, limit: int) -> None:
+        self.limit = limit
+        self.taken = 0
+        self.http2_requests = 0  # other than gRPC; each takes two more connections
+
+    def check(self) -> None:
+        """Raise Problem if no slot is free."""
+        if self.taken + 2 * self.http2_requests >= self.limit:
+            detail = f"this node already serves {counted(self.taken, 'watch', 'watches')}"
+            raise Problem(503, "overloaded", detail, retryable=True)
+
+    def __enter__(self) -> None:
+        self.check()
+        self.taken += 1
+
+    def __exit__(self, *_: object) -> None:
+        self.taken -= 1

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from anchor import bench
 from anchor.api.openapi import common
-from anchor.api.openapi.builders import (
+from anchor.api.openapi.common import (
     NDJSON,
     array,
     body,
@@ -21,21 +22,20 @@ from anchor.api.openapi.builders import (
     strict,
     text,
 )
-from anchor.bench import plan
 from anchor.node.consistency import Consistency
 
 _SETTINGS = {
     "prefix": text("In a request, where the test creates its own prefix. In a plan, that prefix."),
     "prefix_encoding?": common.ENCODING,
-    "clients": count(minimum=1, maximum=plan.MAX_CLIENTS),
-    "value_bytes": count(maximum=plan.MAX_VALUE_BYTES),
+    "clients": count(minimum=1, maximum=bench.MAX_CLIENTS),
+    "value_bytes": count(maximum=bench.MAX_VALUE_BYTES),
     "duration_seconds": number(
         "The length of each phase.",
-        minimum=plan.MIN_DURATION_SECONDS,
-        maximum=plan.MAX_DURATION_SECONDS,
+        minimum=bench.MIN_DURATION_SECONDS,
+        maximum=bench.MAX_DURATION_SECONDS,
     ),
     "consistency": choice("Of the reads.", *(level.value for level in Consistency)),
-    "max_bytes": count("Writing ends after this much.", minimum=1, maximum=plan.HIGHEST_MAX_BYTES),
+    "max_bytes": count("Writing ends after this much.", minimum=1, maximum=bench.HIGHEST_MAX_BYTES),
 }
 _REQUEST = strict({**common.optional(_SETTINGS), "dry_run?": flag("Only returns the plan.")})
 

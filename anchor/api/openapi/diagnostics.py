@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from anchor.api.diagnostics import du, top
+from anchor.api.admin import du, top
 from anchor.api.openapi import common
-from anchor.api.openapi.builders import (
+from anchor.api.openapi.common import (
+    ENCODING,
+    KEY,
+    MISSING,
     Json,
     array,
     choice,
@@ -21,7 +24,6 @@ from anchor.api.openapi.builders import (
     text,
     timestamp,
 )
-from anchor.api.openapi.common import ENCODING, KEY, MISSING
 from anchor.node.monitoring.load_report import SLOT_SECONDS, WINDOW_SECONDS
 
 

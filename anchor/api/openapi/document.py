@@ -18,7 +18,7 @@ from anchor.api.openapi import (
     users,
     witness,
 )
-from anchor.api.openapi.builders import Json, problem
+from anchor.api.openapi.common import Json, problem
 from anchor.security.access_policy import Requirement
 from anchor.settings import VERSION
 

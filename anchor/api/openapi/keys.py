@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 from anchor.api.openapi import common
-from anchor.api.openapi.builders import (
+from anchor.api.openapi.common import (
     BINARY,
+    ENCODING,
+    KEY,
+    METADATA,
     NDJSON,
+    RAFT_HEADERS,
+    VALUE,
     array,
     body,
     content,
@@ -24,7 +29,6 @@ from anchor.api.openapi.builders import (
     strict,
     text,
 )
-from anchor.api.openapi.common import ENCODING, KEY, METADATA, RAFT_HEADERS, VALUE
 
 _BYTES = text(format="binary")
 _KEY = parameter(

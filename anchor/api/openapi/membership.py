@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from anchor.api.openapi import common
-from anchor.api.openapi.builders import (
+from anchor.api.openapi.common import (
     BINARY,
     array,
     body,

@@ -1,4 +1,4 @@
-"""``GET /openapi.json``: the description of this API."""
+"""``GET /`` and ``GET /openapi.json``: an overview of this API, and its full description."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.api.http.responses import Response, send
+from anchor.settings import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.router import Route
+    from anchor.node.store import Store
 
 _HEADERS = b"Content-Type: application/json\r\nCache-Control: no-cache\r\n"
 
@@ -36,3 +38,35 @@ class DocumentHandler:
         module = gevent.get_hub().threadpool.apply(import_module, ("anchor.api.openapi.document",))
         document = module.build_document(self._routes)
         return json.dumps(document, separators=(",", ":")).encode() + b"\n"
+
+
+# --------------------------------------------------------------------- index
+# ``GET /``: a short overview of the API for a first visit with a browser or ``curl``.
+
+_INDEX_HEADERS = b"Content-Type: text/plain; charset=utf-8\r\nCache-Control: no-store\r\n"
+_TEXT = """\
+This is anchor {version}, a key-value store. {leader}
+
+  /kv/KEY                     GET, PUT and DELETE a key; the body is its value
+  /kv?prefix=P                list the keys with prefix P
+  /watch?prefix=P             stream the changes to those keys
+  /history?prefix=P           who changed them, and when
+  /locks                      lock holders and waiters
+  /status  /members  /events  node status, cluster members and the event log
+  /readyz  /metrics           for load balancers and for Prometheus
+  /openapi.json               all routes, in OpenAPI 3.1
+
+  curl -X PUT {url}/kv/greeting -d hello
+  curl {url}/kv/greeting
+"""
+
+
+def describe_api(store: Store, req: falcon.Request, resp: falcon.Response) -> None:
+    """Return the overview, with the current leader."""
+    leader = store.state.leader_id
+    text = _TEXT.format(
+        version=VERSION,
+        leader=f"{leader} leads its cluster." if leader else "Its cluster has no leader now.",
+        url=f"{req.scheme}://{req.get_header('Host') or 'localhost:8001'}",
+    )
+    send(Response(200, _INDEX_HEADERS, text.encode()), resp)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from anchor.api.openapi import common
-from anchor.api.openapi.builders import (
+from anchor.api.openapi.common import (
+    ENCODING,
     array,
     body,
     content,
@@ -21,7 +22,6 @@ from anchor.api.openapi.builders import (
     strict,
     text,
 )
-from anchor.api.openapi.common import ENCODING
 from anchor.api.sessions import DEFAULT_TTL_SECONDS, MAX_TTL_SECONDS
 
 _ID = "0000000000500000c5a1d0e79b3f2a41"

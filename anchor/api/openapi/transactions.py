@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from anchor.api.openapi import common
-from anchor.api.openapi.builders import (
+from anchor.api.openapi.common import (
+    ENCODING,
     Json,
     array,
     body,
@@ -18,7 +19,6 @@ from anchor.api.openapi.builders import (
     strict,
     text,
 )
-from anchor.api.openapi.common import ENCODING
 from anchor.fsm import MAX_OPERATIONS
 
 _KEY = text("The key.", minLength=1)

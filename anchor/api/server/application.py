@@ -19,7 +19,7 @@ from gunicorn.arbiter import Arbiter
 from gunicorn.errors import HaltServer
 from gunicorn.glogging import Logger
 
-from anchor.api.server.context import ServerContext
+from anchor.api.server.dispatch import ServerContext
 from anchor.system import gc_tuning
 from anchor.system.process_exit import exit_immediately
 

@@ -17,7 +17,7 @@ from contextlib import closing, suppress
 from email.utils import formatdate
 from functools import partial
 from time import monotonic
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote
 
 import gevent
@@ -39,10 +39,10 @@ from anchor.api.http.responses import (
     serialize_response,
 )
 from anchor.api.http.target import KEY_PREFIX
-from anchor.api.net.chunked import ChunkedBody
+from anchor.api.net.body_limits import try_reserve
 from anchor.api.net.connection import DISCONNECTED, NEVER, RECEIVE_BYTES, SMALL_BYTES, Connection
 from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
-from anchor.api.net.response_budget import try_reserve
+from anchor.api.net.streaming import ChunkedBody
 from anchor.api.server.fallback import GunicornFallback, GunicornWorker
 from anchor.system.request_trace import (
     Trace,
@@ -58,9 +58,12 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.auth.authorizer import Authorizer
-    from anchor.api.kv.single_key import Encoder
+    from anchor.api.etcd_gateway import UnaryGateway
+    from anchor.api.kv.single_key import Encoder, SingleKeyHandler
+    from anchor.api.net.accounting import HttpAccounting
     from anchor.api.net.connections import Connections
-    from anchor.api.server.context import ServerContext
+    from anchor.api.net.tls_accept import TlsAcceptor
+    from anchor.api.store import ApiStore
     from anchor.etcd.grpc import GrpcServer
 
 _log = logging.getLogger("anchor.api")
@@ -408,3 +411,17 @@ class Dispatcher:
         connection.send(
             serialize_response(response, self._date_line, without_body=False, close=True)
         )
+
+
+# --------------------------------------------------------------------- context
+# The components that the worker process serves its connections with.
+
+
+class ServerContext(NamedTuple):
+    """``tls_acceptor`` is None without ``--secure``."""
+
+    store: ApiStore
+    tls_acceptor: TlsAcceptor | None
+    key_values: SingleKeyHandler
+    gateway: UnaryGateway
+    accounting: HttpAccounting

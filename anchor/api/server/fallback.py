@@ -13,11 +13,15 @@ from gunicorn.http.body import ChunkedReader
 from gunicorn.http.message import Request
 from gunicorn.http.parser import RequestParser
 
+from anchor.api.http.request_headers import CERT_USER, CONNECTION
 from anchor.api.http.responses import Problem
-from anchor.api.http.wsgi import CERT_USER, CONNECTION
-from anchor.api.net.body_limits import LimitedBody, ParserSource, parse_error_to_problem
+from anchor.api.net.body_limits import (
+    LimitedBody,
+    ParserSource,
+    charge_body,
+    parse_error_to_problem,
+)
 from anchor.api.net.connection import NEVER, Connection
-from anchor.api.net.response_budget import charge_body
 from anchor.api.net.streaming import StreamHandoff, streaming_head
 from anchor.system.request_trace import current_trace
 

@@ -12,14 +12,13 @@ from typing import TYPE_CHECKING
 from gevent.event import Event
 from gevent.lock import Semaphore
 
-from anchor.backup.archive.segments import GapRecord
-from anchor.backup.archive.survey import NO_HEAD, Head
-from anchor.backup.archive.timelines import MARKER_SECONDS, number_of
 from anchor.backup.continuous.backlog import Backlog
 from anchor.backup.continuous.restore_check import RestoreCheck
 from anchor.backup.continuous.timeline import FINGERPRINT_ENTRIES, Timeline, is_dated
 from anchor.backup.continuous.uploader import Uploader
 from anchor.backup.scheduled.launcher import BackupError
+from anchor.backup.segments import GapRecord
+from anchor.backup.timelines import MARKER_SECONDS, NO_HEAD, Head, number_of
 from anchor.storage.log.rocks_log import max_log_bytes
 from anchor.system import aligned_timers
 from anchor.system.child_process import WorkerError
@@ -27,10 +26,10 @@ from anchor.system.child_process import WorkerError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.backup.archive.survey import Survey
     from anchor.backup.continuous.timeline import Peers
     from anchor.backup.scheduled.host import Host
     from anchor.backup.scheduled.scheduler import BackupScheduler
+    from anchor.backup.timelines import Survey
     from anchor.raft import Raft
     from anchor.transport import Transport
 

@@ -12,8 +12,8 @@ from bisect import bisect_right
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.backup.archive.segments import pack_entries
-from anchor.backup.archive.survey import Head
+from anchor.backup.segments import pack_entries
+from anchor.backup.timelines import Head
 from anchor.system.yielding import yield_to_loop
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import gevent
 
-from anchor.backup.archive.timelines import Marker
+from anchor.backup.timelines import Marker
 from anchor.storage.directory import RESTORE_CHECK_DIRECTORY
 from anchor.system.child_process import Worker, WorkerError, WorkerTimeoutError
 

@@ -12,25 +12,24 @@ from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.backup.archive.writer import read_checksums
 from anchor.backup.locations import open_location
 from anchor.backup.locations.backups import list_full_backups
-from anchor.backup.replay.archive import Archive
+from anchor.backup.replay.archive import Archive, RetryingLocation
 from anchor.backup.replay.catalog import ArchiveError, index_of, recent_catalog
 from anchor.backup.replay.rebuild import Goal, obstacle, replayed
-from anchor.backup.replay.retries import RetryingLocation
 from anchor.backup.scheduled.task import ProgressReporter
+from anchor.backup.segment_writer import read_checksums
 from anchor.settings import S3_SCHEME
 from anchor.storage.errors import DiskFullError, StorageError
 from anchor.system import child_server
-from anchor.system.plurals import counted
+from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.backup.archive.segments import SegmentName
     from anchor.backup.locations import Location
     from anchor.backup.replay.catalog import Catalog
+    from anchor.backup.segments import SegmentName
 
 _ONLY_CHECKSUMS = "only the chain and the checksums were checked, because"
 

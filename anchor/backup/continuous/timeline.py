@@ -14,20 +14,19 @@ from enum import Enum, auto
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from anchor.backup.archive.segments import parse_segment_name
-from anchor.backup.archive.survey import Head, Survey
-from anchor.backup.archive.timelines import MARKER_SECONDS, Marker, timeline_id
-from anchor.backup.archive.writer import time_of
-from anchor.fsm.mvcc.clock_runs import MAX_CLAMPED_US, to_ms
+from anchor.backup.segment_writer import time_of
+from anchor.backup.segments import parse_segment_name
+from anchor.backup.timelines import MARKER_SECONDS, Head, Marker, Survey, timeline_id
+from anchor.fsm.mvcc.records import MAX_CLAMPED_US, to_ms
 from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.backup.archive.segments import SegmentName
     from anchor.backup.continuous.backlog import Backlog
     from anchor.backup.continuous.uploader import Uploader
     from anchor.backup.scheduled.location_memory import LocationMemory
+    from anchor.backup.segments import SegmentName
     from anchor.raft import Entry, LogStorage
     from anchor.storage import DataDirectory
 

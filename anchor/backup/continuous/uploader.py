@@ -5,18 +5,17 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from anchor.backup.archive.segments import SEGMENT_BYTES
-from anchor.backup.archive.survey import Head, Survey
-from anchor.backup.archive.timelines import Marker
 from anchor.backup.locations.backups import Holdings
+from anchor.backup.segments import SEGMENT_BYTES
+from anchor.backup.timelines import Head, Marker, Survey
 from anchor.system.child_process import Worker, WorkerError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.backup.archive.segments import GapRecord
     from anchor.backup.continuous.backlog import Cut
     from anchor.backup.scheduled.host import BackupOptions
+    from anchor.backup.segments import GapRecord
 
 TIMEOUT_SECONDS = 20.0
 MIN_SEGMENT_BYTES = 64 << 10
@@ -35,7 +34,7 @@ class Uploader:
         return int(self._call("last_timeline", (cluster_id,)))
 
     def survey(self, timeline: str, known_index: int, dropped_index: int) -> Survey:
-        """Return the result of :func:`anchor.backup.archive.survey.survey`."""
+        """Return the result of :func:`anchor.backup.timelines.survey`."""
         found = Survey(*self._call("survey", (timeline, known_index, dropped_index)))
         names, modified_at, inode = found.holdings
         return found._replace(

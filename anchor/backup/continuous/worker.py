@@ -7,20 +7,21 @@ import signal
 from functools import cache, partial
 from pathlib import Path
 
-from anchor.backup.archive.segments import GapRecord, unpack_entries
-from anchor.backup.archive.survey import Survey, survey
-from anchor.backup.archive.timelines import (
+from anchor.backup.locations import Location, LocationError, Problem, open_location
+from anchor.backup.locations.backups import list_full_backups, short_id
+from anchor.backup.locations.directory import DirectoryLocation
+from anchor.backup.segment_writer import ArchiveWriter
+from anchor.backup.segments import GapRecord, unpack_entries
+from anchor.backup.timelines import (
     Marker,
+    Survey,
     cluster_of,
     list_timelines,
     marker_name,
     number_of,
     read_marker,
+    survey,
 )
-from anchor.backup.archive.writer import ArchiveWriter
-from anchor.backup.locations import Location, LocationError, Problem, open_location
-from anchor.backup.locations.backups import list_full_backups, short_id
-from anchor.backup.locations.directory import DirectoryLocation
 from anchor.system import child_server
 
 

@@ -2,7 +2,7 @@
 
 A backup is named ``anchor-CLUSTER-TIME-NODE.backup``, with ``.age`` appended if it is encrypted.
 ``CLUSTER`` is a prefix of the cluster id, so two clusters can share a location. From the second
-timeline on it ends with ``_NUMBER`` (:mod:`anchor.backup.archive.timelines`). Names sort by time.
+timeline on it ends with ``_NUMBER`` (:mod:`anchor.backup.timelines`). Names sort by time.
 
 With continuous backup, ``@INDEX-REVISION-MILLISECONDS`` follows the node's ID. A listing then shows
 which segments continue each backup, even to a node that cannot decrypt it.

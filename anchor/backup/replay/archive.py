@@ -9,23 +9,29 @@ from io import BytesIO
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from anchor.backup.archive.segments import MAX_SEGMENT_BYTES, SegmentError, decode_segment
-from anchor.backup.archive.timelines import MARKER_SECONDS, cluster_of, read_marker
-from anchor.backup.files.file_format import BackupError, BackupReader
-from anchor.backup.files.restore import check_protocol
+from anchor.backup.file_format import BackupError, BackupReader
 from anchor.backup.locations import LocationError, Problem, age
-from anchor.backup.replay.catalog import ArchiveError, list_catalogs, mark_of
-from anchor.backup.replay.choice import AmbiguousError, candidates, families, named
-from anchor.backup.replay.retries import RetryingLocation
+from anchor.backup.replay.catalog import (
+    AmbiguousError,
+    ArchiveError,
+    candidates,
+    families,
+    list_catalogs,
+    mark_of,
+    named,
+)
+from anchor.backup.restore import check_protocol
+from anchor.backup.segments import MAX_SEGMENT_BYTES, SegmentError, decode_segment
+from anchor.backup.timelines import MARKER_SECONDS, cluster_of, read_marker
 from anchor.settings import S3_SCHEME
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 
-    from anchor.backup.archive.segments import Segment, SegmentName
-    from anchor.backup.locations import Location
+    from anchor.backup.locations import Location, StoredObject
     from anchor.backup.locations.backups import FullBackup
     from anchor.backup.replay.catalog import Catalog, Target
+    from anchor.backup.segments import Segment, SegmentName
 
 RUNNING_SECONDS = MARKER_SECONDS + 2  # a running cluster rewrites its marker within this time
 
@@ -293,3 +299,79 @@ class ReadAhead:
                     return None
             return bytes(content)
         return None
+
+
+# --------------------------------------------------------------------- retries
+# Lets a reader outlast a busy or briefly unreachable S3 server.
+
+MAX_SECONDS = 300.0  # without any progress
+FIRST_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.5, 15.0
+
+
+class RetryingLocation:
+    """A :class:`~anchor.backup.locations.Location` whose reads and listings resume after errors.
+
+    A server that has never responded is not waited for, because its address is probably wrong.
+    ``on_retry`` gets one line before each pause.
+    """
+
+    def __init__(self, location: Location, on_retry: Callable[[str], object]) -> None:
+        self._location = location
+        self._on_retry = on_retry
+        self._has_responded = False
+        self._paused_seconds = 0.0  # since the last progress
+
+    def __str__(self) -> str:
+        return str(self._location)
+
+    def read(self, name: str) -> Generator[bytes]:
+        done_bytes = 0
+        while True:
+            position = 0
+            try:
+                for chunk in self._location.read(name):
+                    position += len(chunk)
+                    if position > done_bytes:
+                        rest, done_bytes = chunk[done_bytes - position :], position
+                        self._note_progress()
+                        yield rest
+            except LocationError as error:
+                self._pause(error)
+            else:
+                return
+
+    def list(self, prefix: str = "", start_after: str = "") -> Generator[StoredObject]:
+        while True:
+            try:
+                for stored in self._location.list(prefix, start_after):
+                    start_after = stored.name
+                    self._note_progress()
+                    yield stored
+            except LocationError as error:
+                self._pause(error)
+            else:
+                self._note_progress()
+                return
+
+    def create(self, name: str, chunks: Iterable[bytes]) -> bool:
+        return self._location.create(name, chunks)
+
+    def replace(self, name: str, content: bytes) -> None:
+        self._location.replace(name, content)
+
+    def delete(self, *names: str) -> None:
+        self._location.delete(*names)
+
+    def _note_progress(self) -> None:
+        self._has_responded, self._paused_seconds = True, 0.0
+
+    def _pause(self, error: LocationError) -> None:
+        """Wait before the next attempt, or raise the error."""
+        is_transient = error.problem is Problem.DOWN and (error.is_busy or self._has_responded)
+        left_seconds = MAX_SECONDS - self._paused_seconds
+        if not is_transient or left_seconds <= 0:
+            raise error
+        seconds = min(MAX_PAUSE_SECONDS, FIRST_PAUSE_SECONDS + self._paused_seconds)
+        self._on_retry(f"{error}; retrying in {seconds:g} s, for up to {left_seconds:.0f} s")
+        time.sleep(seconds)
+        self._paused_seconds += seconds

@@ -25,17 +25,17 @@ from anchor.backup.replay.archive import UnusableError
 from anchor.backup.replay.catalog import LATEST, ArchiveError, describe_periods, index_of, mark_of
 from anchor.backup.replay.scratch import ScratchState, scratch_store
 from anchor.fsm import FsmError, MalformedPayloadError, decode_batch
-from anchor.fsm.mvcc.clock_runs import MAX_CLAMPED_US, Run, find_run, next_time
+from anchor.fsm.mvcc.records import MAX_CLAMPED_US, Run, find_run, next_time
 from anchor.fsm.replay import NO_LIMIT
 from anchor.raft import EntryKind
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from anchor.backup.archive.segments import Segment, SegmentName
     from anchor.backup.locations.backups import FullBackup
     from anchor.backup.replay.archive import Archive
     from anchor.backup.replay.catalog import Catalog, Mark, Target
+    from anchor.backup.segments import Segment, SegmentName
     from anchor.raft import Entry
 
 MAX_LISTINGS = 5
@@ -214,7 +214,7 @@ def _apply(
 #
 # The names of the segments show where the clock was set back. Between two such places, times
 # increase, so each *stretch* has one candidate: the entry before the first later one. The rule of
-# :mod:`anchor.fsm.mvcc.clock_runs` chooses among the candidates, as it does in a running cluster.
+# :mod:`anchor.fsm.mvcc.records` chooses among the candidates, as it does in a running cluster.
 
 
 class Found(NamedTuple):

@@ -8,10 +8,10 @@ from itertools import chain, takewhile
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from anchor.backup.files.restore import check_empty, restore_state
 from anchor.backup.replay.archive import UnusableError
 from anchor.backup.replay.catalog import index_of, mark_of
 from anchor.backup.replay.rebuild import state_at
+from anchor.backup.restore import check_empty, restore_state
 from anchor.fsm import (
     ACCESS_PREFIX,
     MalformedPayloadError,
@@ -28,12 +28,12 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
-    from anchor.backup.files.file_format import BackupHeader
-    from anchor.backup.files.restore import InitialMember
+    from anchor.backup.file_format import BackupHeader
     from anchor.backup.locations.backups import FullBackup
     from anchor.backup.replay.archive import Archive
     from anchor.backup.replay.catalog import Catalog, Mark, Target
     from anchor.backup.replay.scratch import ScratchState
+    from anchor.backup.restore import InitialMember
     from anchor.raft import Entry
     from anchor.storage.state.database import RocksState
 

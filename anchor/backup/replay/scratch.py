@@ -15,19 +15,18 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.backup.files.file_format import BackupError
+from anchor.backup.file_format import BackupError
 from anchor.backup.replay.catalog import Mark, mark_of
 from anchor.fsm import FsmError, LiveKeys
 from anchor.fsm.replay import ReplayMachine, set_compacted
 from anchor.storage.errors import DiskFullError, StorageError, translate_os
 from anchor.storage.hard_links import TableLinker
-from anchor.storage.state.bulk import BulkState
-from anchor.storage.state.database import RocksState
+from anchor.storage.state.database import BulkState, RocksState
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.backup.files.file_format import BackupReader
+    from anchor.backup.file_format import BackupReader
     from anchor.backup.locations.backups import FullBackup
 
 PREFIX = "anchor-replay-"

@@ -7,13 +7,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.backup.archive.segments import GapRecord, gap_prefix, parse_gap_name
-from anchor.backup.archive.timelines import cluster_of, number_of
 from anchor.backup.locations import LocationError
 from anchor.backup.locations.backups import list_full_backups
 from anchor.backup.replay.archive import UnusableError
 from anchor.backup.replay.catalog import index_of, mark_of
 from anchor.backup.replay.rebuild import Goal, replayed
+from anchor.backup.segments import GapRecord, gap_prefix, parse_gap_name
+from anchor.backup.timelines import cluster_of, number_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

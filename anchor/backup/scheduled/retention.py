@@ -1,4 +1,4 @@
-"""Deletes the objects of a timeline that no backup needs. This runs in the worker process.
+"""Finds and deletes the expired backups of a cluster, and the objects that no backup needs.
 
 A backup needs every segment with a later entry than its own. The decision rests on the backups that
 a fresh listing shows, including those that other nodes are still writing, and on log indexes. Wrong
@@ -11,27 +11,36 @@ archive in due course after continuous backup was switched off.
 
 from __future__ import annotations
 
+import errno
+import os
+import re
 import time
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from itertools import chain
 from math import inf
 from typing import TYPE_CHECKING, cast
 
-from anchor.backup.archive.segments import (
-    gap_prefix,
-    parse_gap_name,
-    parse_segment_name,
-    segment_prefix,
+from anchor.backup.locations import StoredObject
+from anchor.backup.locations.backups import (
+    Holdings,
+    backups_in,
+    holdings_in,
+    parse_backup_name,
+    short_id,
 )
-from anchor.backup.archive.writer import checksum_prefix, parse_checksum_name
 from anchor.backup.locations.directory import DirectoryLocation
-from anchor.backup.scheduled.directory import build_listing, list_backups, list_objects
+from anchor.backup.segment_writer import checksum_prefix, parse_checksum_name
+from anchor.backup.segments import gap_prefix, parse_gap_name, parse_segment_name, segment_prefix
+from anchor.backup.timelines import cluster_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from pathlib import Path
 
-    from anchor.backup.locations import Location, StoredObject
+    from anchor.backup.locations import Location
+    from anchor.backup.locations.backups import Position
     from anchor.backup.locations.s3 import S3Location
-    from anchor.backup.scheduled.directory import BackupFile
 
 MAX_CLOCK_SKEW_SECONDS = 600.0  # between nodes that share a location, and the storage
 BATCH_SIZE = 500  # names per deletion
@@ -109,3 +118,151 @@ def _unneeded(
 def _last_index_of_segment(name: str) -> int | None:
     segment = parse_segment_name(name)
     return None if segment is None else segment.last_index
+
+
+# --------------------------------------------------------------------- directory
+# The backups of one cluster in a location, and which of them have expired.
+#
+# :mod:`anchor.backup.locations.backups` defines their names. Files with any other name are left
+# alone, except for two hidden ones: ``.<name>.<number>.part`` exists while a backup is being
+# written, and the marker ``.<name>.then`` until the post-backup command has succeeded. Where it
+# cannot be deleted, it gets a content instead.
+#
+# A wrong clock can date a backup in the future. Such a backup is older than the next one to be
+# made, whatever its name says, so it is deleted first. It does not count as the newest backup, not
+# even after its date has come: a series of them would otherwise suspend the schedule.
+#
+# File access here blocks without a timeout.
+
+ABANDONED_SECONDS = 86_400.0  # another node's partial file is deleted after this long unchanged
+MAX_DELETIONS = 100
+
+_PREFIXES = ".anchor-", "anchor-"
+_UNFINISHED = re.compile(r"\.(?P<backup>.+)\.(then|\d+\.part)")
+
+
+@dataclass(frozen=True, slots=True)
+class BackupFile:
+    """A backup file. ``started_at`` and ``modified_at`` are Unix times."""
+
+    name: str
+    started_at: float
+    modified_at: float  # by the file server's clock
+    node_id: str
+    size_bytes: int
+    command_pending: bool
+    position: Position | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class BackupListing:
+    """This cluster's files in the directory. ``files`` are the finished backups, oldest first."""
+
+    files: tuple[BackupFile, ...] = ()
+    in_progress: tuple[BackupFile, ...] = ()  # partial files that other nodes may still be writing
+    leftovers: tuple[str, ...] = ()  # names of files left behind by a crash
+    holdings: Holdings = Holdings()  # noqa: RUF009 - immutable; of all the cluster's timelines
+    other_clusters: frozenset[str] = frozenset()  # the short IDs of those that have backups here
+    misdated: frozenset[str] = frozenset()  # of ``files``: seen with a date in the future
+
+    def with_misdated(self, earlier: BackupListing, latest: float) -> BackupListing:
+        """Mark the backups that are dated after ``latest``, or that ``earlier`` has marked."""
+        names = (f.name for f in self.files if f.started_at > latest or f.name in earlier.misdated)
+        return replace(self, misdated=frozenset(names))
+
+    def newest(self, now: float) -> BackupFile | None:
+        """Return the newest backup, ignoring those that are dated in the future."""
+        files = (file for file in reversed(self.files) if file.name not in self.misdated)
+        return next((file for file in files if file.started_at <= now), None)
+
+    def includes(self, index: int) -> bool:
+        """Return whether a backup is known to include this log entry."""
+        return any(file.position and file.position.index >= index for file in self.files)
+
+    def is_shared(self, node_id: str) -> bool:
+        """Return whether the directory holds backups of other nodes."""
+        return any(file.node_id != node_id for file in self.files)
+
+    def expired_names(self, keep: int) -> tuple[str, ...]:
+        """Return the names to delete after the next backup so that ``keep`` backups remain.
+
+        At most ``MAX_DELETIONS`` backups are returned.
+        """
+        by_age = sorted(self.files, key=lambda file: file.name not in self.misdated)
+        files = by_age[: max(0, len(self.files) + 1 - keep)][:MAX_DELETIONS]
+        markers = [marker_name(file.name) for file in files if file.command_pending]
+        return (*markers, *(file.name for file in files))
+
+
+def marker_name(name: str) -> str:
+    """Return the name of the marker file for a backup whose command has not succeeded yet."""
+    return f".{name}.then"
+
+
+def list_backups(directory: Path, timeline: str, node_id: str, now: float) -> BackupListing:
+    """List this cluster's files. Raises OSError if the directory is unreadable or read-only."""
+    names = {path.name for path in directory.iterdir()}
+    if os.statvfs(directory).f_flag & os.ST_RDONLY:
+        raise OSError(errno.EROFS, "the file system is read-only", str(directory))
+    if not os.access(directory, os.W_OK | os.X_OK):
+        raise PermissionError(errno.EACCES, "this user has no write permission", str(directory))
+    objects = []
+    for name in names:
+        if name.startswith(_PREFIXES):
+            with suppress(FileNotFoundError):  # deleted by another node
+                status = (directory / name).stat()
+                objects.append(StoredObject(name, status.st_size, status.st_mtime))
+    return build_listing(objects, timeline, node_id, now, DirectoryLocation(directory))
+
+
+def list_objects(location: S3Location) -> list[StoredObject]:
+    """Return the backups and hidden files in S3, with one request. Raises LocationError.
+
+    Hidden names sort first, so a backup that is finished meanwhile is not missed.
+    """
+    objects = location.top_level(*_PREFIXES)
+    return [*(chain.from_iterable(map(location.list, _PREFIXES)) if objects is None else objects)]
+
+
+def build_listing(
+    objects: Iterable[StoredObject],
+    timeline: str,
+    node_id: str,
+    now: float,
+    location: Location | None = None,
+) -> BackupListing:
+    """Classify one timeline's objects as the node ``node_id`` sees them at Unix time ``now``."""
+    by_name = {each.name: each for each in objects}
+    files, in_progress, leftovers = [], [], []
+    for name, stored in sorted(by_name.items()):
+        unfinished = _UNFINISHED.fullmatch(name)
+        backup = parse_backup_name(unfinished["backup"] if unfinished else name)
+        if backup is None or backup.cluster != short_id(timeline):
+            continue
+        marker = by_name.get(marker_name(name))
+        file = BackupFile(
+            name,
+            backup.started_at,
+            modified_at=stored.modified_at,
+            node_id=backup.node_id,
+            size_bytes=stored.size_bytes,
+            command_pending=marker is not None and not marker.size_bytes,
+            position=backup.position,
+        )
+        if unfinished is None:
+            files.append(file)
+        elif backup.name not in by_name or name.endswith(".part"):
+            if file.node_id == node_id or file.modified_at < now - ABANDONED_SECONDS:
+                leftovers.append(name)
+            elif name.endswith(".part"):
+                in_progress.append(file)
+    files.sort(key=lambda file: (file.started_at, file.position.index if file.position else 0))
+    cluster_id = cluster_of(timeline)
+    clusters = frozenset(cluster_of(each.cluster) for each in backups_in(by_name.values()))
+    return BackupListing(
+        tuple(files),
+        tuple(in_progress),
+        tuple(leftovers[:MAX_DELETIONS]),
+        holdings_in(location, by_name.values(), cluster_id),
+        clusters - {short_id(cluster_id)},
+    )

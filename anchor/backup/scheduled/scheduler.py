@@ -12,22 +12,21 @@ from typing import TYPE_CHECKING, Any, Protocol
 import gevent
 
 from anchor.backup.locations.backups import backup_name, short_id
-from anchor.backup.scheduled.directory import BackupListing, list_backups
 from anchor.backup.scheduled.launcher import BackupError, list_remote_backups, run_task
 from anchor.backup.scheduled.location_memory import BackupFailures, LocationMemory
-from anchor.backup.scheduled.retention import MAX_CLOCK_SKEW_SECONDS
+from anchor.backup.scheduled.retention import MAX_CLOCK_SKEW_SECONDS, BackupListing, list_backups
 from anchor.backup.scheduled.task import Task
 from anchor.settings import ARCHIVE_PROTOCOL
 from anchor.storage import DiskFullError
-from anchor.storage.snapshots.store import STATE
+from anchor.storage.snapshots import STATE
 from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from anchor.backup.scheduled.directory import BackupFile
     from anchor.backup.scheduled.host import HeldSnapshot, Host
+    from anchor.backup.scheduled.retention import BackupFile
     from anchor.raft import Raft
     from anchor.transport import Transport
 

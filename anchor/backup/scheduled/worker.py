@@ -18,13 +18,12 @@ from hashlib import sha256
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
-from anchor.backup.archive.writer import write_checksums
-from anchor.backup.files.writer import Backup
+from anchor.backup.file_writer import Backup
 from anchor.backup.locations import LocationError, Problem, age, open_location
 from anchor.backup.locations.backups import Position, backup_name
 from anchor.backup.locations.directory import DirectoryLocation, sync_location
 from anchor.backup.scheduled import retention
-from anchor.backup.scheduled.directory import list_objects, marker_name
+from anchor.backup.scheduled.retention import list_objects, marker_name
 from anchor.backup.scheduled.task import (
     REPORT_SECONDS,
     CpuLimiter,
@@ -32,6 +31,7 @@ from anchor.backup.scheduled.task import (
     Task,
     TaskError,
 )
+from anchor.backup.segment_writer import write_checksums
 from anchor.storage.errors import StorageError
 from anchor.storage.log.stable import Identity
 from anchor.storage.state.database import RocksState
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
     from typing import BinaryIO
 
-    from anchor.backup.files.file_format import BackupHeader
+    from anchor.backup.file_format import BackupHeader
     from anchor.backup.locations import Location
 
 OUTPUT_BYTES = 4096  # how much of the end of the command's output is kept

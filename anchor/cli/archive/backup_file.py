@@ -11,8 +11,8 @@ import json
 import uuid
 from typing import TYPE_CHECKING, BinaryIO
 
-from anchor.backup.files.file_format import MAGIC, BackupReader
-from anchor.backup.files.restore import InitialMember, restore
+from anchor.backup.file_format import MAGIC, BackupReader
+from anchor.backup.restore import InitialMember, restore
 from anchor.cli.archive import etcd_snapshot
 from anchor.cli.errors import print_note
 from anchor.cli.output import table
@@ -21,8 +21,7 @@ from anchor.cli.streams import file_size, is_standard_output, open_output
 from anchor.client.connections import Request
 from anchor.client.download import open_download
 from anchor.etcd.snapshot.bbolt import HEAD_BYTES, is_bbolt
-from anchor.system.escaping import printable
-from anchor.system.plurals import counted
+from anchor.system.text import counted, printable
 from anchor.system.units import format_size
 
 if TYPE_CHECKING:

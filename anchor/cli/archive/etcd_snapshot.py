@@ -5,26 +5,24 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
-from anchor.backup.files.file_format import BackupHeader
-from anchor.backup.files.restore import check_empty, restore_state
+from anchor.backup.file_format import BackupHeader
+from anchor.backup.restore import check_empty, restore_state
 from anchor.cli.output import table
 from anchor.cli.progress import Progress
 from anchor.etcd.snapshot import embedded, state
-from anchor.etcd.snapshot.bbolt import Database
-from anchor.etcd.snapshot.errors import SnapshotError
+from anchor.etcd.snapshot.bbolt import Database, SnapshotError
 from anchor.etcd.snapshot.reader import SnapshotReader, count_keys, counting_passes, summarize
-from anchor.etcd.snapshot.users_in import map_accounts
+from anchor.etcd.snapshot.state import map_accounts
 from anchor.raft import Configuration, Member
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.system.escaping import printable
-from anchor.system.plurals import counted
+from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
     from typing import BinaryIO
 
-    from anchor.backup.files.restore import InitialMember
+    from anchor.backup.restore import InitialMember
     from anchor.etcd.snapshot.reader import Summary
     from anchor.settings import Settings
     from anchor.storage.state.database import RocksState

@@ -5,10 +5,10 @@ from __future__ import annotations
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING
 
-from anchor.cli.history.source import ClusterSource, archive_in
+from anchor.cli.history import ClusterSource, archive_in
 
 if TYPE_CHECKING:
-    from anchor.cli.history.source import Source
+    from anchor.cli.history import Source
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
 

@@ -12,10 +12,10 @@ from contextlib import ExitStack, closing, contextmanager
 from itertools import chain
 from typing import IO, TYPE_CHECKING, cast
 
-from anchor.backup.files.file_format import MAGIC
+from anchor.backup.file_format import MAGIC
 from anchor.backup.locations import age, open_location
 from anchor.backup.locations.interface import CHUNK_BYTES
-from anchor.backup.replay.retries import RetryingLocation
+from anchor.backup.replay.archive import RetryingLocation
 from anchor.cli.errors import print_error
 from anchor.cli.progress import Progress
 from anchor.cli.streams import open_input

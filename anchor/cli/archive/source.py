@@ -16,14 +16,13 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.api.kv.history_json import change_fields
 from anchor.api.kv.ndjson import write_lines
-from anchor.backup.archive.timelines import timeline_id
-from anchor.backup.files.restore import InitialMember
 from anchor.backup.locations import age, open_location
 from anchor.backup.replay import Archive, Target, restore_archive, state_at
-from anchor.backup.replay.catalog import format_ms
-from anchor.backup.replay.choice import AmbiguousError
+from anchor.backup.replay.catalog import AmbiguousError, format_ms
 from anchor.backup.replay.history import read_log
 from anchor.backup.replay.verify import verify
+from anchor.backup.restore import InitialMember
+from anchor.backup.timelines import timeline_id
 from anchor.cli.errors import fail, print_error, print_note
 from anchor.cli.output import ERROR, OK, table, write_json
 from anchor.cli.preflight import StartError
@@ -33,8 +32,7 @@ from anchor.client.history.changes import logged_change_in
 from anchor.fsm import KEY_PREFIX, decode_value, export_entries, prefix_end
 from anchor.storage import StorageError
 from anchor.storage.errors import translate_os
-from anchor.system.escaping import printable
-from anchor.system.plurals import counted
+from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -42,7 +40,7 @@ if TYPE_CHECKING:
     from anchor.backup.replay.catalog import Period
     from anchor.backup.replay.scratch import ScratchState
     from anchor.backup.replay.verify import Report
-    from anchor.cli.history.source import ArchiveOptions, LogQuery
+    from anchor.cli.history import ArchiveOptions, LogQuery
     from anchor.client import HistoryChange
     from anchor.client.history.points import Point
     from anchor.settings import Settings

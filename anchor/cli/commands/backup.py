@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.cli.diagnostics.routes import reading
 from anchor.cli.errors import fail
 from anchor.cli.output import ERROR, OK
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.system.escaping import printable
+from anchor.cli.routes import reading
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand

@@ -31,7 +31,7 @@ from anchor.cli.parse.subcommands import (
     load_local,
     syntax_of,
 )
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

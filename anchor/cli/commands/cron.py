@@ -18,15 +18,15 @@ import sys
 from typing import TYPE_CHECKING
 
 from anchor.cli import journal
+from anchor.cli.children import EventQueue, Reaper, describe_exit, signal_group
 from anchor.cli.commands.lock import check_name
 from anchor.cli.errors import fail, print_error
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, TICK_PREVIOUS, TICK_TIME, Option
 from anchor.cli.output import ERROR, USAGE
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.process.children import EventQueue, Reaper, describe_exit, signal_group
 from anchor.client.ticks.protocol import GRACE_SECONDS, LOGGER
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand

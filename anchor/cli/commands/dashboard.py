@@ -16,6 +16,7 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Self
 
+from anchor.cli.children import Child, describe_exit
 from anchor.cli.help import WIDTH, format_options
 from anchor.cli.local_cluster import self_command
 from anchor.cli.options.loader import unknown_variables
@@ -27,9 +28,8 @@ from anchor.cli.parse.parser import dashboard_plan
 from anchor.cli.parse.sources import client_sources, credential_variables
 from anchor.cli.parse.subcommands import LOCAL_SUBCOMMANDS, CommandLine, LocalSubcommand, Syntax
 from anchor.cli.preflight import StartError
-from anchor.cli.process.children import Child, describe_exit
 from anchor.client import Client, ClientError
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from anchor.cli.archive.selection import open_source
 from anchor.cli.errors import fail, print_error
-from anchor.cli.history.source import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
+from anchor.cli.history import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
 from anchor.cli.importers import ImportFormatError, ImportSource, read_source
 from anchor.cli.options.options import MESSAGE_OPTION, OWN, Option, switch
 from anchor.cli.output import ERROR, OK
@@ -38,8 +38,7 @@ from anchor.cli.streams import (
 )
 from anchor.client import Client, ClientError, PreconditionFailed, Refused
 from anchor.client.history.points import Point
-from anchor.system.escaping import printable
-from anchor.system.plurals import counted
+from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli import preflight
+from anchor.cli import preflight, systemd
 from anchor.cli.errors import print_error
 from anchor.cli.options import value_types
 from anchor.cli.options.loader import OptionValue, read_environment, read_flags, unknown_variables
@@ -28,8 +28,7 @@ from anchor.cli.parse.node import plan_node
 from anchor.cli.parse.sources import Sources, merge_sources
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
 from anchor.cli.preflight import StartError
-from anchor.cli.systemd import host, settings_file
-from anchor.cli.systemd.host import (
+from anchor.cli.systemd import (
     AWS_FILE,
     CACHE,
     CERTIFICATE_DIRECTORY,
@@ -40,9 +39,10 @@ from anchor.cli.systemd.host import (
     STATE,
     UNIT,
     is_hidden,
+    quoted_program,
     tree_without_links,
+    unit,
 )
-from anchor.cli.systemd.unit import quoted_program, unit
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES
 from anchor.security.witness_location import WitnessCredentials
 from anchor.settings import LOCK_FILE, S3_SCHEME, Settings
@@ -51,7 +51,7 @@ from anchor.system.fsync import atomic_write
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Mapping, Sequence
 
-    from anchor.cli.systemd.settings_file import Setting
+    from anchor.cli.systemd import Setting
 
 _UNSUPPORTED_FLAGS = {
     "--cluster": "is for local testing; a service runs one node",
@@ -78,10 +78,10 @@ class RunInstall(LocalPlan):
 
 def run(plan: RunInstall) -> int:
     """Install the service and print each change. Checks raise StartError before any change."""
-    host.check("install")
+    systemd.check("install")
     os.umask(0o022)  # the service must be able to enter the directories that are created
-    program, python = _program(), host.interpreter()
-    state = host.state()
+    program, python = _program(), systemd.interpreter()
+    state = systemd.state()
     is_unchanged = True
     try:
         _check(plan, is_stopped=state in {"inactive", "failed"})
@@ -104,12 +104,12 @@ def _steps(plan: RunInstall, program: Path, python: str, *, is_active: bool) -> 
     """Perform the installation, yielding a message for each step that changed something."""
     if "\nDynamicUser=yes" in _read_text(UNIT):
         # otherwise its dynamic user would look like an existing account
-        host.systemctl("stop", NAME)
+        systemd.systemctl("stop", NAME)
         is_active = False
-    if host.create_user():
+    if systemd.create_user():
         yield f"created the user {NAME}"
     for path in _external_tls_files(plan):  # only now can the operator give the user access
-        if not host.can_read(path.absolute()):
+        if not systemd.can_read(path.absolute()):
             raise StartError(
                 f"{path}: the user {NAME} cannot read this file; run chgrp {NAME} and chmod g+r on "
                 "it, check that the user can enter its directory, and install again"
@@ -118,8 +118,8 @@ def _steps(plan: RunInstall, program: Path, python: str, *, is_active: bool) -> 
         yield f"copied the certificates to {CERTIFICATE_DIRECTORY}"
     yield from _prepare_directories(plan.settings)
     has_changed = yield from _write_files(plan, program, python)
-    host.systemctl("daemon-reload")
-    host.systemctl("enable", "--quiet", NAME)
+    systemd.systemctl("daemon-reload")
+    systemd.systemctl("enable", "--quiet", NAME)
     if has_changed or plan.settings.replace or not is_active:
         _start(replaces=plan.settings.replace)
         yield f"{'restarted' if is_active else 'started'} {NAME}.service"
@@ -129,8 +129,8 @@ def _steps(plan: RunInstall, program: Path, python: str, *, is_active: bool) -> 
 def _write_files(plan: RunInstall, program: Path, python: str) -> Generator[str, None, bool]:
     """Write the program, its settings and the unit; return whether any of them changed."""
     settings, installed = plan.settings, _read_text(SETTINGS_FILE)
-    before = settings_file.HEADER if plan.file is None else _read_text(plan.file)
-    after = settings_file.apply_changes(before, plan.changes)
+    before = systemd.HEADER if plan.file is None else _read_text(plan.file)
+    after = systemd.apply_changes(before, plan.changes)
     command = f"{quoted_program(python)} {PROGRAM} --config {SETTINGS_FILE}"
     text = unit(
         command,
@@ -152,7 +152,7 @@ def _write_files(plan: RunInstall, program: Path, python: str) -> Generator[str,
             has_changed = True
             yield f"wrote {path}"
     if installed:
-        yield from (f"  {line}" for line in settings_file.differences(installed, after))
+        yield from (f"  {line}" for line in systemd.differences(installed, after))
     return has_changed
 
 
@@ -176,7 +176,7 @@ def _aws_text(settings: Settings) -> str:
     """Return the new content of the file with the variables for S3, or "" if S3 is not used."""
     if not (isinstance(settings.backup_to, str) or settings.witness.startswith(S3_SCHEME)):
         return ""
-    return settings_file.updated(_read_text(AWS_FILE), os.environ)
+    return systemd.updated(_read_text(AWS_FILE), os.environ)
 
 
 def _check(plan: RunInstall, *, is_stopped: bool) -> None:
@@ -185,7 +185,7 @@ def _check(plan: RunInstall, *, is_stopped: bool) -> None:
     preflight.load_credentials(settings)
     preflight.check_witness_files(settings)
     try:
-        preflight.check_s3_variables(settings, settings_file.variables_in(_aws_text(settings)))
+        preflight.check_s3_variables(settings, systemd.variables_in(_aws_text(settings)))
     except StartError as error:
         hint = f"Put the variables in {AWS_FILE}, or pass them with sudo --preserve-env"
         raise StartError(f"{error}. {hint}") from None
@@ -214,7 +214,7 @@ def _external_tls_files(plan: RunInstall) -> list[Path]:
     paths = [path for path in (credentials.paths if credentials else ()) if path not in copied]
     witness_files = WitnessCredentials.from_settings(plan.settings).files.values()
     paths += map(Path, filter(None, witness_files))
-    ca_bundle = settings_file.variables_in(_aws_text(plan.settings)).get(settings_file.CA_VARIABLE)
+    ca_bundle = systemd.variables_in(_aws_text(plan.settings)).get(systemd.CA_VARIABLE)
     return [*paths, Path(ca_bundle)] if ca_bundle else paths
 
 
@@ -224,7 +224,7 @@ def _check_directory(directory: Path) -> None:
     if any(_names_in(directory)):
         raise StartError(f"--dir {directory}: is not empty and is not a node's data directory")
     with suppress(OSError, ValueError):
-        installed = settings_file.parse_settings(SETTINGS_FILE.read_text())
+        installed = systemd.parse_settings(SETTINGS_FILE.read_text())
         before = Path(str(installed.get("dir", DATA_DIRECTORY)))
         if (before / LOCK_FILE).exists():
             raise StartError(
@@ -245,7 +245,7 @@ def _external(*locations: Path | str | None) -> list[Path]:
 
 def _prepare_directories(settings: Settings) -> Iterator[str]:
     for directory in filter(Path.exists, (SETTINGS_FILE.parent, CERTIFICATE_DIRECTORY)):
-        if not host.can_read(directory):  # it was created under a strict umask
+        if not systemd.can_read(directory):  # it was created under a strict umask
             directory.chmod(0o755)
             yield f"made {directory} readable"
     for directory in _external(settings.directory.absolute()):
@@ -261,7 +261,7 @@ def _prepare_backup_directory(directory: Path) -> Iterator[str]:
         directory.mkdir(mode=0o700, parents=True)
         shutil.chown(directory, NAME, NAME)
         yield f"created {directory}"
-    elif not host.can_write(directory):
+    elif not systemd.can_write(directory):
         print_error(
             f"warning: --backup-to {directory}: the user {NAME} cannot write to it, so backups "
             f"will fail; if only this host uses it, run chown -R {NAME}: on it, and otherwise give "
@@ -272,7 +272,7 @@ def _prepare_backup_directory(directory: Path) -> Iterator[str]:
 def _chown_to_service(directory: Path) -> bool:
     """Create the data directory and chown it to the service user; return whether that changed."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    if host.is_owner(directory):
+    if systemd.is_owner(directory):
         return False
     for path in tree_without_links(directory):
         shutil.chown(path, NAME, NAME)
@@ -318,15 +318,17 @@ def _start(*, replaces: bool) -> None:
     """
     since = f"--since=@{int(time.time())}"
     try:
-        host.systemctl("unset-environment", _REPLACE_VARIABLE)  # left by an earlier version
+        systemd.systemctl("unset-environment", _REPLACE_VARIABLE)  # left by an earlier version
         if replaces:
-            host.systemctl("stop", NAME)
+            systemd.systemctl("stop", NAME)
             REPLACE_FILE.write_text(f"{_REPLACE_VARIABLE}=yes\n")
-        host.systemctl("restart", NAME)
+        systemd.systemctl("restart", NAME)
     except StartError:
-        host.run("journalctl", "--sync")
+        systemd.run("journalctl", "--sync")
         command = ("journalctl", "--unit", NAME, since, "--priority", "err", "--lines", "1")
-        reason = host.run(*command, "--output", "cat", "--quiet").strip().removeprefix("anchor: ")
+        reason = (
+            systemd.run(*command, "--output", "cat", "--quiet").strip().removeprefix("anchor: ")
+        )
         raise StartError(
             f"{NAME}.service failed to start and will keep retrying: "
             f"{reason or f'see journalctl -u {NAME}'}"

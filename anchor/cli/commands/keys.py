@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.errors import fail, print_note
 from anchor.cli.help import program_name
-from anchor.cli.history.source import (
+from anchor.cli.history import (
     AT_OPTION,
     REVISION_OPTION,
     history_errors,
@@ -25,8 +25,7 @@ from anchor.cli.output import ERROR, NOT_FOUND, OK, USAGE, print_ok, write, writ
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS, RunSubcommand
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
-from anchor.system.escaping import printable
-from anchor.system.plurals import counted
+from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -19,16 +19,16 @@ import sys
 import time
 from typing import TYPE_CHECKING
 
+from anchor.cli.children import EXITED, EventQueue, Reaper, signal_group
 from anchor.cli.errors import fail, print_error
 from anchor.cli.options import value_types
 from anchor.cli.options.options import LOCK_TOKEN_VARIABLE, OWN, Option
 from anchor.cli.output import ERROR, LOCKED
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
-from anchor.cli.process.children import EXITED, EventQueue, Reaper, signal_group
 from anchor.client import Client, ClientError, Lock, Locked
 from anchor.client.core.lock_protocol import TTL_SECONDS
 from anchor.client.core.responses import is_transient
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     import subprocess

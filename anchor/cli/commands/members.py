@@ -11,7 +11,7 @@ from anchor.cli.options.options import switch
 from anchor.cli.output import NO_LEADER, OK, print_ok, table, write, write_json
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.client import Client, ClientError
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

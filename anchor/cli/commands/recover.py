@@ -1,6 +1,6 @@
 """The ``recover`` subcommand: shows a stopped node's state and forces a new membership.
 
-:mod:`anchor.backup.files.recovery` explains what it changes on disk and why that is safe.
+:mod:`anchor.backup.recovery` explains what it changes on disk and why that is safe.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
 from anchor.security.witness_location import WitnessCredentials
 from anchor.settings import Settings
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
     from pathlib import Path
 
-    from anchor.backup.files.recovery import Survivor
+    from anchor.backup.recovery import Survivor
     from anchor.cli.commands.recover_witness import WitnessReport
 
 # A flag only: an environment variable must not trigger a recovery.
@@ -65,7 +65,7 @@ class RunRecover(LocalPlan):
 
 def run(plan: RunRecover) -> int:
     """Run the subcommand and return the exit code."""
-    from anchor.backup.files import recovery  # noqa: PLC0415 - the same
+    from anchor.backup import recovery  # noqa: PLC0415 - the same
     from anchor.cli.commands.recover_witness import WitnessReport  # noqa: PLC0415 - loads RocksDB
     from anchor.storage import StorageError  # noqa: PLC0415 - the same
 

@@ -9,12 +9,12 @@ from anchor.node.witness import fencing
 from anchor.node.witness.stores import WitnessError
 from anchor.node.witness_status import name_nodes
 from anchor.storage import StorageError
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.backup.files.recovery import Survivor
+    from anchor.backup.recovery import Survivor
     from anchor.node.witness.stores import WitnessCredentials
     from anchor.raft import Witness, WitnessRecord
 

@@ -17,9 +17,16 @@ from anchor.cli.output import ERROR, OK
 from anchor.cli.parse.actions import LocalPlan, Plan
 from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax
-from anchor.security.default_directory import linked_directory, set_default_directory
-from anchor.security.names import ADMIN_HASH_FILE, ADMIN_TOKEN_FILE, ANY_NODE, CA_FILE, CA_KEY_FILE
-from anchor.system.escaping import printable
+from anchor.security.names import (
+    ADMIN_HASH_FILE,
+    ADMIN_TOKEN_FILE,
+    ANY_NODE,
+    CA_FILE,
+    CA_KEY_FILE,
+    linked_directory,
+    set_default_directory,
+)
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

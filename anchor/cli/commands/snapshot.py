@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from anchor.cli.commands.dispatch import connect
 from anchor.cli.errors import endpoints_hint, fail, print_note
 from anchor.cli.help import EXIT_CODES, POINT_HELP, format_options
-from anchor.cli.history.source import INFO_OPTIONS, ArchiveOptions, unquoted_times
+from anchor.cli.history import INFO_OPTIONS, ArchiveOptions, unquoted_times
 from anchor.cli.options import value_types
 from anchor.cli.options.loader import Flags, read_flags, unknown_variables
 from anchor.cli.options.options import (
@@ -35,9 +35,9 @@ from anchor.cli.parse.sources import Sources, client_sources, merge_sources
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
 from anchor.cli.streams import is_standard_output, looks_like_prefix
 from anchor.client import ClientError, NoLeader, Unreachable
-from anchor.etcd.snapshot.errors import SnapshotError
+from anchor.etcd.snapshot.bbolt import SnapshotError
 from anchor.settings import S3_SCHEME, Settings
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

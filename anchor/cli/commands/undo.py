@@ -7,7 +7,7 @@ import re
 from typing import TYPE_CHECKING
 
 from anchor.cli.errors import fail
-from anchor.cli.history.source import (
+from anchor.cli.history import (
     ARCHIVE_OPTIONS,
     archive_in,
     history_errors,
@@ -30,7 +30,7 @@ from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
 from anchor.cli.undo.dialog import Wording, carry_out, show_origin, show_revisions
 from anchor.cli.undo.plan import Plan, PlanFileError, Target, differences
 from anchor.reports.lines import show_key
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

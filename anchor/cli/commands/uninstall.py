@@ -8,11 +8,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from anchor.cli import systemd
 from anchor.cli.options.options import SETTINGS_FILE
 from anchor.cli.parse.actions import LocalPlan, Plan
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, inapplicable
-from anchor.cli.systemd import host, settings_file
-from anchor.cli.systemd.host import (
+from anchor.cli.systemd import (
     AWS_FILE,
     CACHE,
     CERTIFICATE_DIRECTORY,
@@ -33,15 +33,15 @@ class RunUninstall(LocalPlan):
 
 def run(_plan: RunUninstall) -> int:
     """Remove the service and print what remains."""
-    host.check("uninstall")
+    systemd.check("uninstall")
     if not (UNIT.exists() or SETTINGS_FILE.exists() or PROGRAM.exists()):
         print("nothing to do: no service is installed", flush=True)
         return 0
     settings = {}
     with suppress(OSError, ValueError):
-        settings = settings_file.parse_settings(SETTINGS_FILE.read_text())
+        settings = systemd.parse_settings(SETTINGS_FILE.read_text())
     if UNIT.exists():
-        host.systemctl("disable", "--now", "--quiet", NAME)
+        systemd.systemctl("disable", "--now", "--quiet", NAME)
     for path in (UNIT, SETTINGS_FILE, AWS_FILE, PROGRAM):
         path.unlink(missing_ok=True)
     for directory in (CERTIFICATE_DIRECTORY, CACHE.resolve()):
@@ -49,7 +49,7 @@ def run(_plan: RunUninstall) -> int:
     with suppress(OSError):
         SETTINGS_FILE.parent.rmdir()  # fails if it contains other files
     CACHE.unlink(missing_ok=True)  # a symbolic link if the unit used DynamicUser
-    host.systemctl("daemon-reload")
+    systemd.systemctl("daemon-reload")
     data_directories = [Path(str(settings.get("dir", DATA_DIRECTORY)))]
     shared = [Path(str(settings[name])) for name in ("backup-to", "witness") if name in settings]
     for directory in (STATE, *data_directories):
@@ -61,7 +61,7 @@ def run(_plan: RunUninstall) -> int:
         print(f"removed {NAME}.service, its settings and {PROGRAM}")
         print(f"The user {NAME} remains, because it owns the backups; userdel {NAME} removes it")
     else:
-        host.remove_user()
+        systemd.remove_user()
         print(f"removed {NAME}.service, its settings, its user and {PROGRAM}")
     if existing := [str(path) for path in filter(os.path.exists, data_directories)]:
         print(f"The data remains in {' and '.join(existing)}; delete it if you do not need it")
@@ -76,7 +76,7 @@ def run(_plan: RunUninstall) -> int:
 
 def _belongs_to_service(directory: Path) -> bool:
     try:
-        return host.is_owner(directory)
+        return systemd.is_owner(directory)
     except OSError:  # network storage may be down
         return False
 

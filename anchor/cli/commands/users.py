@@ -15,7 +15,7 @@ from anchor.cli.output import ERROR, OK, USAGE, print_ok, table, write
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.streams import OutputError
 from anchor.client import Client, Refused
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

@@ -23,6 +23,7 @@ import threading
 from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.key_json import bytes_field, metadata_fields
+from anchor.cli.children import EventQueue, Reaper, describe_exit, signal_group
 from anchor.cli.commands.keys import check_key
 from anchor.cli.errors import fail, print_error
 from anchor.cli.options import value_types
@@ -36,9 +37,8 @@ from anchor.cli.options.options import (
 )
 from anchor.cli.output import ERROR, OK, write
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.process.children import EventQueue, Reaper, describe_exit, signal_group
 from anchor.client import Change, Client, ClientError, Compacted, Watch
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     import subprocess

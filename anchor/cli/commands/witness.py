@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli.commands.members import MEMBERSHIP_TIMEOUT_MS
-from anchor.cli.diagnostics.routes import fetch, reading
 from anchor.cli.options import value_types
 from anchor.cli.options.options import switch
 from anchor.cli.output import ERROR, NOT_FOUND, OK, print_ok, table, write, write_json
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
-from anchor.system.escaping import printable
+from anchor.cli.routes import fetch, reading
 from anchor.system.quorum import WITNESS_ADVICE, WitnessStatus, parse_witness
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.importers.text import ImportFormatError, decode_line, json_line, split_lines
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

@@ -18,7 +18,7 @@ from anchor.cli.importers.text import (
     split_lines,
 )
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

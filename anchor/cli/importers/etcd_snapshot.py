@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.importers.text import ImportFormatError
 from anchor.cli.progress import Progress
-from anchor.etcd.snapshot.errors import SnapshotError
+from anchor.etcd.snapshot.bbolt import SnapshotError
 from anchor.etcd.snapshot.reader import OversizedKeys, SnapshotReader
 
 if TYPE_CHECKING:

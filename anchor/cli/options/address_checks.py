@@ -6,7 +6,7 @@ import ipaddress
 from typing import TYPE_CHECKING
 
 from anchor.settings import is_wildcard, split_address
-from anchor.system.loopback import is_loopback
+from anchor.system.listening import is_loopback
 
 if TYPE_CHECKING:
     from anchor.settings import Settings

@@ -23,7 +23,7 @@ from anchor.cli.options.options import (
 )
 from anchor.cli.options.value_types import without_secrets
 from anchor.system import failpoints
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Mapping, Sequence

@@ -22,7 +22,7 @@ from anchor.settings import (
     parse_port,
     split_address,
 )
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -27,7 +27,7 @@ from anchor.cli.parse.subcommands import (
     load,
     syntax_of,
 )
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

@@ -23,7 +23,7 @@ from anchor.cli.parse.subcommands import (
     takes_value,
 )
 from anchor.settings import VERSION, is_wildcard, join_address
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -15,7 +15,7 @@ from anchor.cli.options.options import (
     Option,
 )
 from anchor.security.names import CA_FILE
-from anchor.security.x509.der import trust_file_for
+from anchor.security.x509 import trust_file_for
 from anchor.settings import HTTP_PORT_OFFSET, is_wildcard, join_address, split_address
 
 if TYPE_CHECKING:

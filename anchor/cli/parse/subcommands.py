@@ -24,7 +24,7 @@ from anchor.cli.options.options import (
     Option,
 )
 from anchor.cli.parse.actions import Plan, RunSubcommand, UsageErrors
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence

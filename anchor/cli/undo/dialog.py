@@ -10,13 +10,11 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.cli.errors import fail, print_error, print_note
 from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE
 from anchor.cli.progress import Progress
-from anchor.cli.undo.batches import batches
 from anchor.cli.undo.plan import State
-from anchor.cli.undo.writer import Writer
+from anchor.cli.undo.writer import Writer, batches
 from anchor.client import ClientError, CommitUnknown
 from anchor.reports.lines import show_key
-from anchor.system.escaping import printable
-from anchor.system.plurals import counted
+from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -17,7 +17,7 @@ from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple, Self
 
 from anchor.client.history.changes import Difference
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 from anchor.system.units import format_size
 
 if TYPE_CHECKING:

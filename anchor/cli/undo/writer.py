@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import json
+from base64 import b64encode
 from itertools import islice
 from typing import TYPE_CHECKING
 
 from anchor.cli.errors import print_error
-from anchor.cli.undo import batches
 from anchor.cli.undo.plan import State
 from anchor.client import Compacted, PreconditionFailed, Refused
 from anchor.reports.lines import show_key
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from anchor.cli.undo.conflicts import Checker
     from anchor.cli.undo.plan import Plan, Step
@@ -55,27 +56,27 @@ class Writer:
         return False
 
     def _batches(self, start: int = 0) -> Iterator[list[Step]]:
-        return batches.batches(self._plan.steps(State.PENDING, start=start))
+        return batches(self._plan.steps(State.PENDING, start=start))
 
     def _check_permissions(self) -> None:
         """Raise Refused now if a later batch would be denied. Usually one request is enough."""
         if prefix := self._plan.common_prefix():
             try:
-                self._client.txn_json(batches.probe([batches.deletion(prefix, is_prefix=True)]))
+                self._client.txn_json(probe([deletion(prefix, is_prefix=True)]))
             except Refused as error:
                 if error.code != "forbidden":
                     raise
             else:
                 return
         for batch in self._batches():
-            self._client.txn_json(batches.probe(batches.deletion(step.key) for step in batch))
+            self._client.txn_json(probe(deletion(step.key) for step in batch))
 
     def _check_largest_value(self) -> None:
         """Raise Refused now if ``--max-value-bytes`` was lowered below one of the old values."""
         largest = max(self._plan.steps(State.PENDING), key=lambda step: len(step.value or b""))
-        if largest.value and batches.fits([largest]):
+        if largest.value and fits([largest]):
             try:
-                self._client.txn_json(batches.probe([batches.operation(largest)]))
+                self._client.txn_json(probe([operation(largest)]))
             except Refused as error:
                 if error.code != "value_too_large":
                     raise
@@ -105,18 +106,18 @@ class Writer:
 
     def _send(self, batch: Sequence[Step]) -> int | None:
         """Return the revision of the write, or None if a condition failed."""
-        if not batches.fits(batch):
+        if not fits(batch):
             return self._put_large_value(batch[0])
         prefix = self._checker.guarded_prefix
-        if self._guarded_attempts and batches.fits(batch, prefix):
-            guard = batches.unmodified_since(prefix, self._checker.revision)
+        if self._guarded_attempts and fits(batch, prefix):
+            guard = unmodified_since(prefix, self._checker.revision)
             try:
-                return self._transact(batches.transaction(batch, guard))
+                return self._transact(transaction(batch, guard))
             except Refused as error:
                 if error.code != "transaction_too_large":  # the prefix is too large to compare
                     raise
         self._guarded_attempts = 0
-        return self._transact(batches.transaction(batch))
+        return self._transact(transaction(batch))
 
     def _transact(self, transaction: bytes) -> int | None:
         outcome = self._client.txn_json(transaction, message=self._message)
@@ -153,3 +154,81 @@ class Writer:
             if step.mod_index != (0 if entry is None else entry.mod_index):
                 self._checker.add_conflict(step)
         return self._checker.has_conflicts()
+
+
+# --------------------------------------------------------------------- batches
+# Splits steps into transactions within a node's limits, and encodes them for ``POST /txn``.
+
+if TYPE_CHECKING:
+    Json = Mapping[str, object]
+
+MAX_OPERATIONS = 128
+MAX_TRANSACTION_BYTES = 3 << 20
+"""The limit on a transaction in the log. In base64, it is well within the limit on its JSON."""
+
+# Upper bounds on what the log's encoding adds to the keys and values.
+_STEP_OVERHEAD_BYTES = 40
+_TRANSACTION_OVERHEAD_BYTES = 128
+
+
+def batches(steps: Iterable[Step]) -> Iterator[list[Step]]:
+    """Yield the steps in the fewest batches. A step that fits no transaction is a batch alone."""
+    batch: list[Step] = []
+    size_bytes = _TRANSACTION_OVERHEAD_BYTES
+    for step in steps:
+        size_bytes += _encoded_size(step)
+        if batch and (len(batch) == MAX_OPERATIONS or size_bytes > MAX_TRANSACTION_BYTES):
+            yield batch
+            batch, size_bytes = [], _TRANSACTION_OVERHEAD_BYTES + _encoded_size(step)
+        batch.append(step)
+    if batch:
+        yield batch
+
+
+def fits(batch: Sequence[Step], guarded_prefix: bytes = b"") -> bool:
+    """Return whether a batch is a valid transaction, with a condition on a prefix if given."""
+    size_bytes = _TRANSACTION_OVERHEAD_BYTES + sum(map(_encoded_size, batch))
+    if guarded_prefix:
+        size_bytes += 2 * len(guarded_prefix) + _STEP_OVERHEAD_BYTES
+    count = len(batch) + bool(guarded_prefix)
+    return count <= MAX_OPERATIONS and size_bytes <= MAX_TRANSACTION_BYTES
+
+
+def _encoded_size(step: Step) -> int:
+    return len(step.key) + step.size_bytes + _STEP_OVERHEAD_BYTES  # the condition repeats the key
+
+
+def transaction(batch: Sequence[Step], *more_conditions: Json) -> bytes:
+    """Encode a batch. Text is in base64 too, because JSON escapes can be six times as long."""
+    conditions = [{**_key("key", step.key), "mod_index": step.mod_index} for step in batch]
+    operations = list(map(operation, batch))
+    return json.dumps({"if": [*conditions, *more_conditions], "then": operations}).encode()
+
+
+def operation(step: Step) -> Json:
+    """Return the operation of a step."""
+    if step.value is None:
+        return deletion(step.key)
+    return {**_key("put", step.key), "value": b64encode(step.value).decode(), "encoding": "base64"}
+
+
+def deletion(key: bytes, *, is_prefix: bool = False) -> Json:
+    """Return the operation that deletes a key or a prefix."""
+    return {**_key("delete", key), "prefix": is_prefix}
+
+
+def unmodified_since(prefix: bytes, revision: int) -> Json:
+    """Return the condition that no existing key with a prefix was written after a revision."""
+    return {**_key("key", prefix), "prefix": True, "mod_revision": {"<": revision + 1}}
+
+
+def probe(operations: Iterable[Json]) -> bytes:
+    """Encode a transaction that a node validates and authorizes, but that changes nothing.
+
+    Without conditions, a transaction never takes its ``else`` branch.
+    """
+    return json.dumps({"else": list(operations)}).encode()
+
+
+def _key(field: str, key: bytes) -> Json:
+    return {field: b64encode(key).decode(), "key_encoding": "base64"}

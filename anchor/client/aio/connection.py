@@ -2,24 +2,30 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import http.client
+import io
+import re
+import socket
+import ssl
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeAlias
 
-from anchor.client.aio.framing import Body, serialize_request, take_head
-from anchor.client.aio.sockets import open_socket
 from anchor.client.connections import Response
 from anchor.client.core.credentials import open_connection
+from anchor.client.core.resolver import connect_to_first, resolve_host
 from anchor.client.endpoints import host_and_port
 from anchor.client.errors import Unreachable
+from anchor.client.sync_io import close_abandoned_socket
 
 if TYPE_CHECKING:
-    import ssl
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
+    from typing import Any
 
-    from anchor.client.aio.sockets import TimedSocket
     from anchor.client.connections import Request
     from anchor.client.core.credentials import Credentials
+    from anchor.client.core.resolver import Resolution
 
 
 class Connection:
@@ -113,3 +119,274 @@ class Stream:
 
     def close(self) -> None:
         self._connection.close()
+
+
+# --------------------------------------------------------------------- framing
+# HTTP/1.1 framing without I/O: serializes requests and parses responses incrementally.
+#
+# Requests and response heads go through ``http.client``, so both clients behave the same. Bodies
+# are parsed here, because ``http.client`` reads only from blocking files.
+
+MAX_HEAD_BYTES = 1 << 16
+MAX_LINE_BYTES = 1 << 12
+"""The limit for a chunk-size line, including extensions."""
+
+_END_OF_HEAD = re.compile(rb"\n\r?\n")
+_SIZE = re.compile(rb"([0-9A-Fa-f]{1,15})[ \t]*(?:;.*)?")
+
+
+class _Writer(http.client.HTTPConnection):
+    """Collects the bytes that ``HTTPConnection`` would send."""
+
+    def __init__(self, host: str, port: int) -> None:
+        super().__init__(host, port)
+        self.parts: list[bytes] = []
+
+    def send(self, data: bytes) -> None:  # type: ignore[override]  # no files, no iterables
+        self.parts.append(data)
+
+
+def serialize_request(endpoint: str, request: Request) -> bytes:
+    """Serialize a request. Raises ValueError if it is invalid."""
+    writer = _Writer(*host_and_port(endpoint))
+    writer.request(request.method, request.path, request.body, request.all_headers)
+    return b"".join(writer.parts)
+
+
+class _BufferSocket:
+    """A fake socket from which ``http.client`` reads a response head."""
+
+    def __init__(self, received: bytes) -> None:
+        self._received = received
+
+    def makefile(self, _mode: str) -> io.BytesIO:
+        return io.BytesIO(self._received)
+
+
+def take_head(received: bytearray, method: str, *, ended: bool) -> http.client.HTTPResponse | None:
+    """Remove and return the response head, or return None if it is incomplete.
+
+    Raises HTTPException if the head is invalid or too long, or if the stream ``ended`` within it.
+    """
+    while True:
+        match = _END_OF_HEAD.search(received)
+        is_not_http = b"\n" in received and not received.startswith(b"HTTP/")
+        if match is None and not ended and not is_not_http:
+            if len(received) > MAX_HEAD_BYTES:
+                raise http.client.LineTooLong("head")
+            return None
+        size = len(received) if match is None else match.end()
+        if match is not None and received.startswith(b"HTTP/1.1 100"):
+            del received[:size]  # skip "100 Continue"
+            continue
+        head = http.client.HTTPResponse(_BufferSocket(received[:size]), method=method)  # type: ignore[arg-type]
+        head.begin()
+        if match is None:
+            raise http.client.IncompleteRead(bytes(received))
+        del received[:size]
+        return head
+
+
+class Body:
+    """Parses a response body with the framing that its head declares (RFC 9112 §6.3)."""
+
+    def __init__(self, head: http.client.HTTPResponse) -> None:
+        self._is_chunked = bool(head.chunked)
+        # bytes left in the chunk; None: until EOF
+        self._remaining = 0 if self._is_chunked else head.length
+        self._take_line = self._take_size
+        self.ended = self._remaining == 0 and not self._is_chunked
+
+    def take(self, received: bytearray) -> bytes:
+        """Remove and return the available body bytes. Raises ValueError or HTTPException."""
+        chunks = []
+        while received and not self.ended:
+            if self._remaining == 0:
+                if (line := _take_line(received)) is None:
+                    break
+                self._take_line(line)
+                continue
+            chunk = bytes(received[: self._remaining])
+            del received[: self._remaining]
+            chunks.append(chunk)
+            if self._remaining is not None:
+                self._remaining -= len(chunk)
+                self.ended = self._remaining == 0 and not self._is_chunked
+        return b"".join(chunks)
+
+    def end(self) -> None:
+        """Handle the end of the stream. Raises IncompleteRead if the body is incomplete."""
+        if self._remaining is not None and not self.ended:
+            raise http.client.IncompleteRead(b"", self._remaining or None)
+        self.ended = True
+
+    def _take_size(self, line: bytes) -> None:
+        size = _SIZE.fullmatch(line)
+        if size is None:
+            raise ValueError("invalid chunk size")
+        self._remaining = int(size[1], 16)
+        self._take_line = self._take_end if self._remaining else self._take_trailer
+
+    def _take_end(self, line: bytes) -> None:
+        if line:
+            raise ValueError("a chunk is longer than its declared size")
+        self._take_line = self._take_size
+
+    def _take_trailer(self, line: bytes) -> None:
+        self.ended = not line
+
+
+def _take_line(received: bytearray) -> bytes | None:
+    """Remove and return a line without its line ending, or return None if it is incomplete."""
+    end = received.find(b"\n", 0, MAX_LINE_BYTES)
+    if end < 0:
+        if len(received) >= MAX_LINE_BYTES:
+            raise http.client.LineTooLong("chunk size")
+        return None
+    line = bytes(received[:end]).removesuffix(b"\r")
+    del received[: end + 1]
+    return line
+
+
+# --------------------------------------------------------------------- sockets
+# Non-blocking sockets for asyncio, whose operations share one deadline.
+#
+# Nothing is read ahead or buffered between waits, so canceling a wait loses no data and leaves no
+# reader registered.
+
+_RECEIVE_BYTES = 1 << 18
+_Subscribe: TypeAlias = "Callable[..., object]"
+
+
+class TimedSocket:
+    """A socket whose operations raise TimeoutError at ``deadline`` (monotonic clock)."""
+
+    def __init__(self, sock: socket.socket, deadline: float) -> None:
+        self.deadline = deadline
+        self._sock = sock
+        self._pending: Callable[[], int] = int  # the count of decrypted, unread bytes
+
+    async def start_tls(self, context: ssl.SSLContext, host: str) -> None:
+        """Perform the TLS handshake. On failure, closes the socket and raises OSError."""
+        loop = asyncio.get_running_loop()
+        try:
+            self._sock = secured = context.wrap_socket(
+                self._sock,
+                server_hostname=host,
+                do_handshake_on_connect=False,
+                suppress_ragged_eofs=False,
+            )
+            while True:
+                try:
+                    secured.do_handshake()
+                except ssl.SSLWantReadError:
+                    await self._wait(loop.add_reader, loop.remove_reader)
+                except ssl.SSLWantWriteError:
+                    await self._wait(loop.add_writer, loop.remove_writer)
+                else:
+                    self._pending = secured.pending
+                    return
+        except BaseException as error:
+            self._sock.close()
+            close_abandoned_socket(error, context.sslsocket_class)
+            raise
+
+    async def send(self, content: bytes) -> None:
+        """Send all bytes."""
+        rest = memoryview(content)
+        while rest:
+            try:
+                rest = rest[self._sock.send(rest) :]
+            except (BlockingIOError, InterruptedError, ssl.SSLWantWriteError):
+                loop = asyncio.get_running_loop()
+                await self._wait(loop.add_writer, loop.remove_writer)
+            except ssl.SSLWantReadError:  # a TLS key update is in progress
+                loop = asyncio.get_running_loop()
+                await self._wait(loop.add_reader, loop.remove_reader)
+
+    async def receive(self) -> bytes:
+        """Return the next bytes, or b"" at the end of the stream. Always yields to the loop."""
+        loop = asyncio.get_running_loop()
+        while True:
+            if self._pending():  # already decrypted, so the socket would not become readable
+                await asyncio.sleep(0)
+            else:
+                await self._wait(loop.add_reader, loop.remove_reader)
+            with contextlib.suppress(BlockingIOError, InterruptedError, ssl.SSLWantReadError):
+                return self._sock.recv(_RECEIVE_BYTES)
+
+    async def wait_readable(self, seconds: float) -> bool:
+        """Wait up to ``seconds`` for data; return whether there is any."""
+        if self._pending():
+            return True
+        loop = asyncio.get_running_loop()
+        until = min(self.deadline, time.monotonic() + seconds)
+        return await _is_ready(self._sock, until, loop.add_reader, loop.remove_reader)
+
+    async def _wait(self, register: _Subscribe, unregister: _Subscribe) -> None:
+        if not await _is_ready(self._sock, self.deadline, register, unregister):
+            raise TimeoutError
+
+    def fileno(self) -> int:
+        """Return the file descriptor, or -1 after ``close``."""
+        return self._sock.fileno()
+
+    def abort(self) -> None:
+        """Shut the connection down, which wakes a task that waits on it."""
+        with contextlib.suppress(OSError):  # already disconnected
+            self._sock.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        """Close the socket. No task may be waiting on it."""
+        self._sock.close()
+
+
+async def _is_ready(
+    sock: socket.socket,
+    until: float,
+    register: _Subscribe,
+    unregister: _Subscribe,
+) -> bool:
+    """Wait for the readiness that ``register`` subscribes to; return False on timeout."""
+    loop = asyncio.get_running_loop()
+    ready: asyncio.Future[bool] = loop.create_future()
+    descriptor = sock.fileno()
+    register(descriptor, _set_result, ready, True)
+    # Wait at least 1 ms, so that a socket that is already ready does not time out.
+    timer = loop.call_later(max(0.001, until - time.monotonic()), _set_result, ready, False)
+    try:
+        return await ready
+    finally:
+        timer.cancel()
+        unregister(descriptor)
+
+
+def _set_result(future: asyncio.Future[Any], result: object) -> None:
+    if not future.done():
+        future.set_result(result)
+
+
+async def open_socket(host: str, port: int, deadline: float) -> TimedSocket:
+    """Connect to a host. Raises OSError or UnicodeError."""
+    addresses = await _resolve(host, port, deadline)
+    return TimedSocket(await connect_to_first(addresses, deadline, _connect), deadline)
+
+
+async def _resolve(host: str, port: int, deadline: float) -> Resolution:
+    """Resolve a host name in a thread, which may outlive the deadline."""
+    loop = asyncio.get_running_loop()
+    resolved: asyncio.Future[Resolution] = loop.create_future()
+
+    def deliver(addresses: Resolution) -> None:
+        with contextlib.suppress(RuntimeError):  # the loop was closed
+            loop.call_soon_threadsafe(_set_result, resolved, addresses)
+
+    resolve_host(host, port, deliver)
+    async with asyncio.timeout(max(0.001, deadline - time.monotonic())):
+        return await resolved
+
+
+async def _connect(sock: socket.socket, address: Any, seconds: float) -> None:  # noqa: ANN401
+    sock.setblocking(False)
+    async with asyncio.timeout(seconds):
+        await asyncio.get_running_loop().sock_connect(sock, address)

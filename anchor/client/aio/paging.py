@@ -11,7 +11,7 @@ from anchor.client.paging import BaseHistory
 
 if TYPE_CHECKING:
     from anchor.client.history.reader import PageReader
-    from anchor.client.items.reader import ItemReader
+    from anchor.client.items import ItemReader
     from anchor.client.paging import Reader
 
 T = TypeVar("T")

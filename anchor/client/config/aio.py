@@ -9,9 +9,8 @@ import math
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from anchor.client.config.callbacks import Callbacks
-from anchor.client.config.follower import Follower
+from anchor.client.config.follower import Follower, Prober
 from anchor.client.config.mirror import Mirror
-from anchor.client.config.prober import Prober
 from anchor.client.config.snapshot import K
 from anchor.client.config.view import ConfigView
 from anchor.client.core.awaitable import AwaitsToSelf
@@ -28,7 +27,7 @@ T = TypeVar("T")
 
 
 class TaskRuntime:
-    """See :class:`anchor.client.config.runtime.Runtime`."""
+    """See :class:`anchor.client.config.mirror.Runtime`."""
 
     def __init__(self) -> None:
         self.is_stopped = False

@@ -10,18 +10,18 @@ from __future__ import annotations
 import math
 import threading
 from collections import deque
-from typing import TYPE_CHECKING, Generic
+from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
 
 from anchor.client.clock import clock
-from anchor.client.config.snapshot import ConfigSnapshot, K
-from anchor.client.config.tree import EMPTY
+from anchor.client.config.snapshot import EMPTY, ConfigSnapshot, K
 from anchor.client.core.arguments import to_bytes
 from anchor.client.core.responses import is_transient
 from anchor.client.errors import BadCredentials, ConfigTimeout
 
 if TYPE_CHECKING:
-    from anchor.client.config.runtime import Runtime
-    from anchor.client.config.tree import Tree
+    from collections.abc import Callable
+
+    from anchor.client.config.snapshot import Tree
     from anchor.client.errors import ClientError
 
 # ``wait_for`` gives the watch this long before it requests a probe. The time then doubles.
@@ -146,3 +146,33 @@ def tree_of(snapshot: ConfigSnapshot[K]) -> Tree:
 
 def _is_permanent(error: ClientError) -> bool:
     return isinstance(error, BadCredentials) or not is_transient(error)
+
+
+# --------------------------------------------------------------------- runtime
+# What the coroutines of a configuration need from threads or from asyncio.
+
+T = TypeVar("T")
+
+STEP_KEYS = 1000
+"""A loop over keys calls ``Runtime.pause`` after this many."""
+
+
+class Runtime(Protocol):
+    """Waiting and waking. Closing a configuration ends each wait with a BaseException."""
+
+    def notify(self) -> None:
+        """Make all calls of ``wait_until`` check their conditions."""
+
+    async def wait_until(self, condition: Callable[[], object], seconds: float) -> bool:
+        """Wait up to ``seconds``, which may be infinite; return whether the condition is true."""
+
+    async def pause(self) -> None:
+        """Let other tasks or greenlets run."""
+
+    async def call(self, callback: Callable[[T], object], argument: T) -> BaseException | None:
+        """Run an application's callback to its end, and return its exception, if any."""
+
+
+async def sleep(runtime: Runtime, seconds: float) -> None:
+    """Wait for this long, unless the configuration is closed."""
+    await runtime.wait_until(lambda: False, seconds)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeAlias, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-    from anchor.client.config.tree import Tree
 
 K = TypeVar("K", str, bytes)
 
@@ -78,3 +77,84 @@ class ConfigUpdate(Generic[K]):
     previous: ConfigSnapshot[K]
     current: ConfigSnapshot[K]
     changed: Mapping[K, bytes | None]
+
+
+# --------------------------------------------------------------------- tree
+# An immutable sorted map whose versions share most of their memory.
+#
+# It is a copy-on-write B+ tree of height two. A change copies one leaf and the list of leaves,
+# which has one pointer for some hundred keys. Readers of older versions need no lock.
+
+MAX_LEAF_KEYS = 512
+
+Record: TypeAlias = tuple[bytes, int]
+"""A value and its ``mod_revision``."""
+
+
+class Tree:
+    """One version of the map. Leaf ``i`` has the keys from ``bounds[i - 1]`` to ``bounds[i]``."""
+
+    __slots__ = ("bounds", "leaves", "size")
+
+    def __init__(self, bounds: list[bytes], leaves: list[dict[bytes, Record]], size: int) -> None:
+        self.bounds = bounds
+        self.leaves = leaves
+        self.size = size
+
+    def get(self, key: bytes) -> Record | None:
+        return self.leaves[bisect_right(self.bounds, key)].get(key)
+
+    def __iter__(self) -> Iterator[bytes]:
+        for leaf in self.leaves:
+            yield from sorted(leaf)
+
+    def changes_since(self, old: Tree) -> Iterator[dict[bytes, bytes | None]]:
+        """Yield the values that differ from ``old``, one leaf at a time. None means deleted."""
+        shared = set(map(id, old.leaves)).intersection(map(id, self.leaves))
+        for leaf in self.leaves:
+            if id(leaf) not in shared:
+                yield {
+                    key: value
+                    for key, (value, _) in leaf.items()
+                    if (before := old.get(key)) is None or before[0] != value
+                }
+        for leaf in old.leaves:
+            if id(leaf) not in shared:
+                yield {key: None for key in leaf if self.get(key) is None}
+
+
+EMPTY = Tree([], [{}], 0)
+
+
+class TreeBuilder:
+    """Builds the next version of a tree in ``tree``. Stop using it once that is shared."""
+
+    def __init__(self, base: Tree) -> None:
+        self.tree = Tree(base.bounds.copy(), base.leaves.copy(), base.size)
+        self._copies: set[int] = set()  # the IDs of the leaves that ``base`` does not have
+
+    def put(self, key: bytes, record: Record) -> None:
+        tree = self.tree
+        index, leaf = self._writable_leaf(key)
+        tree.size += key not in leaf
+        leaf[key] = record
+        if len(leaf) > MAX_LEAF_KEYS:
+            upper = sorted(leaf)[len(leaf) // 2 :]
+            tree.bounds.insert(index, upper[0])
+            tree.leaves.insert(index + 1, {each: leaf.pop(each) for each in upper})
+            self._copies.add(id(tree.leaves[index + 1]))
+
+    def delete(self, key: bytes) -> None:
+        tree = self.tree
+        index, leaf = self._writable_leaf(key)
+        tree.size -= leaf.pop(key, None) is not None
+        if not leaf and tree.bounds:
+            del tree.leaves[index], tree.bounds[max(0, index - 1)]
+
+    def _writable_leaf(self, key: bytes) -> tuple[int, dict[bytes, Record]]:
+        index = bisect_right(self.tree.bounds, key)
+        leaf = self.tree.leaves[index]
+        if id(leaf) not in self._copies:
+            leaf = self.tree.leaves[index] = leaf.copy()
+            self._copies.add(id(leaf))
+        return index, leaf

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 from anchor.client.connections import NotSent, connecting
 from anchor.client.errors import BadCredentials
-from anchor.security import default_directory
+from anchor.security import names
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from anchor.settings import split_address
 
@@ -164,7 +164,7 @@ def find_credentials(
         is_set = name in settings or (name in _TOKEN_SETTINGS and _TOKEN_SETTINGS & settings.keys())
         if not is_set and (value := os.environ.get(variable)):
             settings[name] = value
-    directory = default_directory.find_default_directory(os.environ)
+    directory = names.find_default_directory(os.environ)
     if not (settings or directory or any(each.startswith("https://") for each in endpoints)):
         return tuple(each.removeprefix("http://") for each in endpoints), None
     credentials = Credentials(settings, directory)

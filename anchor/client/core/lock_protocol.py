@@ -36,18 +36,18 @@ from anchor.client.clock import clock
 from anchor.client.connections import Request
 from anchor.client.core.arguments import check_seconds, to_bytes
 from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.core.idempotent_writes import open_session
 from anchor.client.core.lock_queue import LockQueue, QueueSnapshot, check_limit, limit_key
 from anchor.client.core.responses import SessionLost, is_transient
 from anchor.client.core.retry import TimeBudget
 from anchor.client.errors import ClientError, Compacted, Locked
-from anchor.client.sessions import open_session
 from anchor.client.transactions import Key, outcome_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
+    from anchor.client.core.idempotent_writes import Session
     from anchor.client.core.retry import Caller
-    from anchor.client.sessions import Session
     from anchor.client.transactions import Condition, Outcome
 
 TTL_SECONDS = 15.0

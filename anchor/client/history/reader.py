@@ -11,15 +11,16 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeAlias,
 from urllib.parse import urlencode
 
 from anchor.client.connections import Request
+from anchor.client.core.arguments import to_bytes, to_int, to_revision
 from anchor.client.core.responses import PARSE_ERRORS, UPGRADING, json_object, not_anchor
 from anchor.client.errors import Refused
 from anchor.client.history.changes import Difference, HistoryChange, difference_in, logged_change_in
+from anchor.client.history.points import Point, to_point
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
     from anchor.client.connections import Response
-    from anchor.client.history.points import Point
 
 T = TypeVar("T")
 Call: TypeAlias = "Callable[[Request], Awaitable[Response]]"
@@ -156,3 +157,63 @@ class LogReader(PageReader[HistoryChange]):
             self._query["since"] = oldest.revision - 1
         elif "since" in self._query:
             self._query["since"] = backward.extent.from_revision
+
+
+# --------------------------------------------------------------------- queries
+# Checks the arguments that select keys and points, and builds the readers for them.
+
+
+def log_reader(  # noqa: PLR0913 - the query's options
+    call: Call,
+    keys: dict[str, object],
+    since: object,
+    until: object,
+    limit: object,
+    *,
+    values: bool,
+) -> LogReader:
+    """Return the reader for ``log``. Raises TypeError or ValueError."""
+    points = {"since": _optional_point(since, "since"), "until": _optional_point(until, "until")}
+    query = keys | points | {"values": "true" if values else None}
+    return LogReader(call, query, _optional_limit(limit))
+
+
+def diff_reader(call: Call, keys: dict[str, object], from_: object, to: object) -> DiffReader:
+    """Return the reader for ``diff``. Raises TypeError or ValueError."""
+    return DiffReader(
+        call, keys | {"from": to_point(from_, "from_"), "to": _optional_point(to, "to")}
+    )
+
+
+def selection(prefix: object, key: object, *, readable: bool) -> dict[str, object]:
+    """Return the parameters that select the keys. Raises TypeError or ValueError."""
+    query: dict[str, object] = {"readable": "true"} if readable else {}
+    prefix = to_bytes(prefix, "prefix")
+    if key is None:
+        return query | {"prefix": prefix}
+    if prefix:
+        raise ValueError("pass either a prefix or a key, not both")
+    if not (key := to_bytes(key, "key")):
+        raise ValueError("a key must have at least one byte")
+    return query | {"key": key}
+
+
+def _optional_point(value: object, name: str) -> Point | None:
+    return None if value is None else to_point(value, name)
+
+
+def _optional_limit(value: object) -> int | None:
+    if value is None:
+        return None
+    if (limit := to_int(value, "limit")) < 1:
+        raise ValueError(f"limit must be at least 1, not {limit}")
+    return limit
+
+
+def read_point(revision: object, at: object) -> int | Point | None:
+    """Return the revision of a read, or the point that a node must resolve, or None for now."""
+    if at is None:
+        return None if revision is None else to_revision(revision, "revision")
+    if revision is not None:
+        raise ValueError("pass either revision or at, not both")
+    return to_point(at, "at")

@@ -3,20 +3,22 @@
 1. A process waits until its own wall clock reaches a scheduled time. It reads the clock every
    second, because a timer notices neither a suspend nor a clock that is set.
 2. It considers only the latest time that is due, and only within the grace period.
-3. It reads the schedule's :class:`~anchor.client.ticks.record.Record`. If the time is available, it
-   adds the time in a transaction that requires the record to be unchanged.
+3. It reads the schedule's :class:`Record`. If the time is available, it adds the time in a
+   transaction that requires the record to be unchanged.
 4. The record names the owner of the last claim, so a process whose transaction had an unknown
    outcome finds out from its next read. If another claim came first, nobody gets the earlier time.
 """
 
 from __future__ import annotations
 
+import json
 import math
 import os
 import secrets
 import socket
 import time
 from dataclasses import dataclass
+from datetime import datetime
 from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -26,14 +28,13 @@ from anchor.client.core.arguments import to_bytes
 from anchor.client.core.responses import PARSE_ERRORS, is_transient
 from anchor.client.entries import entry_of, path_of
 from anchor.client.errors import ClientError, Refused
-from anchor.client.ticks.record import MAX_SKEW_MS, Record
 from anchor.client.ticks.schedule import seconds_of
 from anchor.client.ticks.zones import to_datetime, to_ms
 from anchor.client.transactions import Key
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
-    from datetime import datetime, timedelta
+    from datetime import timedelta
 
     from anchor.client.core.operations import Operations
     from anchor.client.ticks.schedule import Schedule
@@ -271,3 +272,78 @@ class TickProtocol:
 
     def _show(self, time_ms: int) -> str:
         return self._datetime(time_ms).isoformat()
+
+
+# --------------------------------------------------------------------- record
+# The value of a schedule's key: the last claim, and all times that must not be claimed again.
+#
+# The latest claimed time alone would prevent duplicates, but one claim from a clock that is a year
+# ahead would then stop the schedule for a year. The record therefore holds ranges of claimed times,
+# and the gap before such a claim stays available. Ranges only ever grow and merge, so no time is
+# claimed twice, whatever the clocks say. Clocks decide only which gaps are given up.
+
+MAX_RANGES = 8
+
+MAX_SKEW_MS = 10_000
+"""Clocks that differ by more than this are reported, and a claim further ahead blocks nothing."""
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """The claims of one schedule. ``ranges`` are sorted and disjoint, and include their ends."""
+
+    time_ms: int = 0
+    owner: str = ""
+    schedule: str = ""
+    ranges: tuple[tuple[int, int], ...] = ()
+
+    def blocked_until(self, time_ms: int, now_ms: int) -> int | None:
+        """Return the end of the range that rules out claiming a time, or None if it is available.
+
+        A later claim rules it out too, which keeps ticks in order, unless that claim is far ahead.
+        """
+        horizon = max(time_ms, now_ms) + MAX_SKEW_MS
+        ends = [last for first, last in self.ranges if time_ms <= last and first <= horizon]
+        return max(ends, default=None)
+
+    def previous(self, time_ms: int) -> int | None:
+        """Return the last claimed time before an available one, or None."""
+        return max((last for _, last in self.ranges if last < time_ms), default=None)
+
+    def with_claim(self, time_ms: int, owner: str, schedule: Schedule, now_ms: int) -> Record:
+        """Return the record after a claim of an available time."""
+        ranges = sorted([*self.ranges, (time_ms, time_ms)])
+
+        def merge_with_next(index: int) -> None:
+            ranges[index : index + 2] = [(ranges[index][0], ranges[index + 1][1])]
+
+        def distance_of_gap(index: int) -> int:
+            return max(ranges[index][1] - now_ms, now_ms - ranges[index + 1][0])
+
+        position = ranges.index((time_ms, time_ms))
+        if position and schedule.after(ranges[position - 1][1]) >= time_ms:
+            merge_with_next(position - 1)
+        while len(ranges) > MAX_RANGES:
+            merge_with_next(max(range(len(ranges) - 1), key=distance_of_gap))
+        return Record(time_ms, owner, str(schedule), tuple(ranges))
+
+    def encode(self) -> str:
+        """Return the record as JSON that an operator can read."""
+        claimed = [[_text(first), _text(last)] for first, last in self.ranges]
+        last_claim = {"time": _text(self.time_ms), "owner": self.owner, "schedule": self.schedule}
+        return json.dumps({**last_claim, "claimed": claimed})
+
+    @classmethod
+    def decode(cls, value: bytes) -> Record:
+        """Parse a record. Raises one of ``PARSE_ERRORS``."""
+        fields = json.loads(value)
+        ranges = tuple((_parse(first), _parse(last)) for first, last in fields["claimed"])
+        return cls(_parse(fields["time"]), str(fields["owner"]), str(fields["schedule"]), ranges)
+
+
+def _text(time_ms: int) -> str:
+    return to_datetime(time_ms).isoformat()
+
+
+def _parse(text: str) -> int:
+    return to_ms(datetime.fromisoformat(text))

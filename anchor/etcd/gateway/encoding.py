@@ -15,7 +15,7 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code
 from anchor.etcd.responses.key_values import split_block
 from anchor.etcd.responses.large import Keys, PartialMessage, Records
-from anchor.node.reads.stream import ResponseStream
+from anchor.node.reads.context import ResponseStream
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -24,8 +24,7 @@ if TYPE_CHECKING:
 
     from anchor.etcd.errors import EtcdError
     from anchor.etcd.responses.large import LargeResponse
-    from anchor.node.reads.context import ReadContext
-    from anchor.node.reads.stream import Section
+    from anchor.node.reads.context import ReadContext, Section
 
 
 def encode_response(message: Message) -> bytes:

@@ -16,12 +16,9 @@ when the client cancels the call or disconnects.
 ``connection.py``       reads one client's socket and admits its calls; lists the limits
 ``flow_control.py``     receive windows, and the memory of requests
 ``writer.py``           sends responses fairly, at the speed at which the client reads them
-``response_memory.py``  the memory of responses that clients have not read yet
-``write_throttle.py``   starts large writes at the speed at which the node completes them
-``resources.py``        the memory budgets that all connections share
+``resources.py``        the memory budgets that all connections share, and the write throttle
 ``call.py``             the state of one call
-``request_queue.py``    the requests of a streaming call
-``request_body.py``     the declared length and the gzip compression of requests
+``request_body.py``     the length, the gzip compression and the queue of a call's requests
 ``http_bridge.py``      passes requests that are not gRPC to the HTTP/1.1 server
 ``frames.py``           encodes responses as frames
 ``socket_protocol.py``  the interface to the listener that accepts the connections

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from gevent.event import Event
     from google.protobuf.message import Message
 
-    from anchor.etcd.grpc.request_queue import BodyQueue, RequestQueue
+    from anchor.etcd.grpc.request_body import BodyQueue, RequestQueue
     from anchor.system.budget import Budget
 
 NEVER = math.inf

@@ -28,7 +28,7 @@ from anchor.etcd.grpc.call import NEVER
 from anchor.etcd.grpc.flow_control import CONNECTION_WINDOW, STREAM_WINDOW, ReceiveFlowControl
 from anchor.etcd.grpc.frames import MAX_HEADER_BYTES, parse_request_headers
 from anchor.etcd.grpc.request_body import MAX_REQUEST_BYTES, TOO_LARGE
-from anchor.etcd.grpc.response_memory import ResponseMemory
+from anchor.etcd.grpc.writer import ResponseMemory
 from anchor.http2 import frames
 from anchor.http2.connection import Http2Connection, Limits
 from anchor.http2.frames import ProtocolError

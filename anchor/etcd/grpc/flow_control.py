@@ -35,7 +35,7 @@ import gevent
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.grpc.call import NEVER
 from anchor.etcd.grpc.request_body import MAX_REQUEST_BYTES, TOO_LARGE, decompress, decompress_small
-from anchor.etcd.grpc.write_throttle import (
+from anchor.etcd.grpc.resources import (
     MIN_THROTTLED_BYTES,
     THROTTLED_METHODS,
     TIMED_OUT,

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from anchor.etcd.grpc.call import Call
     from anchor.etcd.grpc.flow_control import ReceiveFlowControl
     from anchor.etcd.grpc.frames import RequestHead
-    from anchor.etcd.grpc.request_queue import BodyQueue
+    from anchor.etcd.grpc.request_body import BodyQueue
     from anchor.http2.headers import Headers
 
 _log = logging.getLogger("anchor.etcd")

@@ -19,10 +19,15 @@ from anchor.etcd.grpc import frames
 from anchor.etcd.grpc.call import NEVER, PLAIN_HTTP, Call, Handler
 from anchor.etcd.grpc.connection import Connection
 from anchor.etcd.grpc.http_bridge import serve_http
-from anchor.etcd.grpc.request_body import PlainBody, RequestBody
-from anchor.etcd.grpc.request_queue import BodyQueue, RequestQueue, parse_request
+from anchor.etcd.grpc.request_body import (
+    BodyQueue,
+    PlainBody,
+    RequestBody,
+    RequestQueue,
+    parse_request,
+)
 from anchor.etcd.grpc.resources import NodeResources
-from anchor.etcd.grpc.response_memory import CHUNK_BYTES, is_read_only
+from anchor.etcd.grpc.writer import CHUNK_BYTES, is_read_only
 from anchor.etcd.methods import AUTH_METHODS, METHODS, WAITING_METHODS
 from anchor.etcd.require_leader import check_leader, require_leader
 from anchor.etcd.responses.chunked import ChunkedMessage

@@ -16,10 +16,9 @@ from typing import TYPE_CHECKING, NamedTuple, TypeAlias, TypeVar
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.key_values import encode_key_values, encode_keys, with_tag
-from anchor.fsm.batches import batches_of
 from anchor.fsm.encoding.fast_path import varint
-from anchor.node.reads.context import INLINE_BYTES, MAX_CACHED_BYTES
-from anchor.node.reads.stream import ResponseStream
+from anchor.fsm.reads import batches_of
+from anchor.node.reads.context import INLINE_BYTES, MAX_CACHED_BYTES, ResponseStream
 from anchor.replica.errors import NodeError
 
 if TYPE_CHECKING:
@@ -28,9 +27,8 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from anchor.etcd.responses.key_values import Record
-    from anchor.fsm.batches import Batch
-    from anchor.node.reads.context import ReadContext
-    from anchor.node.reads.stream import Section
+    from anchor.fsm.reads import Batch
+    from anchor.node.reads.context import ReadContext, Section
     from anchor.node.store import Store
 
 _M = TypeVar("_M", bound="Message")

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.fsm import key_range_of
-from anchor.fsm.batches import batches_of
 from anchor.fsm.encoding.records import unpack_header, value_of
+from anchor.fsm.reads import batches_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

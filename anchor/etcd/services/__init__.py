@@ -4,13 +4,12 @@
 ``kv.py``             Range, Put, DeleteRange, Txn and Compact
 ``fast_path.py``      plain gets, puts and transactions, without a greenlet
 ``range.py``          filters, sorts and limits the keys of a range
-``txn_request.py``    validates a transaction and converts it to a command
-``txn_response.py``   builds a transaction's response from the MVCC history
+``txn.py``            converts a transaction to a command, and builds its response
 ``lease.py``          leases, which are implemented as sessions
+``locks.py``          locks and elections
 ``auth.py``           users, roles and password authentication
 ``maintenance.py``    Snapshot, HashKV, Hash and Defragment
 ``members.py``        the Cluster service and MoveLeader
-``cluster.py``        Status and Alarm
-``health.py``         etcd's health checks, and ``grpc.health.v1``
+``cluster.py``        Status, Alarm and the health checks
 ====================  ================================================================
 """

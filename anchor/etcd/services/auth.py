@@ -14,12 +14,11 @@ from gevent import get_hub
 from gevent.lock import BoundedSemaphore
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.error_mapping import to_etcd_error
+from anchor.etcd.context import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.permissions import ROOT, permission_range, to_permissions
 from anchor.replica.errors import NodeError
 from anchor.security.access_policy import current_caller
-from anchor.security.passwords import hash_password, login_token, verify_password
 from anchor.security.permissions import (
     Permissions,
 )
@@ -28,9 +27,12 @@ from anchor.security.users import (
     USER,
     User,
     encode_role,
+    hash_password,
     hash_token,
     is_valid_name,
+    login_token,
     token_record_name,
+    verify_password,
 )
 
 if TYPE_CHECKING:

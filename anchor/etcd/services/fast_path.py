@@ -15,15 +15,18 @@ from typing import TYPE_CHECKING, Any, Protocol
 from google.protobuf.message import DecodeError
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import ServiceContext
-from anchor.etcd.error_mapping import to_etcd_error
+from anchor.etcd.context import ServiceContext, to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
+from anchor.etcd.methods import parse_txn
 from anchor.etcd.responses.key_values import value_prefix
 from anchor.etcd.services.kv import abort_error
 from anchor.etcd.services.lease import lease_expiry
-from anchor.etcd.services.txn_request import to_transaction, writes_with_prev_kv
-from anchor.etcd.services.txn_response import TxnResponseBuilder, encode_without_records
-from anchor.etcd.txn_limits import parse_txn
+from anchor.etcd.services.txn import (
+    TxnResponseBuilder,
+    encode_without_records,
+    to_transaction,
+    writes_with_prev_kv,
+)
 from anchor.fsm import (
     Status,
     encode_command,
@@ -34,8 +37,7 @@ from anchor.fsm import (
 from anchor.fsm.commands import make_tuple
 from anchor.fsm.encoding.fast_path import varint
 from anchor.node.consistency import Consistency
-from anchor.node.requests.blocking import author_tag
-from anchor.node.requests.request import Read, Txn, Write
+from anchor.node.requests.request import Read, Txn, Write, author_tag
 from anchor.replica.errors import NodeError
 from anchor.settings import MAX_KEY_BYTES
 from anchor.system.request_trace import current_trace

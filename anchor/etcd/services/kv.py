@@ -9,14 +9,15 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.error_mapping import to_etcd_error
+from anchor.etcd.context import to_etcd_error
 from anchor.etcd.errors import Code, server_error
 from anchor.etcd.responses.key_values import to_key_value
 from anchor.etcd.responses.large import PreviousValues, finish_response, replaced_at, with_records
 from anchor.etcd.services.lease import lease_expiry
 from anchor.etcd.services.range import build_range_response, check_range
 from anchor.etcd.services.range_source import RangeSource, RevisionAdvancedError
-from anchor.etcd.services.txn_request import (
+from anchor.etcd.services.txn import (
+    TxnResponseBuilder,
     check_put,
     is_serializable,
     iter_puts,
@@ -25,7 +26,6 @@ from anchor.etcd.services.txn_request import (
     to_transaction,
     writes_with_prev_kv,
 )
-from anchor.etcd.services.txn_response import TxnResponseBuilder
 from anchor.etcd.watch.events import parse_watch_request
 from anchor.fsm import (
     AbortReason,
@@ -45,8 +45,7 @@ from anchor.fsm.transaction import is_read_only
 from anchor.node.consistency import Consistency
 from anchor.node.read_only_txn import evaluate_read_only
 from anchor.node.reads.context import INLINE_BYTES, ReadContext
-from anchor.node.requests.blocking import execute
-from anchor.node.requests.request import Read
+from anchor.node.requests.request import Read, execute
 from anchor.replica.errors import Compacted, FutureRevision, NodeError
 from anchor.system.request_trace import note_keys
 from anchor.system.yielding import yield_fairly

@@ -19,9 +19,9 @@ from anchor.etcd.responses.sorting import (
     sorted_keys,
 )
 from anchor.fsm import key_range_of, prefix_end, reads
-from anchor.fsm.batches import Scan, batches_of
 from anchor.fsm.encoding.records import unpack_header
-from anchor.node.reads.range_cache import Block
+from anchor.fsm.reads import Scan, batches_of
+from anchor.node.reads.caches import Block
 from anchor.node.reads.snapshot import MAX_UNSCANNED_BYTES, is_single_key
 from anchor.settings import MAX_KEY_BYTES
 
@@ -33,8 +33,8 @@ if TYPE_CHECKING:
     from anchor.etcd.responses.sorting import Rank
     from anchor.etcd.services.range_source import RangeSource
     from anchor.fsm import KeyRange
-    from anchor.fsm.batches import Batch
-    from anchor.node.reads.range_cache import RangeCache
+    from anchor.fsm.reads import Batch
+    from anchor.node.reads.caches import RangeCache
 
 _NO_MAXIMUM = 2**64
 

@@ -23,8 +23,6 @@ import struct
 from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
-from anchor.etcd.snapshot.errors import SnapshotError, corruption_error
-
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import BinaryIO
@@ -198,3 +196,21 @@ def fnv_1a(content: bytes) -> int:
     for byte in content:
         digest = (digest ^ byte) * 0x100000001B3 % (1 << 64)
     return digest
+
+
+# --------------------------------------------------------------------- errors
+# The error for an etcd snapshot that cannot be used.
+
+
+class SnapshotError(Exception):
+    """The snapshot is damaged, or holds data that anchor cannot store. The message is one line."""
+
+
+def corruption_error(offset: int, reason: str) -> SnapshotError:
+    """Return the error for corruption at ``offset``."""
+    return SnapshotError(f"the file is corrupt at byte {offset}: {reason}")
+
+
+def quoted(name: bytes) -> str:
+    """Return a key or name for a message: quoted, escaped and at most about 100 bytes of it."""
+    return repr(name[:100])[1:] + ("…" if len(name) > 100 else "")

@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
-from anchor.backup.files.file_format import BackupHeader, encode_backup
+from anchor.backup.file_format import BackupHeader, encode_backup
 from anchor.etcd.etcd_pb2 import KeyValue
+from anchor.etcd.snapshot.bbolt import corruption_error
 from anchor.etcd.snapshot.bbolt_writer import UNMODIFIED_TRANSACTION
-from anchor.etcd.snapshot.errors import corruption_error
 from anchor.fsm import KEY_PREFIX, records_without_history
 from anchor.fsm.encoding.records import header_bytes
 

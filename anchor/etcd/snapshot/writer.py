@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from anchor.node.reads.pinned_state import PinnedState
+    from anchor.node.reads.downloads import PinnedState
     from anchor.security.permissions import Permissions
 
 _ENTRY = struct.Struct(">QQI")  # revision, sub-revision, size of the KeyValue; the key follows

@@ -16,8 +16,7 @@ from anchor.etcd.responses.key_values import encode_key_values
 from anchor.fsm import KEY_PREFIX, prefix_end
 from anchor.fsm.encoding.fast_path import varint
 from anchor.fsm.transaction import common_prefix
-from anchor.node.watch.fan_out import WatchScope
-from anchor.node.watch.splitting import in_steps
+from anchor.node.watch.fan_out import WatchScope, in_steps
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -23,14 +23,19 @@ from gevent import get_hub, getcurrent
 from gevent.event import Event
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.error_mapping import to_etcd_error
+from anchor.etcd.context import to_etcd_error
 from anchor.etcd.require_leader import UNREACHABLE_REVISION
 from anchor.etcd.watch.events import batch_at, parse_watch_request
-from anchor.etcd.watch.sending import EventSender, QueuedEvents, SharedResponses
-from anchor.etcd.watch.watcher import ALL_WATCHES, ProgressReporter, Watcher
+from anchor.etcd.watch.watcher import (
+    ALL_WATCHES,
+    EventSender,
+    ProgressReporter,
+    QueuedEvents,
+    SharedResponses,
+    Watcher,
+)
 from anchor.node.consistency import Consistency
-from anchor.node.recorders.load_meter import ETCD_JSON, GRPC
-from anchor.node.recorders.watchers import Position
+from anchor.node.recorders.load_meter import ETCD_JSON, GRPC, Position
 from anchor.node.watch.unsynced import ChunkCache, HistoryChunk
 from anchor.replica.errors import Compacted, Forbidden, NodeError, NoLeader, Unauthenticated
 from anchor.settings import WATCH_PROGRESS_MS
@@ -41,7 +46,7 @@ if TYPE_CHECKING:
 
     from anchor.etcd.context import ServiceContext
     from anchor.etcd.watch.events import EventFormat
-    from anchor.etcd.watch.sending import Send
+    from anchor.etcd.watch.watcher import Send
     from anchor.node.watch.fan_out import WatchScope
     from anchor.node.watch.unsynced import Payload
 

@@ -30,7 +30,6 @@ from anchor.fsm.encoding.records import (
     decode_applied,
     encode_applied,
 )
-from anchor.fsm.mvcc.clock_runs import next_time
 from anchor.fsm.mvcc.records import (
     decode_changes,
     decode_history_header,
@@ -41,6 +40,7 @@ from anchor.fsm.mvcc.records import (
     has_deletions,
     history_key,
     last_revision_of,
+    next_time,
     revoked_session,
     tombstone_key,
 )

@@ -8,7 +8,7 @@ history record that names the session instead of listing its keys. From then on,
 names that session is *revoked*. It is still stored, but :class:`LiveKeys` hides it from all reads.
 
 Each member then *purges* the revoked keys in small steps between entries
-(:mod:`anchor.fsm.apply.purge`): it moves each record into the history and adds a tombstone. A
+(:mod:`anchor.fsm.apply.kv`): it moves each record into the history and adds a tombstone. A
 command that touches a revoked key purges that key first. Purging changes no result and no digest,
 so it needs no log entries, and members may do it at different speeds. Every step is one atomic
 write that includes its progress, so a crash or a snapshot may fall between any two.

@@ -16,7 +16,6 @@ from anchor.fsm.encoding.records import (
     expiry_of,
 )
 from anchor.fsm.errors import MalformedStateError
-from anchor.fsm.mvcc.clock_runs import to_ms
 from anchor.fsm.mvcc.reader import mod_revision_of
 from anchor.fsm.mvcc.records import (
     Stamps,
@@ -27,6 +26,7 @@ from anchor.fsm.mvcc.records import (
     revoked_session,
     stamp_trailer,
     times_of,
+    to_ms,
     tombstone_key,
     tombstone_prefix,
     tombstone_revision,

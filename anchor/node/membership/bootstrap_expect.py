@@ -62,7 +62,7 @@ import gevent
 from anchor.node.membership.coordinator import probe
 from anchor.raft import Configuration, Member
 from anchor.settings import join_address, split_address
-from anchor.system.plurals import counted
+from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -26,7 +26,7 @@ The conditions are stricter than for a removal by an operator:
    There is no wait if the log goes back to the bootstrap and shows that no member ever left.
 
 The member that has been silent longest is removed first, whether voter or learner. If it returns,
-it detects its removal as usual (:mod:`anchor.node.membership.removal_check`).
+it detects its removal as usual (:mod:`anchor.node.membership.remove`).
 """
 
 from __future__ import annotations

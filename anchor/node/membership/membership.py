@@ -18,8 +18,7 @@ from anchor.node.membership.join import BootstrapState, Joiner
 from anchor.node.membership.joint_change import JointChange
 from anchor.node.membership.leader_transfer import POLL_SECONDS, LeaderTransfer
 from anchor.node.membership.protocol_version import ProtocolNegotiator
-from anchor.node.membership.removal_check import RemovalCheck
-from anchor.node.membership.remove import MemberRemover
+from anchor.node.membership.remove import MemberRemover, RemovalCheck
 from anchor.node.membership.single_node import SingleNodeGuard
 from anchor.node.membership.stale_directory import warn_about_lost_entries
 from anchor.node.membership.views import leader_view, members_view

@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.backup.files.recovery import latest_configuration
+from anchor.backup.recovery import latest_configuration
 from anchor.node.membership.coordinator import RPC_TIMEOUT_SECONDS, try_identify
 from anchor.storage import StorageError
 from anchor.transport import Identification

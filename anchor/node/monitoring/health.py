@@ -9,7 +9,7 @@ from anchor.node.membership.views import role_of
 from anchor.node.witness_status import leaderless_reason
 from anchor.raft import FreeSpace
 from anchor.replica.errors import WrongCluster
-from anchor.system.plurals import counted
+from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from anchor.node.monitoring.view import NodeView

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
 
-from anchor.backup.archive.timelines import Marker
+from anchor.backup.timelines import Marker
 from anchor.node.monitoring.health import run_checks
 from anchor.node.recorders.timing import Histogram
 from anchor.raft import Role

@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING, Any
 import gevent
 from gevent.monkey import get_original
 
-from anchor.system.plurals import counted
+from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -18,6 +18,5 @@ memory is therefore only a cache, which can be dropped and read again.
    get of a key that is still unchanged.
 
 ``queries.py`` has these reads, as ``store.reads``, and ``scanner.py`` gives them their slots and
-snapshots. ``counting.py`` counts a range without reading it, and ``usage.py`` measures what takes
-the space.
+snapshots. ``usage.py`` measures what takes the space.
 """

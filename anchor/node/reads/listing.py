@@ -8,22 +8,18 @@ writes that are applied meanwhile.
 from __future__ import annotations
 
 import time
+from heapq import heapify, heappop
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.fsm import (
-    KEY_PREFIX,
-    ListedKey,
-    export_entries,
-    list_keys,
-    list_locks,
-)
+from anchor.fsm import KEY_PREFIX, ListedKey, export_entries, list_keys, list_locks
+from anchor.fsm.commands import NUMBER_BYTES
 from anchor.storage import StorageError
-from anchor.system.yielding import YIELD_INTERVAL_SECONDS, yield_to_loop
+from anchor.system.yielding import YIELD_INTERVAL_SECONDS, Yielder, yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from anchor.fsm import CommonPrefix, KeyRange, ListQuery, Lock
+    from anchor.fsm import CommonPrefix, KeyRange, ListQuery, Lock, SessionInfo, StateMachine
     from anchor.fsm.listing import IterableStore
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.snapshot import ReadSnapshot
@@ -222,3 +218,26 @@ class KeysContaining:
                 self.stopped_at = stored_key[offset:]
                 return
             on_skip(record)
+
+
+# --------------------------------------------------------------------- sessions
+# Lists sessions in the order of their numbers, which does not change between two pages.
+
+
+class ListedSession(NamedTuple):
+    """A session and the number of its keys, which is None if the caller may not know it."""
+
+    session: SessionInfo
+    key_count: int | None
+
+
+def sessions_from(machine: StateMachine, start: bytes) -> Iterator[ListedSession]:
+    """Yield the sessions whose id is at least ``start``. Other greenlets run in between."""
+    ids = [each for each in machine.session_ids() if each >= start]
+    heapify(ids)  # a page needs only the first few, and sorting all would block the event loop
+    yielder = Yielder()
+    while ids:
+        yielder.maybe_yield()
+        session = machine.session(int.from_bytes(heappop(ids)[:NUMBER_BYTES], "big"))
+        if session is not None:
+            yield ListedSession(session, machine.session_key_count(session.id))

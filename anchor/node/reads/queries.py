@@ -25,9 +25,9 @@ from anchor.node.reads.listing import (
     ReadPosition,
     page_of_keys,
     page_of_locks,
+    sessions_from,
 )
 from anchor.node.reads.scanner import Cursor, Scanner
-from anchor.node.reads.sessions import sessions_from
 from anchor.replica.errors import Compacted, FutureRevision
 from anchor.system.request_trace import Queueing, current_requester
 
@@ -38,9 +38,9 @@ if TYPE_CHECKING:
     from anchor.fsm import KeyRange, KeyValue, ListQuery, SessionInfo, Transaction
     from anchor.fsm.queries import Difference, LoggedChange
     from anchor.node.dependencies import NodeDependencies
+    from anchor.node.reads.downloads import PinnedState
     from anchor.node.reads.history import HistoryPage, HistoryRequest, ResolvedPoint
-    from anchor.node.reads.pinned_state import PinnedState
-    from anchor.node.reads.sessions import ListedSession
+    from anchor.node.reads.listing import ListedSession
     from anchor.node.work_loop import WorkLoop
 
 _MAX_KEYS_AT_ONCE = 250  # of a session; more are read from a snapshot

@@ -11,8 +11,8 @@ from anchor.fsm import (
     attached_keys,
     iterate_with_overlay,
 )
-from anchor.fsm.batches import Scan, batches_of, stored_batches
 from anchor.fsm.encoding.records import unpack_header
+from anchor.fsm.reads import Scan, batches_of, stored_batches
 from anchor.fsm.transaction import common_prefix
 from anchor.replica.errors import Compacted
 from anchor.system.yielding import Yielder
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from anchor.fsm import KeyRange, StateMachine
-    from anchor.fsm.batches import Batch
     from anchor.fsm.listing import IterableStore
+    from anchor.fsm.reads import Batch
     from anchor.storage.state.view import StateView
 
 MAX_UNSCANNED_BYTES = 2 << 20

@@ -13,7 +13,7 @@ from __future__ import annotations
 import math
 import random
 import time
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from anchor.fsm import Put, Range, Transaction, prefix_end
 from anchor.fsm.transaction import FROM_KEY, common_prefix
@@ -23,7 +23,6 @@ from anchor.system.request_trace import client_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
-
 
 # --------------------------------------------------------------------- meter
 # Samples requests, so that counting them takes a fixed share of a node's time.
@@ -193,3 +192,50 @@ def once_per_key(accesses: Iterable[Access], response_bytes: int) -> list[Access
     writes = [each for each in by_key.values() if each.is_write]
     shared = [each._replace(size_bytes=response_bytes // len(reads)) for each in reads]
     return writes + shared or [Access(None, False, False, response_bytes)]
+
+
+# --------------------------------------------------------------------- watchers
+# Tracks the watch streams that are behind. A stream that keeps up costs nothing here.
+
+MIN_BEHIND_SECONDS = 0.25  # Every busy stream is briefly behind.
+
+
+class Position(NamedTuple):
+    """A watched key or prefix, in stored form, whose changes are sent up to ``revision``."""
+
+    stored_key: bytes
+    is_prefix: bool
+    revision: int
+
+
+class Stream(Protocol):
+    """A stream of one or more watches."""
+
+    def position(self) -> Position | None:
+        """Return the position of the watch whose changes are sent next, if there is one."""
+
+
+class LaggingStreams:
+    """The streams that have changes left to send, in the order in which they fell behind."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._streams: dict[Stream, tuple[float, Client]] = {}
+
+    def add(self, stream: Stream, api: str) -> None:
+        """Mark a stream as behind, unless it is already. Call this on the stream's greenlet."""
+        if stream not in self._streams:
+            self._streams[stream] = self._clock(), current_client(api)
+
+    def discard(self, stream: Stream) -> None:
+        """Mark a stream as up to date or closed."""
+        self._streams.pop(stream, None)
+
+    def slowest(self) -> list[tuple[Stream, Client, float]]:
+        """Return each stream with its client and the seconds since it was up to date."""
+        now = self._clock()
+        return [
+            (stream, client, now - since)
+            for stream, (since, client) in self._streams.items()
+            if now - since >= MIN_BEHIND_SECONDS
+        ]

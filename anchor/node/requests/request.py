@@ -6,11 +6,23 @@ it was not, except for ``PartialBatchError``, which says how far a batch got.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+from functools import lru_cache
+from time import monotonic
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+
+from gevent import get_hub, getcurrent
+from gevent.exceptions import BlockingSwitchOutError
+from gevent.hub import Waiter
+
+from anchor.fsm import encode_author
+from anchor.security.access_policy import current_caller
+from anchor.system.request_trace import client_address, current_message, current_trace
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from anchor.fsm import KeyValue, Result, SessionResult
     from anchor.node.consistency import Consistency
 
 
@@ -65,3 +77,103 @@ SubmitAs: TypeAlias = "Callable[[bytes | None, str, str, Request, OnDone, str], 
 
 A write is attributed to that user, with the message in the last argument.
 """
+
+
+# --------------------------------------------------------------------- blocking
+# Blocking wrappers around ``submit``, for code that runs on a greenlet.
+
+
+def wait_for(store: BlockingCalls, request: Request) -> Any:  # noqa: ANN401 - depends on the request
+    """Submit a request, block the greenlet, and return the result or the exception.
+
+    On the event loop, which cannot block, this raises without submitting anything.
+    """
+    hub = get_hub()
+    if getcurrent() is hub:
+        raise BlockingSwitchOutError("cannot wait for a request on the event loop")
+    waiter: Waiter[Any] = Waiter(hub)
+    trace = current_trace.get()
+    offset = 0.0 if trace is None else trace.waited - monotonic()
+    store.submit(request, waiter.switch)
+    try:
+        outcome = waiter.get()
+        if trace is not None:  # as in ``Queueing``; the callback is still running
+            now = monotonic()
+            trace.waited = max(trace.waited, offset + now)
+            trace.add_delivery(now)
+        return outcome
+    finally:
+        waiter.clear()  # the store may hold the callback for longer than the result is needed
+
+
+def execute(store: BlockingCalls, request: Request) -> Any:  # noqa: ANN401 - as above
+    """Like ``wait_for``, but raise an exception instead of returning it."""
+    outcome = wait_for(store, request)
+    if not isinstance(outcome, Exception):
+        return outcome
+    try:
+        raise outcome
+    finally:
+        del outcome  # avoids a reference cycle through this frame, which holds the request
+
+
+@dataclass(eq=False)
+class BlockingCalls:
+    """A ``submit`` function with its blocking forms, which raise NodeError.
+
+    Writes are attributed to the client whose request the greenlet serves.
+    """
+
+    submit: Submit
+
+    def read(self, key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
+        """Read a key; return None if it does not exist. Even a stale read yields."""
+        found: KeyValue | None = execute(self, Read(key, consistency, timeout_seconds))[0]
+        return found
+
+    def write(
+        self, command: bytes, key: bytes | None, timeout_seconds: float
+    ) -> Result | SessionResult:
+        """Apply a serialized command that writes one key, or none."""
+        request = Write(command, key, timeout_seconds, current_author_tag())
+        result: Result | SessionResult = execute(self, request)
+        return result
+
+    def transact(
+        self, command: bytes, keys: frozenset[bytes] | None, timeout_seconds: float
+    ) -> Result | SessionResult:
+        """Apply a serialized command that writes these keys; None means any key."""
+        request = Txn(command, keys, timeout_seconds, current_author_tag())
+        result: Result | SessionResult = execute(self, request)
+        return result
+
+    def write_all(self, commands: list[bytes], timeout_seconds: float) -> int:
+        """Apply serialized commands in order as one log entry; return the last one's revision."""
+        request = WriteAll(commands, timeout_seconds, current_author_tag())
+        revision: int = execute(self, request).revision
+        return revision
+
+
+# --------------------------------------------------------------------- authors
+# Names the author of a client's write, for the history.
+#
+# The author is the authenticated user, or else the IP address of the client's connection. Nothing
+# else in a request has any influence on it. The author and the message travel beside the command,
+# so they are not part of the fingerprint that recognizes a retry, which may come from another
+# address.
+
+
+@lru_cache(maxsize=4096)  # at most 10 MiB, with the longest messages
+def author_tag(author: str, message: str) -> bytes:
+    """Return the ``author`` field of a request. A client's writes share one object."""
+    return encode_author(author, message) if author or message else b""
+
+
+def current_author() -> str:
+    """Return the author of the request that this greenlet serves; "" for the node's own work."""
+    return current_caller.get().name or client_address.get()
+
+
+def current_author_tag() -> bytes:
+    """Return the ``author`` field for a write of the request that this greenlet serves."""
+    return author_tag(current_author(), current_message.get())

@@ -7,8 +7,11 @@ family that has lost its newest writes is therefore behind the count in the sync
 
 from __future__ import annotations
 
+import ctypes
 import os
+import platform
 import struct
+import sys
 import zlib
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -16,8 +19,7 @@ from rocksdict import ReadOptions, WriteBatch
 
 from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError, SyncError, translate
-from anchor.storage.log.kernel_sync import KernelSync
-from anchor.storage.rocksdb_files.write_ahead_log import CurrentLog
+from anchor.storage.rocksdb_files import CurrentLog
 from anchor.system.fsync import complete_sync
 
 if TYPE_CHECKING:
@@ -311,3 +313,91 @@ def find_receipts(content: bytes, tag: bytes) -> Iterator[tuple[int, int]]:
         if content.startswith(encode_receipt(tag, (log, stable)), position):
             yield log, stable
         position = content.find(tag, position + 1)
+
+
+# --------------------------------------------------------------------- kernel sync
+# Syncs a file asynchronously through Linux AIO, without a thread.
+#
+# A Python thread needs the GIL to start a sync and again to report it, and with a busy event loop
+# that wait took longer than the disk. Since Linux 4.18, ``io_submit(2)`` can sync a file in the
+# background and signal an eventfd, which the event loop polls like a socket.
+
+# io_setup, io_destroy, io_getevents, io_submit. The C library has no wrappers for them.
+_SYSCALLS = {"x86_64": (206, 207, 208, 209), "aarch64": (0, 1, 4, 2)}
+_FDSYNC = 3  # IOCB_CMD_FDSYNC
+_WITH_EVENT = 1  # IOCB_FLAG_RESFD
+
+
+class _Request(ctypes.Structure):
+    """``struct iocb`` of ``linux/aio_abi.h``."""
+
+    _fields_ = (
+        ("data", ctypes.c_uint64),
+        ("key", ctypes.c_uint32),
+        ("rw_flags", ctypes.c_uint32),
+        ("opcode", ctypes.c_uint16),
+        ("priority", ctypes.c_int16),
+        ("file", ctypes.c_uint32),
+        ("buffer", ctypes.c_uint64),
+        ("size_bytes", ctypes.c_uint64),
+        ("offset", ctypes.c_int64),
+        ("reserved", ctypes.c_uint64),
+        ("flags", ctypes.c_uint32),
+        ("event_file", ctypes.c_uint32),
+    )
+
+
+class _Event(ctypes.Structure):
+    """``struct io_event`` of ``linux/aio_abi.h``."""
+
+    _fields_ = (
+        ("data", ctypes.c_uint64),
+        ("request", ctypes.c_uint64),
+        ("result", ctypes.c_int64),
+        ("result2", ctypes.c_int64),
+    )
+
+
+class KernelSync:
+    """Syncs one file at a time. Raises OSError if AIO is unsupported or not permitted."""
+
+    def __init__(self) -> None:
+        if sys.platform != "linux" or platform.machine() not in _SYSCALLS:
+            raise OSError("AIO is not supported on this platform")
+        setup, self._destroy, get, submit = _SYSCALLS[platform.machine()]
+        # PyDLL keeps the GIL: these calls take 1 µs, and reacquiring it may take much longer.
+        self._call = ctypes.PyDLL(None, use_errno=True).syscall
+        self._call.restype = ctypes.c_long
+        self._context = ctypes.c_ulong(0)
+        self._syscall(setup, ctypes.c_long(1), ctypes.byref(self._context))
+        self.event_file = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+        self._request = _Request(opcode=_FDSYNC, flags=_WITH_EVENT, event_file=self.event_file)
+        self._requests = ctypes.pointer(self._request)
+        self._event = _Event()
+        # The system call arguments are the same for every sync.
+        one = ctypes.c_long(1)
+        self._submit_arguments = submit, self._context, one, ctypes.byref(self._requests)
+        self._getevents_arguments = (get, self._context, one, one, ctypes.byref(self._event), None)
+
+    def begin(self, file: int) -> None:
+        """Start syncing the file. ``event_file`` becomes readable when the sync has finished."""
+        self._request.file = file
+        self._syscall(*self._submit_arguments)
+
+    def end(self) -> None:
+        """Collect the result of the finished sync. Raises OSError if it failed."""
+        os.eventfd_read(self.event_file)
+        self._syscall(*self._getevents_arguments)
+        if self._event.result < 0:
+            number = -self._event.result
+            raise OSError(number, os.strerror(number))
+
+    def close(self) -> None:
+        """Wait for any running sync and release the AIO context."""
+        self._syscall(self._destroy, self._context)
+        os.close(self.event_file)
+
+    def _syscall(self, *arguments: object) -> None:
+        if self._call(*arguments) < 0:
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number))

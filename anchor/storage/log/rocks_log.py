@@ -13,7 +13,7 @@ from anchor.storage.errors import CorruptionError
 from anchor.storage.log import stable
 from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, pack_index
 from anchor.system.failpoints import point
-from anchor.system.plurals import counted
+from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

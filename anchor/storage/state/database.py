@@ -17,7 +17,7 @@ from anchor.fsm.encoding.records import CONFIGURATION_KEY, KEY_PREFIX
 from anchor.fsm.store import ChangesWithGaps
 from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError, StorageError, translate, translate_os
-from anchor.storage.rocksdb_files.manifest import current_manifest, read_manifest
+from anchor.storage.rocksdb_files import current_manifest, read_manifest
 from anchor.storage.state import separation
 from anchor.storage.state.separation import (
     AFTER_BODIES,
@@ -368,3 +368,27 @@ def _copy(database: Path, copy: Path, linker: TableLinker) -> None:
     except FileNotFoundError as error:
         raise CorruptionError(error.filename, "is missing") from None
     (copy / "CURRENT").write_text(f"{manifest.name}\n", "ascii")
+
+
+# --------------------------------------------------------------------- bulk
+# A new state that a restore fills, in bounded memory.
+
+MAX_UNFLUSHED_BYTES = 32 << 20
+
+
+class BulkState(RocksState):
+    """Waits for the disk while it is written, so ``write`` blocks.
+
+    RocksDB's write stalls are off, because a node applies its own back pressure. Memtables would
+    otherwise pile up whenever the input is faster than the disk.
+    """
+
+    def __init__(self, path: Path, protocol_version: int = 0) -> None:
+        super().__init__(path, create=True)
+        # The configuration is written after the keys.
+        self._may_separate = protocol_version >= separation.FIRST_PROTOCOL
+
+    def write(self, changes: Mapping[bytes, bytes | None]) -> None:
+        super().write(changes)
+        if rocks.measure(self._rocks, "cur-size-all-mem-tables") > MAX_UNFLUSHED_BYTES:
+            rocks.flush(self._rocks, self.path)  # ``self.flush`` would also enlarge the cache

@@ -9,13 +9,6 @@ term.
 # ruff: noqa: F401 - every import is an export
 # mypy: implicit-reexport
 
-from anchor.transport.codec.admin_requests import (
-    decode_admin_request,
-    decode_admin_response,
-    encode_admin_request,
-    encode_admin_request_as_join,
-    encode_admin_response,
-)
 from anchor.transport.codec.header import (
     PROTOCOL_VERSION,
     Envelope,
@@ -37,6 +30,8 @@ from anchor.transport.codec.messages import (
     encode_vote_response,
 )
 from anchor.transport.codec.requests import (
+    decode_admin_request,
+    decode_admin_response,
     decode_compare_digest,
     decode_digest,
     decode_forward,
@@ -49,6 +44,9 @@ from anchor.transport.codec.requests import (
     decode_join_response,
     decode_remove,
     decode_remove_response,
+    encode_admin_request,
+    encode_admin_request_as_join,
+    encode_admin_response,
     encode_compare_digest,
     encode_digest,
     encode_forward_response,

@@ -20,7 +20,7 @@ from anchor.transport.rpc import OutboxSender, Status
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.transport.handler import TransportHandler
+    from anchor.transport.dependencies import TransportHandler
     from anchor.transport.rpc import ServerCall
 
 _LOGGER = logging.getLogger("anchor.transport")

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from anchor.raft.entry import limit_size, size_of
 from anchor.raft.messages import AppendEntries
 from anchor.transport.outbox import Outbox
-from anchor.transport.outgoing.chunk_size import MIN_SAMPLE_BYTES, ChunkSizer
+from anchor.transport.outgoing.channel import MIN_SAMPLE_BYTES, ChunkSizer
 
 if TYPE_CHECKING:
     from anchor.raft.entry import Entry

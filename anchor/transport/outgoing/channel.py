@@ -5,13 +5,17 @@ Messages are bytes at this level. An item in an outbox is encoded only when it i
 
 from __future__ import annotations
 
+import time
+from enum import Enum
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 import gevent
 from gevent.event import AsyncResult, Event
 
+from anchor.settings import split_address
 from anchor.transport.errors import CallRejected, CallTimeout, TransportError, Unreachable
 from anchor.transport.rpc import CallFailed, ClientCall, Connector, OutboxSender, Status
+from anchor.transport.rpc.client import connect
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -202,3 +206,71 @@ def to_transport_error(error: CallFailed, address: str) -> TransportError:
     if error.status in {Status.DEADLINE_EXCEEDED, Status.CANCELLED}:
         return CallTimeout(f"{address}: timed out")
     return CallRejected(error.status.name.lower(), error.detail)
+
+
+# --------------------------------------------------------------------- chunk size
+# Adapts the size of messages to the throughput of a link.
+#
+# A message in flight is lost if the connection breaks, and it delays everything behind it. So the
+# send time of each chunk is measured, and the next chunk is sized to be sent within a target time.
+
+INITIAL_CHUNK_BYTES = (
+    64 << 10
+)  # the kernel accepts this much at once, so the first sample says little
+MIN_CHUNK_BYTES = 16 << 10
+MIN_SAMPLE_BYTES = MIN_CHUNK_BYTES // 2
+
+
+class ChunkSizer:
+    """The size of the next chunk of one stream.
+
+    Call ``on_send_start`` and ``on_send_end`` around each chunk. Skip chunks below
+    ``MIN_SAMPLE_BYTES``, whose timing is meaningless.
+    """
+
+    __slots__ = ("_max_bytes", "_started_at", "_target_seconds", "in_flight_bytes", "size_bytes")
+
+    def __init__(self, max_bytes: int, target_seconds: float) -> None:
+        """``target_seconds`` is how long sending one chunk should take."""
+        self.size_bytes = min(INITIAL_CHUNK_BYTES, max_bytes)
+        self._max_bytes = max_bytes
+        self._target_seconds = target_seconds
+        self.in_flight_bytes = 0
+        self._started_at = 0.0
+
+    def on_send_start(self, size_bytes: int) -> None:
+        """Record that a chunk of this size is being sent."""
+        self.in_flight_bytes = size_bytes
+        self._started_at = time.monotonic()
+
+    def on_send_end(self) -> None:
+        """Update the size. It at most doubles, because the chunk may only be in a kernel buffer."""
+        elapsed_seconds = max(time.monotonic() - self._started_at, 1e-6)
+        target_bytes = int(self.in_flight_bytes * self._target_seconds / elapsed_seconds)
+        max_bytes = min(2 * self.size_bytes, self._max_bytes)
+        self.size_bytes = max(MIN_CHUNK_BYTES, min(target_bytes, max_bytes))
+        self.in_flight_bytes = 0
+
+
+# --------------------------------------------------------------------- probe
+# Checks whether a host accepts TCP connections on a port, which needs only its kernel.
+
+
+class ProbeResult(Enum):
+    """The outcome of a connection attempt."""
+
+    ACCEPTED = "accepted"
+    FAILED = "failed"  # the connection was refused, or the host has no address or route
+    TIMED_OUT = "timed out"
+
+
+def probe(address: str, timeout_seconds: float) -> ProbeResult:
+    """Connect to ``host:port``, and close the connection without sending anything."""
+    try:
+        with gevent.Timeout(timeout_seconds, TimeoutError):
+            connect(split_address(address)).close()
+    except TimeoutError:
+        return ProbeResult.TIMED_OUT
+    except (OSError, ValueError, CallFailed):
+        return ProbeResult.FAILED
+    return ProbeResult.ACCEPTED

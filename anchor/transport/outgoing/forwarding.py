@@ -10,7 +10,7 @@ from anchor.transport.codec import Malformed
 from anchor.transport.errors import ForwardClosed
 from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing import channel as channels
-from anchor.transport.outgoing.chunk_size import MIN_SAMPLE_BYTES
+from anchor.transport.outgoing.channel import MIN_SAMPLE_BYTES
 from anchor.transport.outgoing.link import TrafficClass
 from anchor.transport.rpc import CallFailed
 

@@ -10,7 +10,7 @@ from anchor.transport import codec
 from anchor.transport.codec import Malformed
 from anchor.transport.errors import CallRejected, SnapshotRejected, TransportError, Unreachable
 from anchor.transport.outgoing import channel as channels
-from anchor.transport.outgoing.chunk_size import ChunkSizer
+from anchor.transport.outgoing.channel import ChunkSizer
 from anchor.transport.outgoing.link import TrafficClass
 from anchor.transport.rpc import CallFailed
 from anchor.transport.snapshots import MAX_CHUNK_BYTES, SnapshotPosition

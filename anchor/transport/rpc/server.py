@@ -20,7 +20,7 @@ from anchor.http2.grpc_framing import (
     timeout_seconds,
     trailers,
 )
-from anchor.security.handshakes import HANDSHAKE_TIMEOUT_SECONDS
+from anchor.security.tls import HANDSHAKE_TIMEOUT_SECONDS
 from anchor.system.acceptor import Acceptor
 from anchor.system.listening import listen
 from anchor.transport.rpc.call import Call, noop

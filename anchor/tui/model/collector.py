@@ -11,10 +11,9 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.client import Client, ClientError, Refused
 from anchor.settings import split_address
-from anchor.tui.model.cluster import Cluster, Sample, build_cluster
+from anchor.tui.model.cluster import Cluster, Sample, ViewModel, build_cluster
 from anchor.tui.model.rates import ClusterRates
 from anchor.tui.model.status import Event, Status, parse_events, parse_status
-from anchor.tui.model.view_model import ViewModel
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

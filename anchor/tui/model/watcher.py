@@ -24,7 +24,7 @@ from anchor.client.entries import bytes_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.client.sockets import TimedSocket
+    from anchor.client.sync_io import TimedSocket
 
     ChangeCallback = Callable[..., None]  # ``UiQueue.put``
 

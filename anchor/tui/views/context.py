@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.tui.widgets.canvas import Style
+from anchor.tui.canvas import Style
 
 if TYPE_CHECKING:
+    from anchor.tui.canvas import Canvas
+    from anchor.tui.model.cluster import ViewModel
     from anchor.tui.model.tasks import TaskRunner
-    from anchor.tui.model.view_model import ViewModel
-    from anchor.tui.widgets.canvas import Canvas
-    from anchor.tui.widgets.confirm import ConfirmDialog
+    from anchor.tui.widgets import ConfirmDialog
 
 Hint = tuple[str, str]
 """A key and its action, shown in the status line."""

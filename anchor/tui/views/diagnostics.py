@@ -14,19 +14,18 @@ from urllib.parse import quote
 
 from anchor.reports import bench, doctor, du, slow, top
 from anchor.reports.lines import Style, bytes_of, show_key
+from anchor.tui.canvas import Style as CellStyle
 from anchor.tui.views.panel import WARNING, ListPanel, Panel, describe_error
-from anchor.tui.widgets.canvas import Style as CellStyle
-from anchor.tui.widgets.charts import bar
-from anchor.tui.widgets.confirm import ConfirmDialog
+from anchor.tui.widgets import ConfirmDialog, bar
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
     from anchor.reports.lines import Line
+    from anchor.tui.canvas import Canvas
     from anchor.tui.model.client import DashboardClient
     from anchor.tui.views.context import Hint, ViewContext
     from anchor.tui.views.panel import Document
-    from anchor.tui.widgets.canvas import Canvas
 
 
 # --------------------------------------------------------------------- panels

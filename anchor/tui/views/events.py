@@ -4,17 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.widgets.canvas import Style, clip, format_count, width_of
-from anchor.tui.widgets.cursor import Cursor
-from anchor.tui.widgets.line_input import FilterInput
+from anchor.tui.canvas import Style, clip, format_count, width_of
+from anchor.tui.widgets import Cursor, FilterInput
 
 if TYPE_CHECKING:
     import datetime as dt
     from collections.abc import Sequence
 
+    from anchor.tui.canvas import Canvas
     from anchor.tui.model.status import Event
     from anchor.tui.views.context import Hint, ViewContext
-    from anchor.tui.widgets.canvas import Canvas
 
 HEADING_ROWS = 2
 

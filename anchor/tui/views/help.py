@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.tui.canvas import Style, clip
 from anchor.tui.commands import COMMANDS
 from anchor.tui.views.overview_panels import halves
-from anchor.tui.widgets.canvas import Style, clip
-from anchor.tui.widgets.cursor import SCROLL_STEPS
+from anchor.tui.widgets import SCROLL_STEPS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from anchor.tui.canvas import Canvas
     from anchor.tui.views.context import Hint, ViewContext
-    from anchor.tui.widgets.canvas import Canvas
 
 KEYS = (
     ("Everywhere", ""),

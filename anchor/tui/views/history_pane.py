@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeVar
 
-from anchor.tui.model.key_history import (
+from anchor.tui.canvas import UNKNOWN, Style, clip, format_count
+from anchor.tui.model.client import (
     HistoryPage,
     KeyVersion,
     PageEnd,
@@ -12,18 +13,17 @@ from anchor.tui.model.key_history import (
     read_versions_before,
     version_of,
 )
-from anchor.tui.widgets.canvas import UNKNOWN, Style, clip, format_count
-from anchor.tui.widgets.table import Column, draw_table, fit_columns
+from anchor.tui.widgets import Column, draw_table, fit_columns
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from datetime import datetime
 
     from anchor.client import Client, Entry
+    from anchor.tui.canvas import Canvas
     from anchor.tui.model.client import DashboardClient
     from anchor.tui.views.context import ViewContext
-    from anchor.tui.widgets.canvas import Canvas
-    from anchor.tui.widgets.table import Text
+    from anchor.tui.widgets import Text
 
 P = TypeVar("P")
 

@@ -12,7 +12,7 @@ from bisect import bisect_left
 from typing import TYPE_CHECKING
 
 from anchor.tui.model.client import recheck_delay
-from anchor.tui.widgets.cursor import Cursor
+from anchor.tui.widgets import Cursor
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -5,19 +5,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.system.units import format_short_duration, format_short_size
+from anchor.tui.canvas import Style, clip
 from anchor.tui.views.key_list import DELIMITER, KeyList, parent_of
 from anchor.tui.views.overview_panels import TWO_COLUMN_WIDTH, halves
 from anchor.tui.views.value_pane import ValuePane
-from anchor.tui.widgets.canvas import Style, clip
-from anchor.tui.widgets.confirm import ConfirmDialog
-from anchor.tui.widgets.cursor import SCROLL_STEPS
-from anchor.tui.widgets.line_input import LineInput
+from anchor.tui.widgets import SCROLL_STEPS, ConfirmDialog, LineInput
 
 if TYPE_CHECKING:
     from anchor.client import Client, ListedKey
+    from anchor.tui.canvas import Canvas
     from anchor.tui.model.watcher import KeysChanged
     from anchor.tui.views.context import Hint, ViewContext
-    from anchor.tui.widgets.canvas import Canvas
 
 HEADING_ROWS = 2
 SIZE_CELLS = 10

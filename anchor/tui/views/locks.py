@@ -6,17 +6,15 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from anchor.system.units import format_short_duration
-from anchor.tui.widgets.canvas import UNKNOWN, Style, clip, format_count
-from anchor.tui.widgets.cursor import Cursor
-from anchor.tui.widgets.line_input import FilterInput
-from anchor.tui.widgets.table import Column, draw_table
+from anchor.tui.canvas import UNKNOWN, Style, clip, format_count
+from anchor.tui.widgets import Column, Cursor, FilterInput, draw_table
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from anchor.tui.canvas import Canvas
     from anchor.tui.model.client import DashboardClient, LockEntry, LockPage
     from anchor.tui.views.context import Hint, ViewContext
-    from anchor.tui.widgets.canvas import Canvas
 
 REREAD_SECONDS = 1.0
 REREAD_SHARE = 1 / 20

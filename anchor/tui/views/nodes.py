@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.system.plurals import counted
+from anchor.system.text import counted
 from anchor.system.units import format_short_duration, format_short_size
+from anchor.tui.canvas import UNKNOWN, Style, clip, format_count, or_unknown, width_of
 from anchor.tui.views.overview import (
     GLYPHS,
     draw_cluster,
@@ -17,19 +18,17 @@ from anchor.tui.views.overview import (
     witness_state,
 )
 from anchor.tui.views.overview_panels import TWO_COLUMN_WIDTH, draw_rates, halves
-from anchor.tui.widgets.canvas import UNKNOWN, Style, clip, format_count, or_unknown, width_of
-from anchor.tui.widgets.table import Column, draw_table
+from anchor.tui.widgets import Column, draw_table
 
 if TYPE_CHECKING:
     import datetime as dt
     from collections.abc import Callable, Sequence
 
-    from anchor.tui.model.cluster import Member
+    from anchor.tui.canvas import Canvas
+    from anchor.tui.model.cluster import Member, ViewModel
     from anchor.tui.model.status import Peer, Status
-    from anchor.tui.model.view_model import ViewModel
     from anchor.tui.views.context import Hint, ViewContext
-    from anchor.tui.widgets.canvas import Canvas
-    from anchor.tui.widgets.table import Text
+    from anchor.tui.widgets import Text
 
 
 class ClusterView:

@@ -7,18 +7,17 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from anchor.system.units import format_short_latency
+from anchor.tui.canvas import UNKNOWN, Style, clip, format_count, or_unknown
 from anchor.tui.model.rates import p99_columns, rate_columns, total_of
 from anchor.tui.views.events import draw_events, without_duplicates
-from anchor.tui.widgets.canvas import UNKNOWN, Style, clip, format_count, or_unknown
-from anchor.tui.widgets.charts import HEADROOM, bar, chart, sparkline
+from anchor.tui.widgets import HEADROOM, bar, chart, sparkline
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from anchor.tui.model.cluster import Member
+    from anchor.tui.canvas import Canvas
+    from anchor.tui.model.cluster import Member, ViewModel
     from anchor.tui.model.rates import ClusterRates, RequestStats
-    from anchor.tui.model.view_model import ViewModel
-    from anchor.tui.widgets.canvas import Canvas
 
 BAR_ENTRIES = 1000
 """Replication bars cover at least this many entries at the end of the log."""

@@ -7,21 +7,22 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.client import Refused
 from anchor.client.core.responses import PARSE_ERRORS, UPGRADING
-from anchor.reports.lines import ItemLine, Style
-from anchor.tui.widgets.cursor import SCROLL_STEPS, Cursor
-from anchor.tui.widgets.page import rows_of
+from anchor.reports.lines import ItemLine
+from anchor.reports.lines import Style as LineStyle
+from anchor.tui.canvas import Canvas, Style, cells_of, escape, width_of
+from anchor.tui.widgets import SCROLL_STEPS, Cursor
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping
 
     from anchor.reports.lines import Line
+    from anchor.tui.canvas import Cell
     from anchor.tui.model.client import DashboardClient
     from anchor.tui.views.context import Hint, ViewContext
-    from anchor.tui.widgets.canvas import Canvas, Cell
 
 Document: TypeAlias = dict[str, Any]
 
-WARNING = Style.REVISION
+WARNING = LineStyle.REVISION
 """The style that the dashboard draws as a warning."""
 
 
@@ -89,10 +90,10 @@ class Panel:
     def _lines(self, canvas: Canvas) -> list[Line]:
         if self._error is not None:
             error = describe_error(self.name, self._error)
-            return [[(error, WARNING)], [("r tries again", Style.FAINT)]]
+            return [[(error, WARNING)], [("r tries again", LineStyle.FAINT)]]
         if self.document is None:
             is_paused = self.context.model.is_paused
-            return [[("Paused; p resumes" if is_paused else "reading…", Style.FAINT)]]
+            return [[("Paused; p resumes" if is_paused else "reading…", LineStyle.FAINT)]]
         try:
             return list(self.render(self.document, canvas))
         except (*PARSE_ERRORS, IndexError):
@@ -197,3 +198,60 @@ def describe_error(name: str, error: Exception) -> str:
     if isinstance(error, Refused) and error.status in {401, 403}:
         return f"Access denied: {error.detail}. Ask for the permission, or use another --token-file"
     return f"{name} failed: {error}"
+
+
+# --------------------------------------------------------------------- page
+# Draws the lines of :mod:`anchor.reports`, wrapping those that are too long.
+
+_MIN_WRAP_CELLS = 20
+_INDENT = 2
+_STYLES = {
+    LineStyle.HEADING: Style.STRONG,
+    LineStyle.FAINT: Style.FAINT,
+    LineStyle.REMOVED: Style.BAD,
+    LineStyle.ADDED: Style.GOOD,
+    LineStyle.REVISION: Style.WARN,
+    LineStyle.POSITION: Style.ACCENT,
+}
+
+
+def rows_of(line: Line, width: int, *, is_marked: bool = False) -> list[list[Cell]]:
+    """Return the rows of a line.
+
+    A part that does not fit wraps below its own start, or moves to a new row if that is too narrow.
+    """
+    placed: list[tuple[int, int, str, Style]] = []
+    x = y = 0
+    for part, style in line:
+        text = escape(part)
+        pieces = [text]
+        if x + width_of(text) > width:
+            if x and width - x < _MIN_WRAP_CELLS:
+                x, y = _INDENT, y + 1
+            pieces = list(_wrap(text, max(2, width - x)))
+        for row, piece in enumerate(pieces, y):
+            placed.append((x, row, piece, _STYLES.get(style, Style.PLAIN)))
+        x, y = x + width_of(pieces[-1]), y + len(pieces) - 1
+    canvas = Canvas(width, y + 1)
+    for each in placed:
+        canvas.put(*each)
+    if is_marked:
+        for row in range(canvas.height):
+            canvas.mark(0, row, width)
+    return canvas.rows
+
+
+def _wrap(text: str, width: int) -> Iterator[str]:
+    """Break text at spaces, and within a word that is longer than a line."""
+    line = ""
+    for word in text.split(" "):
+        if line and width_of(line + word) > width:
+            yield line[:-1]
+            line = ""
+        for character, cells in cells_of(word):
+            if width_of(line) + cells > width:
+                yield line
+                line = ""
+            line += character
+        line += " "
+    yield line[:-1]

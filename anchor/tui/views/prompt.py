@@ -6,14 +6,14 @@ import shlex
 from typing import TYPE_CHECKING
 
 from anchor.tui.commands import COMMANDS
-from anchor.tui.widgets.line_input import LineInput
+from anchor.tui.widgets import LineInput
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.client import Client, KeyPage
+    from anchor.tui.canvas import Canvas
     from anchor.tui.views.context import ViewContext
-    from anchor.tui.widgets.canvas import Canvas
 
 HISTORY_LINES = 200
 COMPLETED_KEYS = 100

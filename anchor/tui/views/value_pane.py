@@ -11,20 +11,19 @@ from typing import TYPE_CHECKING
 
 from anchor.client import PreconditionFailed
 from anchor.system.units import format_short_size
+from anchor.tui.canvas import Style, cells_of, clip, escape, format_count
 from anchor.tui.model.client import recheck_delay
 from anchor.tui.views.history_pane import HistoryPane
-from anchor.tui.widgets.canvas import Style, cells_of, clip, escape, format_count
-from anchor.tui.widgets.line_input import Editor
+from anchor.tui.widgets import Editor
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from anchor.client import Client, Entry
-    from anchor.tui.model.client import DashboardClient, KeyExpiry, KeyState
-    from anchor.tui.model.key_history import KeyVersion
+    from anchor.tui.canvas import Canvas
+    from anchor.tui.model.client import DashboardClient, KeyExpiry, KeyState, KeyVersion
     from anchor.tui.views.context import ViewContext
-    from anchor.tui.widgets.canvas import Canvas
-    from anchor.tui.widgets.table import Text
+    from anchor.tui.widgets import Text
 
 REREAD_SECONDS = 0.5
 """The minimum interval between reloads."""

@@ -13,7 +13,7 @@ from gevent.event import AsyncResult
 from anchor.api.app import etcd_service
 from anchor.api.limits import Limits
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.error_mapping import to_etcd_error
+from anchor.etcd.context import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
 from anchor.fsm import (
     ListQuery,
@@ -27,10 +27,8 @@ from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
 from anchor.node.reads.history import HistoryRequest
 from anchor.node.reads.queries import Reads
-from anchor.node.requests.blocking import execute
-from anchor.node.requests.request import Read, Request, Txn, Write
-from anchor.node.state import NodeState
-from anchor.node.store import Admin, Store
+from anchor.node.requests.request import Read, Request, Txn, Write, execute
+from anchor.node.store import Admin, NodeState, Store
 from anchor.replica.errors import Forbidden, PermissionsChanged
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import NO_PERMISSIONS

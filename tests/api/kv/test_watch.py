@@ -20,7 +20,7 @@ from anchor.api.kv.watch_format import ChangeFormat
 from anchor.api.limits import Limits
 from anchor.api.net.connection import Connection
 from anchor.api.net.connections import Connections
-from anchor.api.net.watch_limit import WatchLimit
+from anchor.api.net.subscribers import WatchLimit
 from anchor.fsm import KEY_PREFIX, encode_put
 from anchor.node.watch import unsynced
 from anchor.node.watch.fan_out import WatchScope

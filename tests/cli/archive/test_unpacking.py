@@ -6,7 +6,7 @@ import zipfile
 
 import pytest
 
-from anchor.backup.files.file_format import MAGIC
+from anchor.backup.file_format import MAGIC
 from anchor.backup.locations import age
 from anchor.cli.archive import single_backup
 from anchor.cli.archive.single_backup import open_backup

@@ -440,7 +440,7 @@ def test_table_escapes_control_characters() -> None:
 
 
 def test_every_subcommand_handler_can_be_loaded() -> None:
-    for name, entry in subcommands.SUBCOMMANDS.items():
+    for name in subcommands.SUBCOMMANDS:
         assert callable(subcommands.load(name).run), name
 
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.backup.files.recovery import examine
+from anchor.backup.recovery import examine
 from tests.cli.processes import COMMAND, environment, run
 from tests.storage.backup.samples import ADDRESSES, follower
 from tests.storage.builders import opened

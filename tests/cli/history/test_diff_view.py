@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from anchor.cli.history.diff_view import hunks, value_lines
+from anchor.cli.commands.history import hunks, value_lines
 from anchor.client import Entry
 from anchor.reports.lines import Style
 

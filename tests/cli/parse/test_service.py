@@ -12,7 +12,7 @@ from anchor.cli.commands.uninstall import RunUninstall
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import Show, UsageErrors
 from anchor.cli.parse.parser import read_local
-from anchor.cli.systemd.host import DATA_DIRECTORY
+from anchor.cli.systemd import DATA_DIRECTORY
 
 if TYPE_CHECKING:
     from pathlib import Path

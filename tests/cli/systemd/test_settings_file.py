@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.systemd.settings_file import apply_changes, differences, parse_settings
+from anchor.cli.systemd import apply_changes, differences, parse_settings
 
 if TYPE_CHECKING:
-    from anchor.cli.systemd.settings_file import Setting
+    from anchor.cli.systemd import Setting
 
 FILE = """\
 # of the hall below

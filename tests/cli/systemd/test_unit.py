@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from anchor.cli.systemd.unit import quoted, quoted_program, unit
+from anchor.cli.systemd import quoted, quoted_program, unit
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "anchor.service"
 

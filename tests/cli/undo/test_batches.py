@@ -8,7 +8,7 @@ import pytest
 
 from anchor.api.kv.transactions import MAX_BYTES
 from anchor.cli import progress
-from anchor.cli.undo import batches, plan
+from anchor.cli.undo import plan, writer
 from anchor.client import Client, Key
 from anchor.fsm import MAX_OPERATIONS
 from tests.cli.undo.keys import at_batch, interrupt, load, newest, state
@@ -26,7 +26,7 @@ def deleted(client, prefix, count):
 
 
 def test_limits_are_those_of_the_node():
-    assert (batches.MAX_OPERATIONS, batches.MAX_TRANSACTION_BYTES) == (MAX_OPERATIONS, MAX_BYTES)
+    assert (writer.MAX_OPERATIONS, writer.MAX_TRANSACTION_BYTES) == (MAX_OPERATIONS, MAX_BYTES)
 
 
 @pytest.mark.parametrize(("count", "revisions"), [(128, 1), (129, 2)])

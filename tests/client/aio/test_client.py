@@ -15,7 +15,7 @@ import anchor.client
 from anchor.client import aio
 from anchor.client.aio import Client, Unreachable
 from anchor.client.aio import client as client_module
-from anchor.client.aio.framing import (
+from anchor.client.aio.connection import (
     MAX_HEAD_BYTES,
     MAX_LINE_BYTES,
     Body,

@@ -14,7 +14,7 @@ import pytest
 from anchor.client import BadCredentials, Client, ClientError, Refused, Unreachable
 from anchor.client.connections import NotSent, _exchange_error
 from anchor.client.core.credentials import find_credentials
-from anchor.security import default_directory, pki_directory
+from anchor.security import names, pki_directory
 from tests.api.serving import Server, serving
 from tests.client.fakes import error_of
 from tests.security.pki import create_pki
@@ -81,7 +81,7 @@ def test_ca_argument_or_variable_enables_tls_without_a_scheme(
 def test_default_directory_is_used_and_local_plaintext_still_works(
     server: Server, plain: Server, directory: Path
 ) -> None:
-    default_directory.set_default_directory(directory, os.environ)
+    names.set_default_directory(directory, os.environ)
     for node in (server, plain):
         with Client(f"localhost:{node.port}") as client:
             client.put("k", b"3")
@@ -196,7 +196,7 @@ def test_explicit_credentials_override_the_defaults(
         return credentials.auth_headers().get("Authorization", "")
 
     assert authorization() == ""
-    default_directory.set_default_directory(directory, os.environ)
+    names.set_default_directory(directory, os.environ)
     assert authorization() == f"Bearer {token}"
     assert authorization(ca="other.crt") == ""
     copy = tmp_path / "copy.crt"
@@ -222,17 +222,15 @@ def test_default_directory_is_a_symlink_to_the_latest_one(directory: Path, tmp_p
     """Deleting that directory therefore ends the trust in its CA."""
     last = tmp_path / "last"
     pki_directory.create(last, {"a": []})
-    link = default_directory.set_default_directory(directory, os.environ)
-    assert default_directory.set_default_directory(last, os.environ) == link
+    link = names.set_default_directory(directory, os.environ)
+    assert names.set_default_directory(last, os.environ) == link
     assert link.is_symlink()
     assert link.parent.stat().st_mode & 0o777 == 0o700
-    assert default_directory.find_default_directory(os.environ) == link
+    assert names.find_default_directory(os.environ) == link
     last.rename(tmp_path / "gone")
-    assert default_directory.find_default_directory(os.environ) is None
+    assert names.find_default_directory(os.environ) is None
     node_environ = {"ANCHOR_SECURE": str(directory / "node1")}
-    assert (
-        default_directory.find_default_directory(os.environ | node_environ) == directory / "node1"
-    )
+    assert names.find_default_directory(os.environ | node_environ) == directory / "node1"
 
 
 def test_changed_ca_file_is_reloaded(server: Server, directory: Path, tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from anchor.client.ticks.record import Record
+from anchor.client.ticks.protocol import Record
 from anchor.client.ticks.schedule import Interval
 
 MINUTE_MS = 60_000

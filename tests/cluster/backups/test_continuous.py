@@ -4,9 +4,9 @@ import http.client
 import socket
 from urllib.parse import urlsplit
 
-from anchor.backup.archive.segments import decode_segment, parse_segment_name
 from anchor.backup.locations import age, open_location
 from anchor.backup.locations.backups import list_full_backups
+from anchor.backup.segments import decode_segment, parse_segment_name
 from anchor.fsm import Write, decode_batch
 from anchor.raft import EntryKind
 from tests.cluster.backups.support import archive_of, await_archived, endpoints, run_cli

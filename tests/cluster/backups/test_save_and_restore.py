@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.backup.files.file_format import BackupError, BackupReader
+from anchor.backup.file_format import BackupError, BackupReader
 from anchor.client import Client, Compacted
 from anchor.fsm import decode_value
 from tests.cluster.backups.support import endpoints, run_cli

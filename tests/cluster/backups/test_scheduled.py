@@ -5,15 +5,15 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from anchor.backup.files.file_format import BackupReader
-from anchor.backup.scheduled.directory import list_backups
+from anchor.backup.file_format import BackupReader
+from anchor.backup.scheduled.retention import list_backups
 from tests.cluster.processes import running_cluster
 from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from anchor.backup.scheduled.directory import BackupFile
+    from anchor.backup.scheduled.retention import BackupFile
     from tests.cluster.processes import NodeProcess
 
 INTERVAL_SECONDS = 5

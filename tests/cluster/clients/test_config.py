@@ -15,7 +15,7 @@ from collections.abc import Mapping, MutableMapping
 import pytest
 
 from anchor.client import Client, ConfigTimeout, Key, Refused, Unreachable, aio
-from anchor.client.config import follower, prober, threads
+from anchor.client.config import blocking, follower
 from anchor.client.core import watch_resume
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.backups.support import run_cli
@@ -59,7 +59,7 @@ def prefix():
 
 @pytest.fixture(autouse=True)
 def short_intervals(monkeypatch):
-    monkeypatch.setattr(prober, "INTERVAL_SECONDS", 0.05)
+    monkeypatch.setattr(follower, "INTERVAL_SECONDS", 0.05)
     monkeypatch.setattr(follower, "RETRY_SECONDS", 0.05)
     monkeypatch.setattr(follower, "RELOAD_SECONDS", 0.01)
 
@@ -137,7 +137,7 @@ def test_an_update_in_the_middle_of_a_copy_does_not_tear_it(address, writer, pre
 
 
 def test_a_revision_that_a_reconnect_splits_is_applied_at_once(relay, writer, prefix, monkeypatch):
-    monkeypatch.setattr(prober, "STUCK_SECONDS", math.inf)
+    monkeypatch.setattr(follower, "STUCK_SECONDS", math.inf)
     fill(writer, prefix, 600)
     updates = queue.Queue()
     with Client(relay.endpoint) as client, client.config(prefix, on_change=updates.put) as config:
@@ -158,7 +158,7 @@ def test_a_revision_that_a_reconnect_splits_is_applied_at_once(relay, writer, pr
 
 @pytest.mark.parametrize("count", [0, 150])
 def test_wait_for_needs_no_progress_notification(relay, writer, prefix, count, monkeypatch):
-    monkeypatch.setattr(prober, "INTERVAL_SECONDS", math.inf)
+    monkeypatch.setattr(follower, "INTERVAL_SECONDS", math.inf)
     fill(writer, prefix, count)
     relay.watch_bytes = 0
     with Client(relay.endpoint) as client, client.config(prefix) as config:
@@ -175,7 +175,7 @@ def test_wait_for_needs_no_progress_notification(relay, writer, prefix, count, m
 def test_staleness_is_small_when_idle_and_honest_when_the_watch_is_silent(
     relay, writer, prefix, monkeypatch
 ):
-    monkeypatch.setattr(prober, "STUCK_SECONDS", math.inf)
+    monkeypatch.setattr(follower, "STUCK_SECONDS", math.inf)
     monkeypatch.setattr(watch_resume, "MAX_SILENCE_SECONDS", 1000)
     relay.watch_bytes = 0
     with Client(relay.endpoint) as client, client.config(prefix) as config:
@@ -189,7 +189,7 @@ def test_staleness_is_small_when_idle_and_honest_when_the_watch_is_silent(
         with pytest.raises(ConfigTimeout):
             config.wait_for(timeout=0.2)
         assert time.monotonic() - since <= config.staleness
-        monkeypatch.setattr(prober, "STUCK_SECONDS", 0)
+        monkeypatch.setattr(follower, "STUCK_SECONDS", 0)
         assert config.wait_for() == {"a": b"1"}
 
 
@@ -336,7 +336,7 @@ def test_a_revoked_token_is_reported_until_its_file_is_replaced(secure, prefix, 
 
 @pytest.mark.parametrize("uses_tls", [False, True], ids=["request", "handshake"])
 def test_close_interrupts_a_wait_for_a_silent_node(node, secure, prefix, uses_tls, monkeypatch):
-    monkeypatch.setattr(threads, "STOP_SECONDS", READY_SECONDS)
+    monkeypatch.setattr(blocking, "STOP_SECONDS", READY_SECONDS)
     options = {"ca": secure[1], "token": secure[0].token} if uses_tls else {}
     with (
         socket.create_server(("127.0.0.1", 0)) as silent,

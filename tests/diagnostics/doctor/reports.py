@@ -3,8 +3,8 @@
 from anchor.cli.local_cluster import node_arguments
 from anchor.cli.parse.launch import describe_launch
 from anchor.cli.parse.parser import parse_command_line
-from anchor.diagnostics.doctor import examination
-from anchor.diagnostics.doctor.cluster import Cluster
+from anchor.diagnostics import doctor
+from anchor.diagnostics.findings import Cluster
 from anchor.node.inspection import Report
 
 IDS = ("node1", "node2", "node3")
@@ -104,7 +104,7 @@ def reports_with(changes, started=(None, None, None)):
 
 
 def problems(changes, started=(None, None, None)):
-    findings = examination.run_checks(Cluster("node1", reports_with(changes, started)))
+    findings = doctor.run_checks(Cluster("node1", reports_with(changes, started)))
     return [(name, finding) for name, finding in findings if finding.result]
 
 

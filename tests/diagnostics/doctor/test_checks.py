@@ -6,11 +6,10 @@ from dataclasses import replace
 import pytest
 
 from anchor.cli.parse.parser import parse_command_line
-from anchor.diagnostics.doctor import examination
-from anchor.diagnostics.doctor.checks import CHECKS
-from anchor.diagnostics.doctor.cluster import Cluster
-from anchor.diagnostics.doctor.deployments import deployment_of
-from anchor.diagnostics.doctor.findings import Result
+from anchor.diagnostics import doctor
+from anchor.diagnostics.checks import CHECKS
+from anchor.diagnostics.deployments import deployment_of
+from anchor.diagnostics.findings import Cluster, Result
 from tests.cluster.processes import ROOT
 from tests.diagnostics.doctor.fixing import commands_in, plans_of
 from tests.diagnostics.doctor.reports import (
@@ -146,10 +145,10 @@ def test_the_minority_is_told_to_change_unless_its_value_is_the_better_one():
 
 
 def test_a_passing_state_is_checked_again(monkeypatch):
-    monkeypatch.setattr(examination, "CONFIRMATION_SECONDS", 0)
+    monkeypatch.setattr(doctor, "CONFIRMATION_SECONDS", 0)
     rounds = [reports_with({"*.status.leader_id": None}), reports_with({})]
     inspection = type("Inspection", (), {"collect": lambda *_: rounds.pop(0)})()
-    assert examination.examine(inspection, "node1", with_reports=False)["result"] == "pass"
+    assert doctor.examine(inspection, "node1", with_reports=False)["result"] == "pass"
 
 
 @pytest.mark.system

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from anchor.diagnostics.doctor.checks import CHECKS
+from anchor.diagnostics.checks import CHECKS
 from tests.cli.processes import run
 from tests.cluster.harness.writers import Writers
 from tests.cluster.processes import running_cluster

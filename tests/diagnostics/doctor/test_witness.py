@@ -2,8 +2,8 @@
 
 import pytest
 
-from anchor.diagnostics.doctor import report
-from anchor.diagnostics.doctor.findings import Result
+from anchor.diagnostics import report
+from anchor.diagnostics.findings import Result
 from tests.diagnostics.doctor.fixing import commands_in
 from tests.diagnostics.doctor.reports import PAIR, launches, problems, witness_field
 

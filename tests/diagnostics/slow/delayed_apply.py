@@ -14,7 +14,7 @@ from pathlib import Path
 
 from anchor.__main__ import main
 from anchor.fsm import StateMachine
-from anchor.node.requests import wan_pipelining
+from anchor.node.requests import group_commit
 
 _apply, _sleep = StateMachine.apply, time.sleep  # gevent's replacement would not block
 
@@ -28,5 +28,5 @@ def _delayed_apply(machine, entries):
 
 if __name__ == "__main__":
     StateMachine.apply = _delayed_apply
-    wan_pipelining.FAR_SECONDS = math.inf
+    group_commit.FAR_SECONDS = math.inf
     sys.exit(main())

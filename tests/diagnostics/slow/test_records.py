@@ -17,7 +17,7 @@ from anchor.node.recorders.slow_requests import (
     SlowRecorder,
     SlowRequest,
 )
-from anchor.node.recorders.timeline import MAX_CHANGES, Timeline
+from anchor.node.recorders.timing import MAX_CHANGES, Timeline
 from anchor.settings import MAX_KEY_BYTES
 from anchor.system.request_trace import Queueing, Trace, current_trace, delivery
 from anchor.system.yielding import FairLock

@@ -6,7 +6,7 @@ import tracemalloc
 import gevent
 import pytest
 
-from anchor.api.diagnostics.top import describe_load
+from anchor.api.admin.top import describe_load
 from anchor.fsm import StateMachine
 from anchor.node.monitoring import load_report as windows
 from anchor.node.monitoring.load_report import Load, Selection, member_report

@@ -15,7 +15,8 @@ from gevent.queue import Queue
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError, server_error
-from anchor.etcd.grpc import GrpcServer, flow_control, write_throttle
+from anchor.etcd.grpc import GrpcServer, flow_control
+from anchor.etcd.grpc import resources as write_throttle
 from anchor.http2.frames import CANCEL, rst_stream
 from anchor.system.budget import Budget
 from tests.etcd.grpc.accounting import discarding

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.etcd.grpc import flow_control, write_throttle, writer
+from anchor.etcd.grpc import flow_control, writer
+from anchor.etcd.grpc import resources as write_throttle
 from tests.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,

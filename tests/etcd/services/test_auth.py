@@ -23,9 +23,8 @@ from anchor.etcd.watch.service import WatchService
 from anchor.fsm import encode_put
 from anchor.replica.errors import NoLeader
 from anchor.security.access_policy import CALL_REQUIREMENTS, NO_CALLER, current_caller
-from anchor.security.passwords import hash_password, verify_password
 from anchor.security.permissions import Permissions
-from anchor.security.users import USER
+from anchor.security.users import USER, hash_password, verify_password
 from anchor.system.request_trace import spawn_with_context
 from tests.api.auth.secured_app import SecuredApp
 from tests.api.serving import serving

@@ -9,13 +9,14 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import EtcdError
-from anchor.etcd.locks.service import Queues
 from anchor.etcd.responses import large
 from anchor.etcd.services import range as ranges
-from anchor.fsm import batches, reads
+from anchor.etcd.services.locks import Queues
+from anchor.fsm import reads
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
-from anchor.node.reads import caches, context, range_cache, snapshot
+from anchor.node.reads import caches, context, snapshot
+from anchor.node.reads import caches as range_cache
 from anchor.node.reads.context import SPARE_BYTES, ReadContext
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService
 from tests.etcd.services.support import delete, put
@@ -102,7 +103,7 @@ class Model:
 @pytest.mark.system
 @pytest.mark.parametrize("seed", range(2))
 def test_cached_ranges_and_queues_agree_with_a_model(node, service, monkeypatch, seed):
-    monkeypatch.setattr(batches, "BATCH_BYTES", 3000)
+    monkeypatch.setattr(reads, "BATCH_BYTES", 3000)
     monkeypatch.setattr(reads, "MIN_SCAN_KEYS", 3)
     monkeypatch.setattr(ranges, "MIN_CACHED_KEYS", 2)
     monkeypatch.setattr(range_cache, "MAX_JOINED_KEYS", 8)

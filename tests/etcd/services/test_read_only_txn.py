@@ -11,7 +11,7 @@ from anchor.api.store import without_authorization
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.service import EtcdService
-from anchor.etcd.services.txn_request import to_transaction
+from anchor.etcd.services.txn import to_transaction
 from anchor.fsm import MAX_SCANNED_KEYS, encode_command, encode_put
 from anchor.node.consistency import Consistency
 from anchor.node.read_only_txn import evaluate_read_only

@@ -6,7 +6,7 @@ import hashlib
 import struct
 from contextlib import closing
 
-from anchor.backup.files.restore import InitialMember
+from anchor.backup.restore import InitialMember
 from anchor.cli.archive import etcd_snapshot
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.snapshot.bbolt import fnv_1a

@@ -8,14 +8,14 @@ import bcrypt
 import pytest
 
 from anchor.etcd.snapshot import reader as summary
-from anchor.etcd.snapshot.errors import SnapshotError
+from anchor.etcd.snapshot.bbolt import SnapshotError
 from anchor.etcd.snapshot.reader import SnapshotReader
 from anchor.etcd.snapshot.snapshot_pb2 import Lease, Role, User
-from anchor.etcd.snapshot.users_in import map_accounts
+from anchor.etcd.snapshot.state import map_accounts
 from anchor.fsm import clock_suffix, encode_batch
 from anchor.raft import Entry, EntryKind
-from anchor.security.passwords import verify_password
 from anchor.security.permissions import ALL_KEYS, Permissions
+from anchor.security.users import verify_password
 from anchor.settings import MAX_KEY_BYTES
 from tests.cli.processes import run
 from tests.etcd.snapshot.databases import delete, keys_of, put, restored_state, snapshot, ttls_of

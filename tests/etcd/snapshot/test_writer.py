@@ -10,7 +10,7 @@ import gevent
 import pytest
 from gevent.event import Event
 
-from anchor.backup.files.file_format import BackupReader
+from anchor.backup.file_format import BackupReader
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.services import maintenance

@@ -23,12 +23,12 @@ from anchor.fsm import (
     load_revocations,
     session_id,
 )
-from anchor.fsm.apply import expiry, purge
+from anchor.fsm.apply import expiry, kv
 from anchor.fsm.encoding.session_records import AttachedKeys
 from anchor.fsm.mvcc import changed_keys, key_counts, weighted_keys
 from anchor.fsm.mvcc.changed_keys import ChangedKeysCache
 from anchor.fsm.mvcc.weighted_keys import WeightedKeys
-from anchor.node.reads import counting, snapshot
+from anchor.node.reads import scanner, snapshot
 from tests.fsm.counting import counter_of, finish
 from tests.fsm.driver import Driver
 from tests.fsm.mvcc.revocations import apply_all, entry
@@ -47,7 +47,7 @@ def tiny_limits(monkeypatch):
     monkeypatch.setattr(changed_keys, "STEP_CHANGES", 3)
     monkeypatch.setattr(snapshot, "MAX_UNDONE_REVISIONS", 3)
     monkeypatch.setattr(expiry, "MAX_DELETED_AT_ONCE", AttachedKeys(2, 1 << 20))
-    monkeypatch.setattr(purge, "MAX_PURGED_KEYS", 2)
+    monkeypatch.setattr(kv, "MAX_PURGED_KEYS", 2)
 
 
 def within(keys, start, end):
@@ -272,7 +272,7 @@ def test_a_count_that_cannot_keep_up_with_the_writes_leaves_the_range_to_a_scan(
     assert finish(counter.count((b"", None), revision)) == 2  # This builds the index.
     write_separately(driver, 50)
     steps = counter.count((b"", None), revision)
-    for _ in range(1 + counting.MAX_LAGGING_STEPS):
+    for _ in range(1 + scanner.MAX_LAGGING_STEPS):
         next(steps)
         write_separately(driver, 40)
     assert finish(steps) is None

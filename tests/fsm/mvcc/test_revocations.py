@@ -33,7 +33,7 @@ from anchor.fsm import (
 )
 from anchor.fsm.apply import batch, expiry
 from anchor.fsm.apply.history import MIN_REVOCATION_KEPT_MS
-from anchor.fsm.apply.purge import MAX_PURGED_BYTES
+from anchor.fsm.apply.kv import MAX_PURGED_BYTES
 from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.fsm.expiry_index import check_expiry_index
 from tests.fsm.mvcc.revocations import KEYS, LEASE, apply_all, changes_after, entry, purge_all

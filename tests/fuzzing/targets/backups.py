@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.backup.files.file_format import (
+from anchor.backup.file_format import (
     END,
     END_PART,
     PART_CHECKSUM,
@@ -25,7 +25,7 @@ from anchor.backup.files.file_format import (
     _Framing,
     encode_backup,
 )
-from anchor.backup.files.restore import InitialMember, restore
+from anchor.backup.restore import InitialMember, restore
 from anchor.storage import StorageError
 from tests.fuzzing.target import Target, kind_of, require
 from tests.fuzzing.targets.batches import machine

@@ -10,7 +10,7 @@ import tempfile
 from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
 
-from anchor.etcd.snapshot.errors import SnapshotError
+from anchor.etcd.snapshot.bbolt import SnapshotError
 from anchor.etcd.snapshot.snapshot_pb2 import Lease, Role, User
 from anchor.security.users import Accounts
 from tests.etcd.snapshot.databases import delete, keys_of, put, restored_state, snapshot

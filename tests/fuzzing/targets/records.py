@@ -11,12 +11,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.backup.files.file_format import BackupHeader
+from anchor.backup.file_format import BackupHeader
 from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Configuration, Entry, EntryKind, HardState
 from anchor.storage import SnapshotManifest, StorageError, checked_file
 from anchor.storage.log import stable
-from anchor.storage.snapshots.manifest import _checksum, decode_manifest
+from anchor.storage.snapshot_manifest import _checksum, decode_manifest
 from tests.fsm.stores import DictStore
 from tests.fuzzing.target import Target, kind_of
 from tests.fuzzing.targets.batches import machine

@@ -1,7 +1,7 @@
 """Arbitrary bytes in place of a response, as received by the Python clients.
 
 The blocking client parses them with ``http.client``, and the asyncio client with
-``anchor.client.aio.framing``, a few bytes at a time. Both must get the same result.
+``anchor.client.aio.connection``, a few bytes at a time. Both must get the same result.
 
 An input is a byte that selects the request, followed by the response.
 """
@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from anchor.client import sync_io
 from anchor.client.aio import connection as aio
 from anchor.client.connections import Request, Response
+from anchor.client.core.idempotent_writes import open_session
 from anchor.client.core.responses import (
     SessionLost,
     TryAgain,
@@ -30,9 +31,7 @@ from anchor.client.core.watch_resume import ResumingWatch
 from anchor.client.endpoints import Endpoints
 from anchor.client.entries import entry_of, page_of
 from anchor.client.errors import ClientError, Refused
-from anchor.client.sessions import open_session
-from anchor.client.sockets import TimedSocket
-from anchor.client.sync_io import run_sync
+from anchor.client.sync_io import TimedSocket, run_sync
 from anchor.client.transactions import outcome_of
 from tests.fuzzing.support.http_responses import parse_responses
 from tests.fuzzing.target import Finding, Target, kind_of, require

@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from anchor.cli import systemd
 from anchor.cli.commands.install import RunInstall
 from anchor.cli.commands.recover import MEMBERS_OPTION
 from anchor.cli.commands.secure import SECURE_OPTIONS
@@ -22,15 +23,14 @@ from anchor.cli.options.options import (
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.cli.parse.subcommands import SUBCOMMANDS
-from anchor.cli.systemd import settings_file
 from anchor.settings import split_address
-from anchor.system.escaping import printable
+from anchor.system.text import printable
 from tests.fuzzing.target import Target, kind_of, require
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from anchor.cli.systemd.settings_file import Setting
+    from anchor.cli.systemd import Setting
     from anchor.settings import Settings
 
 OPTIONS = [
@@ -129,16 +129,16 @@ def _is_line(text: str) -> bool:
 def _check_file(text: str, changes: Mapping[str, Setting]) -> None:
     """Check that editing a file applies the changes and keeps all other settings."""
     try:
-        before = settings_file.parse_settings(text)
+        before = systemd.parse_settings(text)
     except ValueError:  # ``install`` reports an invalid file earlier
         return
-    after = settings_file.apply_changes(text, changes)
+    after = systemd.apply_changes(text, changes)
     require(
-        settings_file.parse_settings(after) == {**before, **changes},
+        systemd.parse_settings(after) == {**before, **changes},
         "wrong settings after the edit",
         after,
     )
-    settings_file.differences(text, after)
+    systemd.differences(text, after)
 
 
 @contextmanager

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.raft import HardState
-from anchor.storage.snapshots.manifest import _checksum, describe_file
+from anchor.storage.snapshot_manifest import _checksum, describe_file
 from tests.fuzzing.mutators.choices import Choices
 from tests.fuzzing.support.opener import Opener
 from tests.fuzzing.target import Target, require

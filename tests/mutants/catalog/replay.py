@@ -38,7 +38,7 @@ REPLAY = (
     Mutant(
         "restore-reuses-revisions",
         "with a clock that is behind, a restored cluster repeats archived revisions",
-        "backup/files/force_new_cluster.py",
+        "backup/restore.py",
         "if used_revision:",
         "if False:",
         Tested(

@@ -16,7 +16,7 @@ STORAGE = (
     Mutant(
         "sync-of-one-log-of-two",
         "data in an earlier write-ahead log is reported as durable after syncing only the newest",
-        "storage/rocksdb_files/write_ahead_log.py",
+        "storage/rocksdb_files.py",
         "self._first <= number + 1 and",
         "self._first and",
         Tested(
@@ -47,7 +47,7 @@ STORAGE = (
     Mutant(
         "torn-tail-rejected",
         "a node stays down after a power cut left a zero-filled page in an unsynced record",
-        "storage/rocksdb_files/unwritten.py",
+        "storage/rocksdb_files.py",
         "if content.count(0, start, stop) == stop - start:",
         "if content.count(0, start) == len(content) - start:",
         Tested(
@@ -69,7 +69,7 @@ STORAGE = (
     Mutant(
         "damaged-snapshot-is-installed",
         "a member installs a snapshot that differs from what was sent",
-        "storage/snapshots/store.py",
+        "storage/snapshots.py",
         "if actual != file:",
         "if actual.name != file.name:",
         Tested(

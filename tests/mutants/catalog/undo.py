@@ -10,7 +10,7 @@ UNDO = (
     Mutant(
         "undo-unconditional",
         "undo overwrites a change that comes just before its transaction",
-        "cli/undo/batches.py",
+        "cli/undo/writer.py",
         '"if": [*conditions, *more_conditions]',
         '"if": [*more_conditions]',
         Tested(

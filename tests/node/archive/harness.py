@@ -6,7 +6,6 @@ from contextlib import ExitStack
 from datetime import UTC, datetime
 from types import SimpleNamespace
 
-from anchor.backup.archive.segments import GapRecord, decode_segment, parse_segment_name
 from anchor.backup.continuous import worker
 from anchor.backup.continuous.archiver import Archiver
 from anchor.backup.continuous.timeline import Peers
@@ -16,11 +15,11 @@ from anchor.backup.locations.backups import Position, backup_name
 from anchor.backup.locations.directory import DirectoryLocation
 from anchor.backup.scheduled.host import BackupOptions
 from anchor.backup.scheduled.location_memory import BackupFailures, LocationMemory
+from anchor.backup.segments import GapRecord, decode_segment, parse_segment_name
 from anchor.fsm import LIMITS_GRACE_SUFFIX, StateMachine, clock_suffix, revisions_suffix
 from anchor.fsm.encoding.batches import wall_suffix
 from anchor.node.events import Events
-from anchor.node.snapshots.compaction import Thresholds
-from anchor.node.snapshots.snapshots import SnapshotManager
+from anchor.node.snapshots.snapshots import SnapshotManager, Thresholds
 from anchor.raft import Entry, EntryKind
 from anchor.system.child_process import WorkerError
 from tests.fsm.entries import payload, put

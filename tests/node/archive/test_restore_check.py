@@ -5,8 +5,8 @@ from hashlib import sha256
 
 import pytest
 
-from anchor.backup.archive.writer import write_checksums
 from anchor.backup.continuous.restore_worker import check
+from anchor.backup.segment_writer import write_checksums
 from tests.storage.locations.keys import new_identity
 from tests.storage.replay.archives import Archived, alter
 

@@ -8,7 +8,7 @@ import pytest
 from anchor.backup.continuous import timeline
 from anchor.backup.locations import Problem, open_location
 from anchor.backup.replay import LATEST, Archive, Target, state_at
-from anchor.backup.replay.choice import AmbiguousError
+from anchor.backup.replay.catalog import AmbiguousError
 from anchor.backup.scheduled.scheduler import REMOTE_LIST_INTERVAL_SECONDS
 from anchor.fsm import Write
 from anchor.raft import EntryKind

@@ -8,15 +8,15 @@ from datetime import UTC, datetime
 
 import pytest
 
-from anchor.backup.archive.segments import (
+from anchor.backup.locations import open_location
+from anchor.backup.locations.backups import Position, backup_name
+from anchor.backup.scheduled import retention
+from anchor.backup.segments import (
     SegmentName,
     gap_name,
     parse_gap_name,
     parse_segment_name,
 )
-from anchor.backup.locations import open_location
-from anchor.backup.locations.backups import Position, backup_name
-from anchor.backup.scheduled import retention
 
 OURS, THEIRS = "c0ffee00", "0ddba110"
 HOUR = 3600

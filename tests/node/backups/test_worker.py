@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from anchor.backup.files.file_format import BackupReader
+from anchor.backup.file_format import BackupReader
 from anchor.backup.locations import open_location
 from anchor.backup.scheduled import worker
 from anchor.backup.scheduled.task import ProgressReporter, Task

@@ -10,7 +10,7 @@ import gevent
 import pytest
 
 from anchor.node.events import Events
-from anchor.node.membership.removal_check import (
+from anchor.node.membership.remove import (
     ConfigurationReport,
     RemovalCheck,
     parse_report,

@@ -12,8 +12,7 @@ from gevent.exceptions import BlockingSwitchOutError
 
 from anchor.fsm import Result, encode_delete, encode_put
 from anchor.node.consistency import Consistency
-from anchor.node.requests.blocking import execute, wait_for
-from anchor.node.requests.request import Read, Txn, Write, WriteAll
+from anchor.node.requests.request import Read, Txn, Write, WriteAll, execute, wait_for
 from anchor.replica.errors import (
     PermissionsChanged,
     QuotaExceeded,

@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING, cast
 import gevent
 
 from anchor.node.events import Events
-from anchor.node.snapshots.compaction import Thresholds
-from anchor.node.snapshots.snapshots import SnapshotManager
+from anchor.node.snapshots.snapshots import SnapshotManager, Thresholds
 from tests.storage.builders import configuration
 from tests.storage.snapshots.support import grow
 from tests.waiting import run_until

@@ -9,7 +9,7 @@ import gevent
 import gevent.event
 import pytest
 
-from anchor.backup.files.file_format import BackupReader
+from anchor.backup.file_format import BackupReader
 from anchor.node.reads.downloads import MAX_BACKUPS, Downloads
 from anchor.replica.errors import NoLeader, Overloaded
 from anchor.storage import StorageError

@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 
-from anchor.node.snapshots.compaction import Thresholds, stagger_of
+from anchor.node.snapshots.snapshots import Thresholds, stagger_of
 from anchor.raft import Configuration, Member
 
 THRESHOLDS = Thresholds(1000, 1 << 20)

@@ -11,7 +11,7 @@ import pytest
 
 from anchor.fsm import StateMachine
 from anchor.node.snapshots import snapshots as snapshots_module
-from anchor.node.snapshots.compaction import Thresholds
+from anchor.node.snapshots.snapshots import Thresholds
 from anchor.replica.errors import Stopping
 from anchor.storage import DiskFullError
 from tests.node.snapshots.harness import Member

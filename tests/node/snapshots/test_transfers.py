@@ -16,7 +16,6 @@ from gevent.event import Event
 from anchor.fsm import StateMachine
 from anchor.node.events import Events
 from anchor.node.snapshots import sending, snapshots
-from anchor.node.snapshots.compaction import Thresholds
 from anchor.node.snapshots.receiving import SnapshotInbox
 from anchor.node.snapshots.sending import (
     BUSY_PAUSE_FACTOR,
@@ -24,7 +23,7 @@ from anchor.node.snapshots.sending import (
     RateLimiter,
     SnapshotSender,
 )
-from anchor.node.snapshots.snapshots import SnapshotManager
+from anchor.node.snapshots.snapshots import SnapshotManager, Thresholds
 from anchor.raft import HardState, InstallSnapshot, Role
 from anchor.storage import (
     DataDirectory,

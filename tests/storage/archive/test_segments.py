@@ -7,8 +7,10 @@ from hashlib import sha256
 
 import pytest
 
-from anchor.backup.archive import segments
-from anchor.backup.archive.segments import (
+from anchor.backup import segments
+from anchor.backup.locations import open_location
+from anchor.backup.segment_writer import COMPRESSED_BYTES_PER_SECOND, ArchiveWriter
+from anchor.backup.segments import (
     Segment,
     SegmentError,
     SegmentName,
@@ -17,8 +19,6 @@ from anchor.backup.archive.segments import (
     parse_segment_name,
     segments_after,
 )
-from anchor.backup.archive.writer import COMPRESSED_BYTES_PER_SECOND, ArchiveWriter
-from anchor.backup.locations import open_location
 from anchor.fsm.encoding.batches import wall_suffix
 from anchor.raft import Entry, EntryKind
 

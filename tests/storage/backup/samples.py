@@ -5,9 +5,9 @@ from __future__ import annotations
 import io
 from typing import TYPE_CHECKING
 
-from anchor.backup.files.file_format import BackupHeader, BackupReader, encode_backup
-from anchor.backup.files.restore import InitialMember
-from anchor.backup.files.writer import Backup
+from anchor.backup.file_format import BackupHeader, BackupReader, encode_backup
+from anchor.backup.file_writer import Backup
+from anchor.backup.restore import InitialMember
 from anchor.fsm import StateMachine
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member
 from tests.fsm.entries import command, put

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.backup.files import file_format
-from anchor.backup.files.file_format import BackupError, BackupHeader, BackupReader
+from anchor.backup import file_format
+from anchor.backup.file_format import BackupError, BackupHeader, BackupReader
 from tests.storage.backup.samples import HEADER, RECORDS, written
 
 

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.backup.files import restore
-from anchor.backup.files.recovery import examine, recover, validate_members
+from anchor.backup import restore
+from anchor.backup.recovery import examine, recover, validate_members
 from anchor.fsm import SetAccess, StateMachine
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
 from anchor.settings import NEWEST_PROTOCOL

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.backup.files import restore as restoring
-from anchor.backup.files.file_format import BackupError, encode_backup
-from anchor.backup.files.restore import restore
+from anchor.backup import restore as restoring
+from anchor.backup.file_format import BackupError, encode_backup
+from anchor.backup.restore import restore
 from anchor.fsm import SetAccess, StateMachine
 from anchor.fsm.encoding.records import CONFIGURATION_KEY, encode_configuration
 from anchor.raft import Configuration, EntryKind, HardState, Member
@@ -24,7 +24,7 @@ from tests.storage.snapshots.support import grow
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from anchor.backup.files.file_format import BackupReader
+    from anchor.backup.file_format import BackupReader
 
 
 @pytest.fixture

@@ -2,16 +2,16 @@
 
 from datetime import UTC, datetime
 
-from anchor.backup.archive.segments import GapRecord
-from anchor.backup.archive.writer import ArchiveWriter
-from anchor.backup.files.file_format import encode_backup
-from anchor.backup.files.restore import InitialMember
-from anchor.backup.files.writer import backup_header
+from anchor.backup.file_format import encode_backup
+from anchor.backup.file_writer import backup_header
 from anchor.backup.locations import age, open_location
 from anchor.backup.locations.backups import Position, backup_name
 from anchor.backup.replay import Archive, Target, state_at
+from anchor.backup.restore import InitialMember
+from anchor.backup.segment_writer import ArchiveWriter
+from anchor.backup.segments import GapRecord
 from anchor.fsm import SetAccess, Write
-from anchor.fsm.mvcc.clock_runs import to_ms
+from anchor.fsm.mvcc.records import to_ms
 from anchor.storage.log.stable import Identity
 from tests.fsm.random_log import START_SECONDS, Original, backup_records
 

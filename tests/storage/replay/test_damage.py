@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from anchor.backup.archive.segments import decode_segment, encode_segment, parse_segment_name
 from anchor.backup.locations import age
 from anchor.backup.replay import LATEST, Archive, ArchiveError, Target, restore_archive, state_at
 from anchor.backup.replay.verify import verify
+from anchor.backup.segments import decode_segment, encode_segment, parse_segment_name
 from tests.storage.locations.keys import new_identity
 from tests.storage.replay.archives import MEMBER, Archived, alter, at, value_at
 

@@ -3,7 +3,8 @@
 import pytest
 
 from anchor.backup.locations import LocationError, Problem, open_location
-from anchor.backup.replay import Archive, retries, state_at
+from anchor.backup.replay import Archive, state_at
+from anchor.backup.replay import archive as retries
 from anchor.backup.replay.verify import verify
 
 

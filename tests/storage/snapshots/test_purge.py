@@ -3,7 +3,7 @@
 import pytest
 
 from anchor.fsm import CloseSession, Compact, OpenSession, StateMachine, Write
-from anchor.storage.snapshots.store import SnapshotStaging
+from anchor.storage.snapshots import SnapshotStaging
 from tests.fsm.mvcc.revocations import KEYS, LEASE, changes_after, entry, purge_all
 from tests.fsm.purging import purging_all_sessions
 from tests.storage.builders import opened

@@ -18,7 +18,7 @@ from anchor.storage import (
     SnapshotStaging,
     StorageError,
 )
-from anchor.storage.snapshots.manifest import describe_file
+from anchor.storage.snapshot_manifest import describe_file
 from tests.storage.builders import opened
 from tests.storage.snapshots.support import chunks, fill, grow, join
 
@@ -98,7 +98,7 @@ def test_full_disk_is_distinguished_from_an_io_error(
     def fail(*_: object) -> int:
         raise OSError(code, os.strerror(code))
 
-    monkeypatch.setattr("anchor.storage.snapshots.store.os.write", fail)
+    monkeypatch.setattr("anchor.storage.snapshots.os.write", fail)
     with pytest.raises(StorageError) as caught:
         fill(source, staging)
     assert isinstance(caught.value, DiskFullError) == (code != errno.EIO)

@@ -22,9 +22,9 @@ from anchor.storage import (
     RocksState,
     Snapshot,
     UnsupportedFormatError,
+    snapshot_manifest,
 )
-from anchor.storage.snapshots import manifest
-from anchor.storage.snapshots import store as snapshots_module
+from anchor.storage import snapshots as snapshots_module
 from tests.storage.builders import configuration, opened
 from tests.storage.snapshots.support import CrashRecorder, copy_snapshot, grow, join
 
@@ -106,9 +106,9 @@ def test_pinned_bytes_counts_replaced_tables_of_unheld_snapshots_once(tmp_path: 
 def test_each_table_is_hashed_only_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Hashing it again would hide bit rot since the first snapshot."""
     measured: list[str] = []
-    describe = manifest.describe_file
+    describe = snapshot_manifest.describe_file
 
-    def recording_describe(path: Path) -> manifest.SnapshotFile:
+    def recording_describe(path: Path) -> snapshot_manifest.SnapshotFile:
         measured.append(path.name)
         return describe(path)
 
@@ -132,7 +132,7 @@ def test_interrupted_deletion_leaves_no_snapshot_that_looks_complete(
         grow(directory, 5)
         snapshot = directory.create_snapshot()
         with monkeypatch.context() as patch:
-            patch.setattr("anchor.storage.snapshots.store.shutil.rmtree", lambda *_, **__: None)
+            patch.setattr("anchor.storage.snapshots.shutil.rmtree", lambda *_, **__: None)
             directory.snapshots.discard(snapshot.metadata)
         assert directory.snapshots.all() == []
         assert list((directory.path / "snapshots").iterdir()) != []
@@ -277,7 +277,7 @@ def rewrite_manifest(path: Path, **changes: object) -> None:
     fields = json.loads(path.read_bytes())
     del fields["checksum"]
     fields.update(changes)
-    fields["checksum"] = manifest._checksum(fields)
+    fields["checksum"] = snapshot_manifest._checksum(fields)
     path.write_text(json.dumps(fields))
 
 
@@ -296,7 +296,7 @@ def test_manifest_with_a_path_as_a_file_name_is_rejected(
 @pytest.mark.parametrize("encoded", [b"", b"[]", b"[" * 100_000, b'{"format": 1e999}', b"\xff"])
 def test_malformed_manifest_is_reported_as_corruption(encoded: bytes) -> None:
     with pytest.raises(CorruptionError, match="is not a snapshot manifest"):
-        manifest.decode_manifest(Path("m"), encoded)
+        snapshot_manifest.decode_manifest(Path("m"), encoded)
 
 
 @pytest.mark.parametrize("name", ["cluster_id", "files", "configuration", "last_included_term"])
@@ -305,9 +305,9 @@ def test_manifest_without_a_required_field_is_reported_as_corruption(
 ) -> None:
     fields = json.loads(source.manifest.encode())
     del fields["checksum"], fields[name]
-    fields["checksum"] = manifest._checksum(fields)
+    fields["checksum"] = snapshot_manifest._checksum(fields)
     with pytest.raises(CorruptionError, match="is not a snapshot manifest"):
-        manifest.decode_manifest(Path("m"), json.dumps(fields).encode())
+        snapshot_manifest.decode_manifest(Path("m"), json.dumps(fields).encode())
 
 
 def test_newer_snapshot_format_is_rejected(source: Snapshot, tmp_path: Path) -> None:
@@ -359,7 +359,7 @@ def test_unreadable_state_with_valid_checksums_is_not_installed(
         state.write({key: record})
         state.close()
         files = [path for path in (snapshot.path / "state").iterdir() if path.is_file()]
-        described = [astuple(manifest.describe_file(path)) for path in files]
+        described = [astuple(snapshot_manifest.describe_file(path)) for path in files]
         rewrite_manifest(snapshot.path / "manifest.json", files=described)
         with pytest.raises(CorruptionError, match=message):
             directory.install(directory.snapshots.all()[0])

@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.fsm import StateMachine, Write
-from anchor.storage import CorruptionError, RocksState, StorageError
-from anchor.storage.rocksdb_files import manifest
+from anchor.storage import CorruptionError, RocksState, StorageError, rocksdb_files
 from anchor.storage.state import database
 from anchor.system import cgroup_limits
 from tests.fsm.entries import command, entry_of, put
@@ -139,8 +138,8 @@ def test_checkpoint_retries_if_a_table_was_replaced_and_names_a_lost_one(
         state.flush()
 
     def read_and_compact(path: Path) -> object:
-        monkeypatch.setattr(database, "read_manifest", manifest.read_manifest)
-        parsed = manifest.read_manifest(path)
+        monkeypatch.setattr(database, "read_manifest", rocksdb_files.read_manifest)
+        parsed = rocksdb_files.read_manifest(path)
         state.compact()
         eventually("the old tables are gone", lambda: len(list(state.path.glob("*.sst"))) == 1)
         return parsed

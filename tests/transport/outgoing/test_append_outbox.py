@@ -15,7 +15,7 @@ from anchor.transport.outgoing.append_outbox import (
     merge_appends,
     out_of_band_heartbeat,
 )
-from anchor.transport.outgoing.chunk_size import INITIAL_CHUNK_BYTES, MIN_CHUNK_BYTES, ChunkSizer
+from anchor.transport.outgoing.channel import INITIAL_CHUNK_BYTES, MIN_CHUNK_BYTES, ChunkSizer
 from tests.transport.harness import acknowledge, append
 
 if TYPE_CHECKING:
@@ -129,7 +129,7 @@ def test_chunk_size_grows_on_fast_sends_and_shrinks_to_the_target_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     now = 100.0
-    monkeypatch.setattr("anchor.transport.outgoing.chunk_size.time.monotonic", lambda: now)
+    monkeypatch.setattr("anchor.transport.outgoing.channel.time.monotonic", lambda: now)
     sizer = ChunkSizer(1 << 20, target_seconds=0.25)
 
     def send_taking(seconds: float) -> int:

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from anchor.tui.canvas import UNKNOWN
 from anchor.tui.model.client import LockEntry, LockPage, parse_locks
 from anchor.tui.views import locks
-from anchor.tui.widgets.canvas import UNKNOWN
 from tests.tui.views.support import NIGHTLY, advance, lock_entry, locks_screen
 
 if TYPE_CHECKING:

@@ -5,10 +5,9 @@ from __future__ import annotations
 import pytest
 
 from anchor.system.units import format_short_size
+from anchor.tui.canvas import UNKNOWN, Canvas, clip, escape, or_unknown, width_of
 from anchor.tui.views.value_pane import detect_format, format_value
-from anchor.tui.widgets.canvas import UNKNOWN, Canvas, clip, escape, or_unknown, width_of
-from anchor.tui.widgets.charts import bar, chart, sparkline
-from anchor.tui.widgets.line_input import Editor, LineInput
+from anchor.tui.widgets import Editor, LineInput, bar, chart, sparkline
 
 
 def test_control_characters_are_escaped() -> None:

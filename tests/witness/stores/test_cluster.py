@@ -154,7 +154,7 @@ def test_the_credentials_of_this_cluster_are_not_sent(pki, tls, serve, monkeypat
     server = serve(lambda _: MISSING, tls)
     for name, path in credentials_for(pki).files.items():
         monkeypatch.setenv(f"ANCHOR_{name.upper()}", path)
-    monkeypatch.setattr("anchor.security.default_directory.find_default_directory", lambda _: pki)
+    monkeypatch.setattr("anchor.security.names.find_default_directory", lambda _: pki)
     credentials = WitnessCredentials(str(pki / "ca.crt"), origins=(server.origin,))
     assert backend(f"{server.origin}/key", credentials).read() is None
     assert identities(server) == [(None, False)]

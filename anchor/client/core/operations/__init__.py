@@ -18,7 +18,12 @@ from anchor.client.core.arguments import (
     to_revision,
 )
 from anchor.client.core.elections import LeaderObserver
-from anchor.client.core.idempotent_writes import IdempotentWriter
+from anchor.client.core.idempotent_writes import (
+    MAX_TTL_SECONDS,
+    TTL_SECONDS,
+    IdempotentWriter,
+    SessionPool,
+)
 from anchor.client.core.lock_protocol import LockProtocol
 from anchor.client.core.lock_queue import LockQueue
 from anchor.client.core.operations.base import TIMEOUT_SECONDS, Send, given
@@ -27,7 +32,6 @@ from anchor.client.core.operations.keys import KeyOperations
 from anchor.client.core.retry import RetryingCaller
 from anchor.client.core.watch_resume import ResumingWatch
 from anchor.client.endpoints import Endpoints
-from anchor.client.sessions import MAX_TTL_SECONDS, TTL_SECONDS, SessionPool
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -8,22 +8,12 @@ from urllib.parse import quote
 
 from anchor.client.clock import clock
 from anchor.client.connections import ConnectionBroken, NotSent, Request
-from anchor.client.core.arguments import (
-    to_revision,
-)
+from anchor.client.core.arguments import to_revision
 from anchor.client.core.log_index import LogIndex
-from anchor.client.core.members import members_in, peers_in
 from anchor.client.core.operations.base import BaseOperations
-from anchor.client.core.responses import (
-    TryAgain,
-    json_object,
-)
+from anchor.client.core.responses import TryAgain, json_object
 from anchor.client.core.retry import MEMBERS, STATUS, TimeBudget
-from anchor.client.errors import (
-    ClientError,
-    Refused,
-    Unreachable,
-)
+from anchor.client.errors import ClientError, Refused, Unreachable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -192,3 +182,38 @@ class ClusterOperations(BaseOperations):
             if status.get("node_id") == leader and is_same_cluster:
                 return status
         return None
+
+
+# --------------------------------------------------------------------- members
+# Builds a cluster's member list from one node's ``/status``.
+
+
+def members_in(status: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return all members, including the node that reported the status."""
+    lag = status.get("replication_lag")
+    lags = lag if isinstance(lag, dict) else {}
+    members = [dict(peer) for peer in peers_in(status)]
+    if not any(member.get("id") == status.get("node_id") for member in members):
+        members.insert(0, _own_member(status))
+    for member in members:
+        if member.get("id") in lags:
+            member.setdefault("lag", lags[member["id"]])
+    return members
+
+
+def peers_in(status: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the other members listed in a status."""
+    peers = status.get("peers")
+    return [peer for peer in peers if isinstance(peer, dict)] if isinstance(peers, list) else []
+
+
+def _own_member(status: dict[str, Any]) -> dict[str, Any]:
+    """Return the member record of the node that reported the status."""
+    return {
+        "id": status.get("node_id"),
+        "role": status.get("role"),
+        "connected": True,
+        "match_index": status.get("last_log_index"),
+        "address": status.get("address"),
+        "http_address": status.get("http_address"),
+    }

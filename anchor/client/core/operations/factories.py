@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from anchor.client.core.lock_protocol import TTL_SECONDS as LOCK_TTL_SECONDS
 from anchor.client.core.operations import Operations
-from anchor.client.history.queries import diff_reader, log_reader, selection
+from anchor.client.history.reader import diff_reader, log_reader, selection
 from anchor.client.ticks.protocol import GRACE_SECONDS, TickProtocol
 from anchor.client.ticks.schedule import make_schedule
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from anchor.client.core.lock_protocol import LockProtocol
     from anchor.client.history.points import PointLike
     from anchor.client.history.reader import DiffReader, LogReader
-    from anchor.client.items.reader import ItemReader
+    from anchor.client.items import ItemReader
 
 WatchT = TypeVar("WatchT")
 ItemsT = TypeVar("ItemsT")

@@ -28,9 +28,8 @@ from anchor.client.errors import (
     PreconditionFailed,
 )
 from anchor.client.history.points import to_point
-from anchor.client.history.queries import read_point
-from anchor.client.history.reader import resolve
-from anchor.client.items.reader import ItemReader
+from anchor.client.history.reader import read_point, resolve
+from anchor.client.items import ItemReader
 from anchor.client.transactions import Outcome, checked_part, outcome_of, ttl_text
 
 if TYPE_CHECKING:

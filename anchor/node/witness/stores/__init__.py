@@ -18,7 +18,6 @@ write that raises may still take effect.
 ``directory.py``  the backend for a directory
 ``s3.py``         the backend for S3
 ``cluster.py``    the backend for another anchor cluster
-``probing.py``    tests a backend's conditional writes
 ================  =================================================================================
 """
 

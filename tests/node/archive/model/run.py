@@ -5,12 +5,12 @@ from collections import Counter
 from dataclasses import replace
 from typing import NamedTuple
 
-from anchor.backup.archive.timelines import timeline_id
 from anchor.backup.locations import open_location
 from anchor.backup.locations.backups import list_full_backups
 from anchor.backup.replay import LATEST, Archive, Target, state_at
-from anchor.backup.replay.choice import AmbiguousError
+from anchor.backup.replay.catalog import AmbiguousError
 from anchor.backup.replay.verify import verify
+from anchor.backup.timelines import timeline_id
 from anchor.fsm import Write
 from anchor.raft import SnapshotMetadata
 from tests.fsm.random_log import backup_records

@@ -10,18 +10,17 @@ from unittest.mock import patch
 
 from anchor.backup.continuous.archiver import Archiver
 from anchor.backup.continuous.timeline import Peers
-from anchor.backup.files.file_format import encode_backup
-from anchor.backup.files.force_new_cluster import new_cluster_entries
-from anchor.backup.files.writer import backup_header
+from anchor.backup.file_format import encode_backup
+from anchor.backup.file_writer import backup_header
 from anchor.backup.locations import LocationError, Problem
 from anchor.backup.locations.backups import Position, backup_name
 from anchor.backup.locations.directory import DirectoryLocation
 from anchor.backup.replay.scratch import ScratchState
-from anchor.backup.scheduled.directory import list_backups
+from anchor.backup.restore import new_cluster_entries
 from anchor.backup.scheduled.host import BackupOptions
 from anchor.backup.scheduled.launcher import BackupError
 from anchor.backup.scheduled.location_memory import BackupFailures, LocationMemory
-from anchor.backup.scheduled.retention import delete_unneeded_segments
+from anchor.backup.scheduled.retention import delete_unneeded_segments, list_backups
 from anchor.fsm import (
     KEY_PREFIX,
     LIMITS_GRACE_SUFFIX,
@@ -33,7 +32,7 @@ from anchor.fsm import (
 )
 from anchor.fsm.encoding.batches import wall_suffix
 from anchor.fsm.replay import ReplayMachine
-from anchor.node.snapshots.compaction import Thresholds
+from anchor.node.snapshots.snapshots import Thresholds
 from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
 from anchor.storage.log.stable import Identity
 from tests.fsm.random_log import START_SECONDS, backup_records

@@ -1,1 +1,0 @@
-"""The routes of the diagnostics. :mod:`anchor.diagnostics` collects their data."""

@@ -1,0 +1,244 @@
+"""Disaster recovery after a permanent loss of quorum: restarts the cluster from one survivor.
+
+Theory of operation
+===================
+
+If a majority of the voters have lost their disks, nothing can ever be committed again. Raft cannot
+recover, because the survivors cannot know what the lost members had acknowledged. The operator
+decides to continue with one survivor's data. :func:`recover` appends a CONFIGURATION entry with the
+operator's member list, in a term higher than any that the node has seen, as if the lost quorum had
+elected it. This is one synced batch, so it is atomic across crashes.
+
+Guarantees
+----------
+
+- The node can win an election. The new configuration is the newest in the log and so takes effect
+  (thesis §4.1), and no other member's log is as up to date, since none has that term (§5.4.1).
+- The log is kept, including uncommitted entries. The node cannot tell which of them were committed,
+  and an acknowledged write must not be dropped. They commit with the first entry of the next term
+  (§5.4.2). Unacknowledged writes may therefore take effect now, which ``commit_unknown`` allows.
+- The state, applied index and digest are unchanged. The new entry is applied like any other.
+
+Guarantees that are lost
+------------------------
+
+- **Durability of entries that this node lacks.** Entries acknowledged only by lost members are
+  gone. Choose the survivor whose last entry has the highest term and, among those, the highest
+  index. Its log has everything that any survivor knows to be committed (§5.4.1).
+- **A single cluster, if lost members return.** They do not know of the recovery, and may form a
+  quorum of the old configuration. A node that is recovered *alone* therefore gets a new cluster id
+  in the same batch. Every message carries the id, so old and new members reject each other
+  (:mod:`anchor.transport.peer_auth`), and two nodes recovered by mistake become two clusters. The
+  other nodes must be wiped and then join.
+- With *several* members the id stays, so that the others can keep their directories and follow when
+  they start. The operator must then ensure that no excluded member ever starts again. Only one
+  member may be recovered. If two are, they choose different terms, so their logs never conflict at
+  the same index and term, and the higher term wins.
+- **The witness.** The new configuration has none and never had one, so ``--witness`` adds another.
+  The caller fences the old one (:mod:`anchor.node.witness.fencing`).
+"""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, closing
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+from anchor.backup.restore import new_cluster_entries
+from anchor.fsm import FsmError, StateMachine
+from anchor.raft import Configuration, HardState, Member
+from anchor.settings import LOCK_FILE, NEWEST_PROTOCOL, join_address, split_address
+from anchor.storage import inspection
+from anchor.storage.directory import (
+    MARK_FILE,
+    RAFT_DATABASE,
+    DataDirectory,
+    generation_path,
+)
+from anchor.storage.directory_lock import DirectoryLock, check_owner
+from anchor.storage.errors import ForeignDirectoryError, StorageError
+from anchor.storage.formats import unreadable_state
+from anchor.storage.inspection import without_torn_tails
+from anchor.storage.log.raft_database import RaftDatabase
+from anchor.storage.log.rocks_log import RocksLog
+from anchor.storage.log.sync_mark import SyncMark
+from anchor.storage.state.database import RocksState
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
+    from anchor.raft import LogStorage
+    from anchor.storage.log.stable import Identity
+
+
+@dataclass(frozen=True, slots=True)
+class Survivor:
+    """The contents of a stopped node's directory. At least ``applied_index`` is committed."""
+
+    path: Path
+    identity: Identity
+    term: int
+    last_index: int
+    last_term: int
+    first_index: int
+    applied_index: int
+    configuration: Configuration
+    configuration_index: int
+
+
+def examine(path: Path) -> Survivor:
+    """Read a stopped node's directory without changing it. Blocking.
+
+    Raises a StorageError if it is in use, damaged or not a data directory.
+    """
+    try:
+        with ExitStack() as resources:
+            return _examine(path, resources)
+    except OSError as error:
+        raise StorageError(f"{error.filename or path}: {error.strerror}") from None
+
+
+def _examine(path: Path, resources: ExitStack) -> Survivor:
+    raft_path = path / RAFT_DATABASE
+    if not (path / LOCK_FILE).exists() or not raft_path.exists():
+        raise ForeignDirectoryError(f"{path}: holds no node's data; give the --dir of a node")
+    check_owner(path)
+    resources.callback(DirectoryLock(path / LOCK_FILE).release)
+    mark = resources.enter_context(closing(SyncMark(path / MARK_FILE)))
+    intact = resources.enter_context(without_torn_tails(raft_path))
+    with inspection.locating_corruption(intact), closing(_read_only(intact)) as database:
+        node_id = inspection.read_identity(database).node_id
+    identity = inspection.inspect_raft_database(intact, node_id, mark.counts, original=raft_path)
+    if not identity.cluster_id:
+        raise ForeignDirectoryError(
+            f"{path}: {node_id} has never been in a cluster; there is nothing to recover"
+        )
+    database = resources.enter_context(closing(_read_only(intact)))
+    log = RocksLog(database, mark)
+    configuration, configuration_index = latest_configuration(log)
+    return Survivor(
+        path,
+        identity,
+        log.hard_state().term,
+        log.last_index(),
+        log.term(log.last_index()),
+        log.first_index(),
+        _applied_index(generation_path(path, inspection.read_generation(database)), configuration),
+        configuration,
+        configuration_index,
+    )
+
+
+def _read_only(raft_path: Path) -> RaftDatabase:
+    return RaftDatabase(raft_path, read_only=True)
+
+
+def _applied_index(path: Path, configuration: Configuration) -> int:
+    with without_torn_tails(path) as intact:
+        with inspection.locating_corruption(intact):
+            state = RocksState(intact, read_only=True)
+        with closing(state):
+            try:
+                return StateMachine(state).applied_index
+            except FsmError as error:
+                raise unreadable_state(path, str(error), configuration.protocol_version) from None
+
+
+def latest_configuration(log: LogStorage) -> tuple[Configuration, int]:
+    """Return the newest configuration in a log, and the index of its entry."""
+    entries = log.configuration_entries()
+    if entries:
+        return Configuration.decode(entries[-1].payload), entries[-1].index
+    snapshot = log.snapshot()
+    if snapshot is not None:
+        return snapshot.configuration, snapshot.configuration_index
+    return Configuration(), 0
+
+
+def validate_members(survivor: Survivor, members: Mapping[str, str]) -> list[str]:
+    """Validate the member list (id to address); return one message per error."""
+    node_id, errors = survivor.identity.node_id, []
+    if node_id not in members:
+        errors.append(f"{node_id} must be in the list: {survivor.path} is its directory")
+    errors += [
+        f"{member_id} is not a member of this cluster: let it join when {node_id} runs again"
+        for member_id in members
+        if member_id != node_id and member_id not in survivor.configuration.members
+    ]
+    protocol_version = survivor.configuration.protocol_version
+    if protocol_version > NEWEST_PROTOCOL:
+        errors.append(
+            f"the cluster uses protocol {protocol_version}, but this version of anchor supports "
+            f"up to {NEWEST_PROTOCOL}: recover with the version that {node_id} ran"
+        )
+    by_address: dict[str, str] = {}
+    for member_id, address in members.items():
+        if by_address.setdefault(address, member_id) != member_id:
+            errors.append(f"{by_address[address]} and {member_id} have the same address, {address}")
+    return errors
+
+
+def recover(survivor: Survivor, members: Mapping[str, str], new_cluster_id: str) -> Survivor:
+    """Durably make ``members`` (id to address) the only voters; return the result. Blocking.
+
+    ``new_cluster_id`` is used if the node is the only member; see the module docstring. Raises a
+    StorageError, after which nothing has changed unless its message says so.
+    """
+    node_id, cluster_id = survivor.identity.node_id, survivor.identity.cluster_id
+    if errors := validate_members(survivor, members):
+        raise ValueError("; ".join(errors))
+    if len(members) == 1:
+        cluster_id = new_cluster_id
+    configuration = _configuration(survivor, members)
+    with closing(DataDirectory.open(survivor.path, node_id)) as directory:
+        log = directory.log
+        if (log.last_index(), log.hard_state().term) != (survivor.last_index, survivor.term):
+            raise StorageError(f"{survivor.path}: has changed since it was examined; try again")
+        term = _next_term(survivor)
+        entries = new_cluster_entries(survivor.last_index, term, configuration)
+        directory.force_cluster(cluster_id, entries, HardState(term, voted_for=node_id))
+    try:
+        with closing(DataDirectory.open(survivor.path, node_id)) as directory:
+            if directory.log.first_index() > 1:
+                # Joining nodes need a snapshot, and the old cluster's snapshots were deleted.
+                directory.log.record_snapshot(directory.create_snapshot().metadata)
+                directory.log.sync()
+        return examine(survivor.path)
+    except StorageError as error:
+        raise StorageError(
+            f"{error}; the recovery itself is complete: fix this error, then start {node_id}"
+        ) from None
+
+
+def _configuration(survivor: Survivor, members: Mapping[str, str]) -> Configuration:
+    known = {**survivor.configuration.members}
+    local = Member(survivor.identity.node_id, incarnation=survivor.identity.incarnation)
+    known[local.id] = replace(
+        known.get(local.id, local), incarnation=local.incarnation, promote=False
+    )
+    new = {
+        member_id: _with_address(replace(known[member_id], promote=False), address)
+        for member_id, address in members.items()
+    }
+    # The log may already hold data of this protocol, so it is never lowered.
+    return Configuration(
+        members=new,
+        voters=frozenset(new),
+        protocol_version=survivor.configuration.protocol_version,
+    )
+
+
+def _with_address(member: Member, address: str) -> Member:
+    """Return the member at its new address, assuming that its client port is unchanged."""
+    http_address = member.http_address
+    if http_address and member.address != address:
+        http_address = join_address(split_address(address)[0], split_address(http_address)[1])
+    return replace(member, address=address, http_address=http_address)
+
+
+def _next_term(survivor: Survivor) -> int:
+    """Return a term above all known ones that no other member would choose."""
+    ids = sorted({survivor.identity.node_id, *survivor.configuration.members})
+    term = max(survivor.term, survivor.last_term) + 1
+    return term + (ids.index(survivor.identity.node_id) - term) % len(ids)

@@ -1,0 +1,245 @@
+"""Restores a backup into a data directory, as a new single-member cluster.
+
+The state matches the backup byte for byte: values, indexes, versions, origins, digest and applied
+index. The log starts after it, with a CONFIGURATION entry in a new term that lists only the new
+member, and a revision bump (:mod:`anchor.backup.restore`). The cluster id and
+incarnation are new, so members of the original cluster are rejected.
+
+The state is written as a second generation beside the new directory's empty one. Once the whole
+backup is verified, one synced batch makes it live. A crash therefore leaves either a complete
+directory or a new one without a cluster, whose partial state is deleted at the next open.
+"""
+
+from __future__ import annotations
+
+import shutil
+import time
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from anchor.backup.file_format import BackupError
+from anchor.fsm import (
+    BumpRevision,
+    FsmError,
+    StateMachine,
+    encode_batch,
+    encode_command,
+    revision_by_clock,
+)
+from anchor.fsm.mvcc.revision_bump import unused_revision
+from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, SnapshotMetadata
+from anchor.settings import HISTORY_PROTOCOL, LOCK_FILE, NEWEST_PROTOCOL
+from anchor.storage import inspection
+from anchor.storage.directory import MARK_FILE, RAFT_DATABASE, STATE, DataDirectory, generation_path
+from anchor.storage.directory_lock import FILE_SYSTEM_ENTRIES, DirectoryLock, check_owner
+from anchor.storage.errors import DiskFullError, ForeignDirectoryError, StorageError
+from anchor.storage.formats import with_format_for
+from anchor.storage.inspection import without_torn_tails
+from anchor.storage.log import stable
+from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, pack_index
+from anchor.storage.state.database import BulkState
+from anchor.system.fsync import sync_directory
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from anchor.backup.file_format import BackupHeader, BackupReader
+    from anchor.storage.state.database import RocksState
+
+_GENERATION = 2  # generation 1 is the new directory's empty state
+
+
+@dataclass(frozen=True, slots=True)
+class InitialMember:
+    """The only member of the new cluster, and the cluster's id.
+
+    The new cluster's revisions are above ``used_revision``, whatever the clock says.
+    """
+
+    node_id: str
+    address: str
+    http_address: str
+    cluster_id: str
+    used_revision: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class _Source:
+    name: object
+    header: BackupHeader
+    write: Callable[[RocksState], None]
+
+
+def restore(backup: BackupReader, path: Path, initial: InitialMember) -> None:
+    """Restore a backup to ``path``, which must be empty or missing. Blocking.
+
+    Raises a StorageError, or a BackupError if the backup is at fault. The directory then belongs to
+    no cluster, and the restore can be retried.
+    """
+    check_protocol(backup)
+
+    def write(state: RocksState) -> None:
+        for batch in backup.batches():
+            state.write(dict(batch))
+
+    restore_state(backup.name, backup.header, write, path, initial)
+
+
+def restore_state(
+    name: object,
+    header: BackupHeader,
+    write: Callable[[RocksState], None],
+    path: Path,
+    initial: InitialMember,
+) -> None:
+    """Like ``restore``, for the records that ``write`` stores. Errors start with ``name``."""
+    try:
+        check_empty(path)
+        with closing(DataDirectory.open(path, initial.node_id)) as directory:
+            incarnation = directory.identity.incarnation
+        _restore(_Source(name, header, write), path, initial, incarnation)
+        # Joining nodes need a snapshot. This one is optional, as the node can take one on demand.
+        with (
+            closing(DataDirectory.open(path, initial.node_id)) as directory,
+            suppress(DiskFullError),
+        ):
+            directory.create_snapshot()
+    except OSError as error:
+        raise StorageError(f"{error.filename or path}: {error.strerror}") from None
+
+
+def check_protocol(backup: BackupReader) -> None:
+    """Raise BackupError if the backup is from a newer version."""
+    protocol_version = backup.header.configuration.protocol_version
+    if protocol_version > NEWEST_PROTOCOL:
+        raise BackupError(
+            f"{backup.name}: its cluster uses protocol {protocol_version}, but this version of "
+            f"anchor supports up to {NEWEST_PROTOCOL}: restore it with a newer version"
+        )
+
+
+def check_empty(path: Path) -> None:
+    """Raise ForeignDirectoryError if restoring to this directory would overwrite data."""
+    if not path.exists():
+        return
+    check_owner(path)
+    names = {entry.name for entry in path.iterdir()} - FILE_SYSTEM_ENTRIES
+    if not names:
+        return
+    if not {MARK_FILE, RAFT_DATABASE} <= names:
+        raise ForeignDirectoryError(
+            f"{path}: is not empty: it holds {min(names)!r}; restore to an empty directory"
+        )
+    with without_torn_tails(path / RAFT_DATABASE) as raft_path:
+        with inspection.locating_corruption(raft_path):
+            database = RaftDatabase(raft_path, read_only=True)
+        with closing(database):
+            _check_new(path, database)
+
+
+def _check_new(path: Path, database: RaftDatabase) -> None:
+    identity = inspection.read_identity(database)
+    if identity.cluster_id or database.last_entry_index() is not None:
+        raise ForeignDirectoryError(
+            f"{path}: is not empty: it holds the data of node {identity.node_id!r}; "
+            "restore to an empty directory"
+        )
+
+
+def _restore(backup: _Source, path: Path, initial: InitialMember, incarnation: int) -> None:
+    lock = DirectoryLock(path / LOCK_FILE)
+    generation = generation_path(path, _GENERATION)
+    try:
+        with closing(RaftDatabase(path / RAFT_DATABASE)) as database:
+            _check_new(path, database)
+            shutil.rmtree(generation, ignore_errors=True)
+            try:
+                _write_state(backup, generation)
+                sync_directory(path / STATE)
+            except BaseException:
+                shutil.rmtree(generation, ignore_errors=True)
+                raise
+            _start_log(database, backup.header, initial, incarnation)
+    finally:
+        lock.release()
+
+
+def _write_state(backup: _Source, path: Path) -> None:
+    """Write and flush all records, and check the resulting state against the header."""
+    header = backup.header
+    with closing(BulkState(path, header.configuration.protocol_version)) as state:
+        backup.write(state)
+        state.flush()
+        try:
+            machine = StateMachine(state)
+            if machine.configuration is not None:
+                Configuration.decode(machine.configuration)
+        except (FsmError, ValueError) as error:
+            raise BackupError(
+                f"{backup.name}: this version cannot read its state: {error}"
+            ) from None
+        actual = (machine.applied_index, machine.applied_term, machine.digest.hex())
+    if actual != (header.last_included_index, header.last_included_term, header.digest):
+        raise BackupError(f"{backup.name}: its state does not match its header")
+
+
+def _start_log(
+    database: RaftDatabase, header: BackupHeader, initial: InitialMember, incarnation: int
+) -> None:
+    """Start the log after the state and make the state live, in one synced write."""
+    index, term = header.last_included_index, header.last_included_term
+    snapshot = SnapshotMetadata(index, term, header.configuration, header.configuration_index)
+    member = Member(initial.node_id, initial.address, initial.http_address, incarnation)
+    configuration = Configuration(
+        {member.id: member},
+        frozenset({member.id}),
+        protocol_version=header.configuration.protocol_version,
+    )
+    entries = new_cluster_entries(index, term + 1, configuration, initial.used_revision)
+    identity = stable.Identity(
+        initial.node_id, incarnation, initial.cluster_id, succeeds=header.cluster_id, restored=True
+    )
+    identity = with_format_for(identity, configuration.protocol_version)
+    changes = RaftBatch(database)
+    changes.put(stable.IDENTITY, stable.encode_identity(identity))
+    changes.put(stable.GENERATION, stable.encode_generation(_GENERATION))
+    changes.put(stable.COMPACTED, stable.encode_position(index, term))
+    changes.put(stable.SNAPSHOT, stable.encode_snapshot(snapshot))
+    changes.put(stable.HARD_STATE, stable.encode_hard_state(HardState(term + 1, member.id)))
+    changes.put(stable.CONFIGURATION_PREFIX + pack_index(index + 1), b"")
+    for entry in entries:
+        changes.put_entry(entry.index, entry.encode())
+    database.write(changes)
+    database.sync()
+
+
+# --------------------------------------------------------------------- force new cluster
+# The first log entries of a cluster that was restored from a backup or recovered.
+
+_ORIGIN = 1  # of their batch; nodes choose random 64-bit origins
+
+
+def new_cluster_entries(
+    last_index: int, term: int, configuration: Configuration, used_revision: int = 0
+) -> list[Entry]:
+    """Return the new configuration, and a command that bumps the revision past any seen before.
+
+    ``used_revision`` is one that the state does not show, such as the last one in an archive.
+
+    If the protocol has no revisions yet, the batch is empty. It still has an origin, so that the
+    state is not mistaken for a new one when revisions are enabled
+    (:mod:`anchor.fsm.mvcc.revision_bump` explains why that matters).
+    """
+    commands = []
+    if configuration.protocol_version >= HISTORY_PROTOCOL:
+        revision = revision_by_clock(time.time())
+        if used_revision:
+            revision = unused_revision(used_revision, revision)
+        commands = [encode_command(BumpRevision(revision))]
+    batch = encode_batch(_ORIGIN, last_index + 2, commands)
+    return [
+        Entry(last_index + 1, term, EntryKind.CONFIGURATION, configuration.encode()),
+        Entry(last_index + 2, term, EntryKind.COMMAND, batch),
+    ]

@@ -1,0 +1,160 @@
+"""Writes segments and gap records to a location."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from hashlib import sha256
+from typing import TYPE_CHECKING, NamedTuple
+
+from anchor.backup.locations import age
+from anchor.backup.locations.backups import short_id
+from anchor.backup.segments import Segment, SegmentName, encode_segment, gap_name
+from anchor.backup.timelines import cluster_of
+from anchor.fsm import decode_batch
+from anchor.fsm.mvcc.records import MAX_CLAMPED_US, to_ms
+from anchor.raft import Entry, EntryKind
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
+    from anchor.backup.locations import Location
+    from anchor.backup.segments import GapRecord
+
+COMPRESSED_BYTES_PER_SECOND = 1 << 20
+"""Entries beyond this rate are stored uncompressed. zlib needs about 2% of a core for it."""
+
+
+class _Run(NamedTuple):
+    """Entries during which the clock was not set back. The times are 0 if none has a time."""
+
+    entries: Sequence[Entry]
+    earliest_us: int
+    latest_us: int
+
+
+class ArchiveWriter:
+    """Adds to one timeline. Calls block, and raise LocationError."""
+
+    def __init__(
+        self,
+        location: Location,
+        timeline: str,
+        recipients: Sequence[str] = (),
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._location = location
+        self.timeline = timeline
+        self._recipients = recipients
+        self._clock = clock
+        self._compress_at = clock()  # when the bytes compressed so far are within the rate again
+        self._checksums: dict[SegmentName, str] = {}  # of encrypted segments, until they are stored
+
+    def write_entries(
+        self, entries: Sequence[Entry], start_revision: int, end_revision: int, digest: bytes
+    ) -> int:
+        """Store the entries, and return the stored size before encryption.
+
+        Without a ``digest``, ``end_revision`` is a lower bound. The entries form one segment,
+        unless the clock was set back among them: the times in a name must describe its content.
+        """
+        size_bytes = 0
+        for run in _split_at_backward_jumps(entries):
+            is_last = run.entries[-1] is entries[-1]
+            name = SegmentName(
+                short_id(self.timeline),
+                last_index=run.entries[-1].index,
+                first_index=run.entries[0].index,
+                start_revision=start_revision,
+                end_revision=end_revision if is_last else start_revision,
+                earliest_ms=to_ms(run.earliest_us),
+                latest_ms=to_ms(run.latest_us),
+                is_encrypted=bool(self._recipients),
+                is_exact=is_last and bool(digest),
+            )
+            segment = Segment(
+                name, cluster_of(self.timeline), digest if is_last else b"", run.entries
+            )
+            content = encode_segment(segment, compress=self._may_compress(run.entries))
+            stored = b"".join(age.encrypt([content], self._recipients))
+            if self._location.create(str(name), [stored]) and name.is_encrypted:
+                self._checksums[name] = sha256(stored).hexdigest()
+            size_bytes += len(content)
+        return size_bytes
+
+    def flush_checksums(self) -> None:
+        """Store the checksums of the encrypted segments since the last call, as one object."""
+        if self._checksums:
+            by_name = {str(name): checksum for name, checksum in self._checksums.items()}
+            write_checksums(self._location, self.timeline, max(self._checksums).last_index, by_name)
+            self._checksums.clear()
+
+    def _may_compress(self, entries: Sequence[Entry]) -> bool:
+        now = self._clock()
+        if now < self._compress_at:
+            return False
+        size_bytes = sum(entry.size_bytes for entry in entries)
+        self._compress_at = now + size_bytes / COMPRESSED_BYTES_PER_SECOND
+        return True
+
+    def write_gap(self, last_index: int, record: GapRecord) -> None:
+        """Record a gap, unless it has a record already."""
+        self._location.create(gap_name(self.timeline, last_index), [record.encode()])
+
+
+def time_of(entry: Entry) -> int:
+    """Return the Unix time of an entry in microseconds, or 0 if it has none."""
+    return decode_batch(entry.payload).wall_us if entry.kind is EntryKind.COMMAND else 0
+
+
+def _split_at_backward_jumps(entries: Sequence[Entry]) -> Iterator[_Run]:
+    start = earliest_us = latest_us = 0
+    for position, entry in enumerate(entries):
+        if not (time_us := time_of(entry)):
+            continue
+        if time_us < latest_us - MAX_CLAMPED_US:
+            yield _Run(entries[start:position], earliest_us, latest_us)
+            start, earliest_us, latest_us = position, 0, 0
+        earliest_us, latest_us = min(earliest_us or time_us, time_us), max(latest_us, time_us)
+    yield _Run(entries[start:], earliest_us, latest_us)
+
+
+# --------------------------------------------------------------------- checksums
+# The checksums of encrypted objects, with which a node can check them without the key.
+#
+# ``checksums/TIMELINE/INDEX-RANDOM.sha256`` has the format of ``sha256sum``. It covers objects that
+# a replay needs only up to the log entry ``INDEX``.
+
+_NAME = re.compile(r"checksums/\w+/(\d{13})-\w+\.sha256", re.ASCII)
+
+
+def checksum_prefix(timeline: str) -> str:
+    """Return the prefix of the names of a timeline's checksum lists."""
+    return f"checksums/{short_id(timeline)}/"
+
+
+def parse_checksum_name(name: str) -> int | None:
+    """Return the index in the name of a checksum list, or None for any other name."""
+    match = _NAME.fullmatch(name)
+    return None if match is None else int(match[1])
+
+
+def write_checksums(
+    location: Location, timeline: str, last_index: int, checksums: Mapping[str, str]
+) -> None:
+    """Store hexadecimal SHA-256 checksums, given by object name. Raises LocationError."""
+    name = f"{checksum_prefix(timeline)}{last_index:013}-{os.urandom(4).hex()}.sha256"
+    lines = "".join(f"{checksum}  {each}\n" for each, checksum in checksums.items())
+    location.create(name, [lines.encode()])
+
+
+def read_checksums(location: Location, timeline: str, after_index: int) -> dict[str, str]:
+    """Return the checksums of what a replay from this entry needs. Raises LocationError."""
+    prefix, checksums = checksum_prefix(timeline), {}
+    for stored in location.list(prefix, f"{prefix}{after_index + 1:013}"):
+        if parse_checksum_name(stored.name) is not None:
+            for line in b"".join(location.read(stored.name)).decode(errors="replace").splitlines():
+                checksum, _, name = line.partition("  ")
+                checksums[name] = checksum
+    return checksums

@@ -1,0 +1,323 @@
+"""Child processes that never outlive their parent, with line-by-line output.
+
+Each child leads its own process group, so that the terminal's Ctrl-C reaches only the parent and a
+kill reaches the child's descendants. On Linux, the kernel sends the child SIGTERM when the parent
+dies, even by ``kill -9``.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import ctypes
+import os
+import queue
+import select
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from typing import IO, TYPE_CHECKING, NoReturn
+
+from anchor.system.text import counted
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
+    from anchor.cli.parse.actions import RunSubcommand
+
+_PR_SET_PDEATHSIG = 1
+
+MAX_BUFFERED_LINES = 10_000
+"""Lines to buffer for a stalled terminal.
+
+Further lines are dropped, because a node that blocked on its log would miss heartbeats.
+"""
+
+MAX_LINE_BYTES = 64 * 1024
+
+
+class Child:
+    """A child process. The ``on_line`` and ``on_exit`` callbacks run in background threads."""
+
+    def __init__(self, name: str, command: Sequence[str], environ: Mapping[str, str]) -> None:
+        self.name = name
+        self._process = subprocess.Popen(  # noqa: S603 - our own program
+            command,
+            env=environ,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            process_group=0,
+            preexec_fn=_die_with_parent(os.getpid()),  # noqa: PLW1509 - no thread has been started yet
+        )
+        self.pid = self._process.pid
+        self._reader: threading.Thread | None = None
+
+    @property
+    def exit_code(self) -> int | None:
+        """None while the child runs; the negated signal number if a signal killed it."""
+        return self._process.returncode
+
+    def watch(
+        self, on_line: Callable[[Child, bytes], None], on_exit: Callable[[Child], None]
+    ) -> None:
+        """Start the threads that report the child's output and exit."""
+        output = self._process.stdout
+        assert output is not None  # noqa: S101 - stdout is a pipe
+
+        def read() -> None:
+            with output:
+                for line in _lines(output):
+                    on_line(self, line)
+
+        def wait() -> None:
+            self._process.wait()
+            # Terminate its orphaned descendants; kill() removes any that remain.
+            signal_group(self.pid, signal.SIGTERM)
+            on_exit(self)
+
+        self._reader = threading.Thread(target=read, daemon=True, name=f"{self.name} output")
+        self._reader.start()
+        threading.Thread(target=wait, daemon=True, name=f"{self.name} end").start()
+
+    def finish_output(self, timeout: float) -> None:
+        """Wait up to ``timeout`` for the end of output; a descendant may hold the pipe open."""
+        if self._reader is not None:
+            self._reader.join(timeout)
+
+    def stop(self) -> None:
+        """Send SIGTERM to the child."""
+        if self.exit_code is None:
+            self._process.terminate()
+
+    def kill(self) -> None:
+        """Send SIGKILL to the child and its descendants."""
+        signal_group(self.pid, signal.SIGKILL)
+
+
+def signal_group(group: int, number: int) -> bool:
+    """Signal a process group; return False if it no longer exists."""
+    try:
+        os.killpg(group, number)
+    except (ProcessLookupError, PermissionError):
+        return False
+    return True
+
+
+def describe_exit(code: int) -> str:
+    """Describe an exit code: ``exited with 1``, ``was killed by SIGKILL``."""
+    if code >= 0:
+        return f"exited with {code}"
+    try:
+        return f"was killed by {signal.Signals(-code).name}"
+    except ValueError:
+        return f"was killed by signal {-code}"
+
+
+def _lines(output: IO[bytes]) -> Iterator[bytes]:
+    while line := output.readline(MAX_LINE_BYTES):
+        yield line.rstrip(b"\r\n")
+
+
+def _die_with_parent(parent: int) -> Callable[[], None] | None:
+    if not sys.platform.startswith("linux"):
+        return None
+    try:
+        prctl = ctypes.CDLL(None).prctl
+    except (OSError, AttributeError):
+        return None
+
+    def set_death_signal() -> None:
+        prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
+        if os.getppid() != parent:  # the parent died before prctl
+            os.kill(os.getpid(), signal.SIGTERM)
+
+    return set_death_signal
+
+
+class Printer:
+    """Prints lines from its own thread, so that a stalled terminal blocks no other thread."""
+
+    def __init__(self, stream: IO[bytes], on_broken: Callable[[], None]) -> None:
+        self._stream = stream
+        self._on_broken = on_broken
+        self._queue: queue.Queue[bytes | None] = queue.Queue(MAX_BUFFERED_LINES)
+        self._dropped = 0
+        self.error: OSError | None = None
+        """Why printing stopped."""
+        self._thread = threading.Thread(target=self._run, daemon=True, name="printer")
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def print_line(self, line: bytes) -> None:
+        """Queue a line for printing, or drop it if the queue is full."""
+        try:
+            self._queue.put_nowait(line)
+        except queue.Full:
+            self._dropped += 1
+
+    def finish(self, timeout: float) -> None:
+        """Print the remaining lines, waiting a limited time."""
+        with contextlib.suppress(queue.Full):
+            self._queue.put(None, timeout=timeout)
+        self._thread.join(timeout)
+
+    def _run(self) -> None:
+        broken = False
+        while (line := self._queue.get()) is not None:
+            if broken:
+                continue  # keep draining the queue until finish()
+            if self._dropped:
+                dropped = counted(self._dropped, "line was", "lines were")
+                line = f"... {dropped} dropped here\n".encode() + line
+                self._dropped = 0
+            try:
+                self._stream.write(line + b"\n")
+                self._stream.flush()
+            except (OSError, ValueError) as error:
+                broken = True
+                self.error = error if isinstance(error, OSError) else None
+                self._on_broken()
+
+
+# --------------------------------------------------------------------- event queue
+# An event queue that signal handlers can write to.
+
+TERMINATION_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
+
+
+class EventQueue:
+    """An event queue for one consumer thread, fed by other threads and by signal handlers.
+
+    ``queue.Queue`` is not enough: a signal that arrives just before the thread blocks on a lock
+    does not wake it. This queue blocks on a socket instead, to which the interpreter writes for
+    each signal (``signal.set_wakeup_fd``).
+    """
+
+    def __init__(self) -> None:
+        self._events: collections.deque[object] = collections.deque()
+        self._wake_reader, self._wake_writer = socket.socketpair()
+        self._wake_reader.setblocking(False)
+        self._wake_writer.setblocking(False)
+
+    def wake_on_signals(self) -> None:
+        """Wake the consumer on signals, so that their handlers can run and ``put`` events."""
+        signal.set_wakeup_fd(self._wake_writer.fileno(), warn_on_full_buffer=False)
+
+    def on_termination_signal(self, handler: Callable[[signal.Signals], None]) -> None:
+        """Call ``handler`` for the termination signals that this process does not ignore."""
+        self.wake_on_signals()
+        for number in TERMINATION_SIGNALS:
+            if signal.getsignal(number) != signal.SIG_IGN:
+                signal.signal(number, lambda received, _: handler(signal.Signals(received)))
+
+    def put(self, event: object) -> None:
+        """Add an event. Safe to call from any thread or signal handler."""
+        self._events.append(event)
+        with contextlib.suppress(OSError):  # full: a wake-up is pending; closed: no consumer
+            self._wake_writer.send(b"\0")
+
+    def get(self, timeout: float | None) -> object | None:
+        """Wait for an event; None if there is none within ``timeout`` seconds."""
+        deadline = None if timeout is None else time.monotonic() + timeout
+        while not self._events:
+            remaining = None if deadline is None else deadline - time.monotonic()
+            if remaining is not None and remaining <= 0:
+                return None
+            if select.select([self._wake_reader], [], [], remaining)[0]:
+                self._wake_reader.recv(4096)
+        return self._events.popleft()
+
+    def close(self) -> None:
+        """Stop signal wake-ups and close the sockets."""
+        signal.set_wakeup_fd(-1)
+        self._wake_reader.close()
+        self._wake_writer.close()
+
+
+# --------------------------------------------------------------------- reaper
+# Runs a user's command so that its process group never outlives this process.
+#
+# A helper process, the reaper, kills the group if this process is killed. The kernel's parent-death
+# signal would reach only the command, not its descendants.
+
+EXITED = "exited"
+
+_IGNORED_SIGNALS = (*TERMINATION_SIGNALS, signal.SIGTSTP)
+
+
+class Reaper:
+    """Kills the registered process group when this process dies.
+
+    The constructor forks, so create it before starting any thread.
+    """
+
+    def __init__(self) -> None:
+        read_end, self._write_end = os.pipe()
+        self._pid = os.fork()
+        if not self._pid:
+            os.close(self._write_end)
+            _run_reaper(read_end)
+        os.close(read_end)
+
+    def start(
+        self, plan: RunSubcommand, variables: dict[str, bytes], events: EventQueue, *, stdin: bool
+    ) -> subprocess.Popen[bytes]:
+        """Start the plan's command in a new process group; put EXITED in ``events`` when it exits.
+
+        The command inherits standard input only if ``stdin`` is true. Raises OSError.
+        """
+        variables = {"ANCHOR_ENDPOINTS": ",".join(plan.endpoints).encode(), **variables}
+        try:
+            process = subprocess.Popen(  # noqa: S603 - the user's command
+                plan.command,
+                env={**os.environb, **{name.encode(): value for name, value in variables.items()}},
+                stdin=None if stdin else subprocess.DEVNULL,
+                process_group=0,
+                # The reaper acts when the pipe's last write end closes. The child holds one until
+                # it calls exec, so the command cannot start unregistered.
+                preexec_fn=lambda: self._register(os.getpid()),  # noqa: PLW1509 - takes no lock
+            )
+        except OSError:
+            self.unregister()
+            raise
+
+        def report_exit() -> None:
+            process.wait()
+            events.put(EXITED)
+
+        threading.Thread(target=report_exit, daemon=True).start()
+        return process
+
+    def unregister(self) -> None:
+        """Unregister the process group."""
+        self._register(0)
+
+    def _register(self, group: int) -> None:
+        with contextlib.suppress(BrokenPipeError):  # the reaper was killed
+            os.write(self._write_end, b"%d\n" % group)
+
+    def close(self) -> None:
+        """Stop the reaper and wait for it to exit."""
+        os.close(self._write_end)
+        with contextlib.suppress(ChildProcessError):
+            os.waitpid(self._pid, 0)
+
+
+def _run_reaper(read_end: int) -> NoReturn:
+    """Read group IDs until the pipe closes, then kill the last registered group."""
+    try:
+        os.setpgid(0, 0)
+        for number in _IGNORED_SIGNALS:
+            signal.signal(number, signal.SIG_IGN)
+        group = 0
+        while data := os.read(read_end, 4096):
+            group = int(data.split()[-1])
+        if group:
+            os.killpg(group, signal.SIGKILL)
+    finally:
+        os._exit(0)

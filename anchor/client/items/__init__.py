@@ -1,1 +1,0 @@
-"""The logic of ``Client.items``. The iterators are in ``paging`` and ``aio.paging``."""

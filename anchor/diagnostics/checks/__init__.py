@@ -1,0 +1,41 @@
+"""The checks. Each returns one finding per problem, or one that passes."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from anchor.diagnostics.checks import (
+    availability,
+    backups,
+    configuration,
+    disks,
+    security,
+    timing,
+    witness,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from anchor.diagnostics.findings import Cluster, Finding
+
+CHECKS: Mapping[str, Callable[[Cluster], list[Finding]]] = {
+    "quorum": availability.check_quorum,
+    "members": availability.check_members,
+    "spare_members": availability.check_spare_members,
+    "witness": witness.check_witness,
+    "lag": availability.check_lag,
+    "disk_latency": disks.check_latency,
+    "disk_space": disks.check_space,
+    "quota": disks.check_quota,
+    "round_trips": timing.check_round_trips,
+    "clock_skew": timing.check_clocks,
+    "settings": configuration.check_settings,
+    "versions": configuration.check_versions,
+    "tls": security.check_tls,
+    "certificates": security.check_certificates,
+    "backups": backups.check_backups,
+    "archive": backups.check_archive,
+    "restore": backups.check_restore,
+}
+"""The checks in the order of their findings. Scripts rely on the names."""

@@ -1,0 +1,176 @@
+"""Checks whether the cluster serves now, and whether it would survive another failure."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from typing import TYPE_CHECKING
+
+from anchor.diagnostics.checks.timing import longer_timeout
+from anchor.diagnostics.checks.witness import new_witness, restore_redundancy
+from anchor.diagnostics.deployments import client_command, deployment_of, start_fix
+from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
+from anchor.node.inspection import UNSUPPORTED
+from anchor.system.text import counted
+
+if TYPE_CHECKING:
+    from anchor.diagnostics.findings import Cluster
+
+BRIEF_SILENCE_MS = 5000  # a busy host can pause a member for seconds
+
+
+def check_quorum(cluster: Cluster) -> list[Finding]:
+    """Fail without a quorum or without a leader; warn if leaders do not last."""
+    node_id, unready = cluster.node_id, cluster.local["unready"]
+    if "membership" in unready and cluster.local["status"]["role"] != "learner":
+        fix = Fix(
+            "Look the reason up under 'A node does not join'",
+            deployment_of(cluster).subcommand("help", "troubleshooting"),
+        )
+        message = f"{node_id} does not serve: {unready['membership']}"
+        return [Finding(Result.FAIL, message, [node_id], fix, is_provisional=True)]
+    down, witness = cluster.down_voters, cluster.witness
+    share = f"{len(cluster.voters) - len(down)} of {counted(len(cluster.voters), 'voter')}"
+    if cluster.spare_voters < 0:
+        remedy = "recover as 'help backups' describes"
+        if cluster.local["status"].get("archive"):
+            remedy = (
+                "restore the archive with 'snapshot restore' if it has later writes than this "
+                f"node, and otherwise {remedy}"
+            )
+        advice = f"Check the network to {listed(down)}. Only if disks are lost, {remedy}. "
+        awaited = [i for i in down if witness and i in witness.waiting_for]
+        fix = start_fix(cluster, (awaited or down)[0], advice)
+        message = f"{node_id} reaches only {share}, which is no quorum"
+        if witness and witness.awaited:
+            message += f"; it waits for {witness.awaited}"
+        elif witness and witness.votes and witness.problem:
+            message += f", and {witness.problem}"
+        return [Finding(Result.FAIL, message, down, fix)]
+    if cluster.leader_id is None:
+        advice = "Fix the other findings first. If elections time out, all members need"
+        message = f"there is no leader, although {node_id} reaches {share}"
+        return [
+            Finding(Result.FAIL, message, (), longer_timeout(cluster, advice), is_provisional=True)
+        ]
+    if flapping := [i for i, document in cluster.documents.items() if document["is_flapping"]]:
+        advice = "Give the members more CPU time and faster disks, or else"
+        message = f"the leader changes often; {cluster.leader_id} leads for now"
+        return [Finding(Result.WARN, message, flapping, longer_timeout(cluster, advice))]
+    return passed(f"{cluster.leader_id} leads, and {node_id} reaches {share}")
+
+
+def check_members(cluster: Cluster) -> list[Finding]:
+    """Warn about each member that sent no report, unless its version is the reason."""
+    problems = []
+    for member_id, report in cluster.reports.items():
+        if report.error in {"", UNSUPPORTED} or member_id not in cluster.members:
+            continue
+        is_alive = member_id in cluster.alive
+        if is_alive:
+            message = f"{member_id} is connected, but sent no report: {report.detail}"
+            advice = f"Read the log of {member_id}. If it hangs, stop it. "
+        else:
+            address = cluster.members[member_id]["address"]
+            reason = report.detail.removeprefix(f"{address}: ")
+            message = f"{cluster.node_id} cannot reach {member_id} at {address}: {reason}"
+            advice = (
+                f"If {member_id} is gone for good, use 'member remove {member_id}'. Otherwise "
+                "check the network. "
+                if cluster.leader_id  # a removal needs one
+                else "Check the network. "
+            )
+        fix = start_fix(cluster, member_id, advice)
+        silent_ms = cluster.members[member_id].get("last_contact_ms") or 0  # none if it is new
+        may_return = is_alive or silent_ms < BRIEF_SILENCE_MS
+        problems.append(Finding(Result.WARN, message, [member_id], fix, may_return))
+    return problems or passed(
+        f"{counted(len(cluster.members), 'member responds', 'members respond')}"
+    )
+
+
+def check_spare_members(cluster: Cluster) -> list[Finding]:
+    """Warn if the next failure of a voter would stop the cluster."""
+    if (spare := cluster.spare_voters) > 0:
+        return passed(f"{counted(spare, 'more voter')} may fail")
+    if not cluster.voters:
+        return passed(f"not checked, because {cluster.node_id} is in no cluster")
+    down, witness = cluster.down_voters, cluster.witness
+    if witness and witness.matters and not down:
+        message = f"a failure can stop the cluster while {witness.problem or witness.exposure}"
+        return [Finding(Result.WARN, message, (), restore_redundancy(cluster), not witness.error)]
+    learners = [i for i in sorted(cluster.alive) if cluster.members[i]["role"] == "learner"]
+    message = "the cluster stops if one more voter fails"
+    if down:
+        message = message if spare == 0 else "too many voters have failed already"
+        fix = start_fix(cluster, down[0])
+    elif learners:
+        command = client_command(cluster, "member", "promote", learners[0])
+        fix = Fix(f"Make the learner {learners[0]} a voter", command)
+    elif len(cluster.voters) == 2:
+        fix = new_witness(cluster, "Run a third voter on another host, or add a witness. ")
+    else:
+        fix = _new_voter(cluster)
+    if not down:
+        message = f"with {counted(len(cluster.voters), 'voter')}, any failure stops the cluster"
+    return [Finding(Result.WARN, message, down, fix)]
+
+
+def _new_voter(cluster: Cluster) -> Fix:
+    stem = re.sub(r"[0-9]+$", "", cluster.node_id)[:60]
+    names = (f"{stem}{number}" for number in itertools.count(len(cluster.members) + 1))
+    name = next(name for name in names if name not in cluster.members)
+    advice = "Run three voters, on separate hosts"
+    if cluster.local["certificate"]:
+        advice += f". Create a certificate for {name} with 'secure add'"
+    return Fix(f"{advice}. To start {name}, run", deployment_of(cluster).add_voter(name))
+
+
+def check_lag(cluster: Cluster) -> list[Finding]:
+    """Warn about members that are seconds behind the leader. A count of entries would not do.
+
+    Under load, a healthy member is thousands of entries behind for a few milliseconds.
+    """
+    if (leader_id := cluster.leader_id) is None:
+        return passed("not checked, because there is no leader")
+    commit_index = max(each["status"]["commit_index"] for each in cluster.documents.values())
+    problems = []
+    for member_id, document in cluster.documents.items():
+        behind = commit_index - document["status"]["applied_index"]
+        if document["status"]["leader_id"] is None:
+            message = f"{member_id} has no contact with the leader, {leader_id}"
+            fix = _reconnect(cluster, member_id, leader_id)
+        elif "caught_up" in document["unready"] and behind > 0:
+            entries = counted(behind, "entry", "entries")
+            message = f"{member_id} is {entries} behind: {document['unready']['caught_up']}"
+            fix = _catch_up(cluster, member_id, leader_id)
+        else:
+            continue
+        problems.append(Finding(Result.WARN, message, [member_id], fix, is_provisional=True))
+    return problems or passed("no member lags behind the leader")
+
+
+def _reconnect(cluster: Cluster, member_id: str, leader_id: str) -> Fix:
+    advice = f"Open the peer port between {member_id} and {leader_id}"
+    peers = cluster.documents[member_id]["status"]["peers"]
+    for peer in peers:
+        if peer["connected"] and peer["id"] in cluster.voters and peer["id"] != leader_id:
+            command = client_command(cluster, "leader", "transfer", peer["id"])
+            return Fix(f"{advice}. Until then, let {peer['id']} lead", command)
+    deployment = deployment_of(cluster, member_id)
+    return Fix(f"{advice}. {deployment.restart_advice} if it stays behind", deployment.restart())
+
+
+def _catch_up(cluster: Cluster, member_id: str, leader_id: str) -> Fix:
+    leader, status = cluster.documents.get(leader_id), cluster.documents[member_id]["status"]
+    if (
+        leader is not None
+        and leader["launch"]["settings"].get("snapshot-rate", "0") != "0"
+        and status["last_log_index"] + 1 < leader["status"]["first_log_index"]
+    ):
+        deployment = deployment_of(cluster, leader_id)
+        advice = f"It waits for a snapshot. {deployment.restart_advice} without the rate limit"
+        return Fix(advice, deployment.restart({"snapshot-rate": "0"}))
+    deployment = deployment_of(cluster, member_id)
+    advice = f"Check the disk, CPU and network of {member_id}. {deployment.restart_advice}"
+    return Fix(f"{advice} if it makes no progress", deployment.restart())

@@ -1,0 +1,137 @@
+"""Checks the age of the newest backup, the lag of continuous backup, and that it restores."""
+
+from __future__ import annotations
+
+from operator import itemgetter
+from typing import TYPE_CHECKING
+
+from anchor.diagnostics.deployments import Variable, client_command, deployment_of, word
+from anchor.diagnostics.findings import Finding, Fix, Result, passed
+from anchor.settings import S3_SCHEME
+from anchor.system.units import format_duration
+
+if TYPE_CHECKING:
+    from anchor.diagnostics.findings import Cluster
+
+GRACE_SECONDS = 600.0  # the time that a backup may take, and a standby's wait before it steps in
+CHECK_GRACE_SECONDS = 3600.0  # the time that a restore check may take
+MAX_KEPT = 100_000
+MAX_ARCHIVE_LAG_SECONDS = 60.0  # as in the alert rules
+
+
+def check_backups(cluster: Cluster) -> list[Finding]:
+    """Warn without scheduled backups or if the newest is overdue; fail if they fail."""
+    backups = {i: each["backup"] for i, each in cluster.documents.items() if each["backup"]}
+    if not backups:
+        deployment = deployment_of(cluster, cluster.leader_last()[0])
+        advice = (
+            "All members need a location, so set BACKUP_TO to a directory or s3://BUCKET/PREFIX. "
+            f"{deployment.restart_advice}"
+        )
+        fix = Fix(advice, deployment.restart({"backup-to": Variable("BACKUP_TO")}))
+        return [Finding(Result.WARN, "no backups are scheduled", list(cluster.documents), fix)]
+    if problems := [
+        Finding(
+            Result.WARN if step == "retention" else Result.FAIL,
+            f"on {member_id}, {failure}",
+            [member_id],
+            _repair(cluster, member_id, step, failure),
+        )
+        for member_id, backup in backups.items()
+        for step, failure in backup["failures"].items()
+    ]:
+        return problems
+    # With a directory of its own, only the member that makes the backups sees them.
+    ages = [each["age_seconds"] for each in backups.values() if each["age_seconds"] is not None]
+    if ages:
+        interval = max(backup["interval_seconds"] for backup in backups.values())
+        message = f"the newest backup is {format_duration(min(ages))} old"
+        if min(ages) <= interval + max(interval, GRACE_SECONDS):
+            return passed(message)
+        message += f", although one is due every {format_duration(interval)}"
+    else:
+        uptime = max(cluster.documents[i]["status"]["uptime_seconds"] for i in backups)
+        if uptime <= GRACE_SECONDS:
+            return passed("the first backup is due")
+        message = f"there is no backup after {format_duration(uptime)}"
+    member_id = min(backups)  # it is the first in line
+    deployment = deployment_of(cluster, member_id)
+    advice = f"If /events shows no backup in progress, one may hang. {deployment.restart_advice}"
+    return [Finding(Result.WARN, message, [member_id], Fix(advice, deployment.restart()))]
+
+
+def _repair(cluster: Cluster, member_id: str, step: str, failure: str) -> Fix:
+    deployment = deployment_of(cluster, member_id)
+    if step == "command":
+        advice = f"Set BACKUP_THEN to a command that works. {deployment.restart_advice}"
+        return Fix(advice, deployment.restart({"backup-then": Variable("BACKUP_THEN")}))
+    if step == "location":
+        advice = "Mount the storage, or bring the backups back. Only if they are gone for good, run"
+        return Fix(advice, client_command(cluster, "backup", "confirm"))
+    if step == "retention":
+        advice = (
+            "Allow deletions. Or let a lifecycle rule delete old objects, and keep the node from "
+            f"trying. {deployment.restart_advice}"
+        )
+        return Fix(advice, deployment.restart({"backup-keep": str(MAX_KEPT)}))
+    location = cluster.documents[member_id]["launch"]["settings"].get("backup-to", S3_SCHEME)
+    if not location.startswith(S3_SCHEME) and failure.endswith("create or mount it"):
+        advice = f"On the host of {member_id}, mount the directory, or create it as the node's user"
+        return Fix(advice, f"mkdir -p {word(location)}")
+    advice = f"Repair the location, or set BACKUP_TO to another one. {deployment.restart_advice}"
+    return Fix(advice, deployment.restart({"backup-to": Variable("BACKUP_TO")}))
+
+
+def check_archive(cluster: Cluster) -> list[Finding]:
+    """Warn if uploads fail or lag; fail if they fail and the archive is a minute behind."""
+    statuses = {i: each["status"] for i, each in cluster.documents.items()}
+    archives = {i: status["archive"] for i, status in statuses.items() if status["archive"]}
+    if not archives:
+        return passed("continuous backup is off")
+    # A member that does not upload learns of the uploads late.
+    freshest = min(archives, key=lambda i: archives[i]["lag_seconds"])
+    lag_seconds = archives[freshest]["lag_seconds"]
+    is_late = lag_seconds > MAX_ARCHIVE_LAG_SECONDS
+    message = f"the archive is {format_duration(lag_seconds)} behind"
+    if failing := [i for i, archive in archives.items() if archive["failure"]]:
+        fix = _repair(cluster, failing[0], "archive", "")
+        message = f"on {failing[0]}, {archives[failing[0]]['failure']}"
+        return [Finding(Result.FAIL if is_late else Result.WARN, message, failing, fix)]
+    if awaited := archives[freshest]["waiting_for"]:
+        message += f"; it waits for {awaited}"
+    if not is_late:
+        return passed(message if lag_seconds or awaited else "the archive is up to date")
+    deployment = deployment_of(cluster, freshest)
+    advice = f"Fix the other findings first. {deployment.restart_advice} if the lag still grows"
+    return [Finding(Result.WARN, message, list(archives), Fix(advice, deployment.restart()))]
+
+
+def check_restore(cluster: Cluster) -> list[Finding]:
+    """Fail if the last test restore failed; warn if none has passed for too long."""
+    statuses = {i: each["status"] for i, each in cluster.documents.items()}
+    archives = {i: status["archive"] or {} for i, status in statuses.items()}
+    checks = {i: each["restore_check"] for i, each in archives.items() if each.get("restore_check")}
+    if not checks:
+        return passed("no restore check is scheduled")
+    if failing := [i for i, check in checks.items() if check["failure"]]:
+        advice = "The next full backup replaces damaged objects. To see what can be restored, run"
+        location = cluster.documents[failing[0]]["launch"]["settings"].get("backup-to", "LOCATION")
+        fix = Fix(
+            advice, deployment_of(cluster, failing[0]).subcommand("snapshot", "info", location)
+        )
+        message = f"the archive does not restore: {checks[failing[0]]['failure']}"
+        return [Finding(Result.FAIL, message, failing, fix)]
+    if done := [check for check in checks.values() if check["age_seconds"] is not None]:
+        newest = min(done, key=itemgetter("age_seconds"))
+        seconds, limit = newest["age_seconds"], newest["interval_seconds"] + CHECK_GRACE_SECONDS
+        ago = f"{format_duration(seconds)} ago"
+        message = f"{ago}, {newest['note']}" if newest["note"] else f"a restore succeeded {ago}"
+    else:
+        seconds, limit = max(statuses[i]["uptime_seconds"] for i in checks), CHECK_GRACE_SECONDS
+        message = f"no restore check has finished in the first {format_duration(seconds)}"
+    if seconds <= limit:
+        return passed(message)
+    deployment = deployment_of(cluster, min(checks))
+    advice = f"Fix the other findings first. {deployment.restart_advice} if no check follows"
+    fix = Fix(advice, deployment.restart())
+    return [Finding(Result.WARN, f"a restore check is overdue: {message}", list(checks), fix)]

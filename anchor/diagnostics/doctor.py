@@ -1,0 +1,57 @@
+"""``GET /doctor``: checks a cluster, and suggests a command for each problem.
+
+Every member describes itself (``report.py``). The node that got the request collects the reports,
+which needs no leader, and passes them to each check.
+
+To add a check, write a pure function from a ``Cluster`` to a list of findings in ``checks/``, list
+it in ``checks.CHECKS``, and describe it in the manual. Its commands come from ``deployments.py``,
+which knows how each member was started.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import gevent
+
+from anchor.diagnostics.checks import CHECKS
+from anchor.diagnostics.findings import Cluster
+from anchor.diagnostics.report import TOPIC
+from anchor.node.inspection import missing_members
+
+if TYPE_CHECKING:
+    from anchor.diagnostics.findings import Finding
+    from anchor.node.inspection import Inspection
+
+
+# --------------------------------------------------------------------- examination
+# Collects the members' reports, runs the checks, and builds the document of ``GET /doctor``.
+
+REPORT_TIMEOUT_SECONDS = 3.5
+CONFIRMATION_SECONDS = 1.5  # the pause before a provisional problem is checked again
+
+
+def examine(inspection: Inspection, node_id: str, *, with_reports: bool) -> dict[str, object]:
+    """Return the findings as a JSON object. Blocks the greenlet, for 8.5 s at worst."""
+    cluster = _collect(inspection, node_id)
+    findings = run_checks(cluster)
+    if any(finding.is_provisional for _, finding in findings):
+        gevent.sleep(CONFIRMATION_SECONDS)
+        cluster = _collect(inspection, node_id)
+        findings = run_checks(cluster)
+    document: dict[str, object] = {
+        "result": max(finding.result for _, finding in findings).name.lower(),
+        "node_id": node_id,
+        "missing": missing_members(cluster.reports.values()),
+        "findings": [finding.to_json(name) for name, finding in findings],
+    }
+    return document | {"reports": cluster.documents} if with_reports else document
+
+
+def run_checks(cluster: Cluster) -> list[tuple[str, Finding]]:
+    """Return all findings, each with the name of its check."""
+    return [(name, finding) for name, check in CHECKS.items() for finding in check(cluster)]
+
+
+def _collect(inspection: Inspection, node_id: str) -> Cluster:
+    return Cluster(node_id, inspection.collect(TOPIC, None, REPORT_TIMEOUT_SECONDS))

@@ -1,0 +1,123 @@
+"""The input and the output of ``doctor``'s checks."""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from anchor.node.inspection import UNREACHABLE
+from anchor.system.quorum import combine_witness, count_quorum, parse_witness
+from anchor.system.text import joined
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from anchor.node.inspection import Document, Report
+
+
+# --------------------------------------------------------------------- findings
+# The output of the checks.
+
+
+class Result(IntEnum):
+    """The outcome of a check, from best to worst."""
+
+    PASS = 0
+    WARN = 1
+    FAIL = 2
+
+
+class Fix(NamedTuple):
+    """One line for a POSIX shell, and the sentence that introduces it, without a final stop."""
+
+    advice: str
+    command: str
+
+
+class Finding(NamedTuple):
+    """A problem, or the statement that a check found none.
+
+    A provisional problem may be a passing state, such as an election. It is reported only if it is
+    still there a moment later.
+    """
+
+    result: Result
+    message: str
+    members: Sequence[str] = ()
+    fix: Fix | None = None
+    is_provisional: bool = False
+
+    def to_json(self, check: str) -> dict[str, object]:
+        """Return the finding as ``GET /doctor`` lists it."""
+        return {
+            "check": check,
+            "result": self.result.name.lower(),
+            "members": sorted(self.members),
+            "message": self.message,
+            "advice": self.fix and self.fix.advice,
+            "command": self.fix and self.fix.command,
+        }
+
+
+def passed(message: str) -> list[Finding]:
+    """Return the findings of a check that found no problem."""
+    return [Finding(Result.PASS, message)]
+
+
+def listed(names: Iterable[str]) -> str:
+    """Return ``a``, ``a and b`` or ``a, b and c``. There must be at least one name."""
+    return joined(sorted(names))
+
+
+# --------------------------------------------------------------------- cluster
+# The input of the checks: the members' reports, and what follows from them directly.
+
+
+class Cluster:
+    """A cluster as the node ``node_id`` sees it. That node's own report must have a document."""
+
+    def __init__(self, node_id: str, reports: Sequence[Report]) -> None:
+        self.node_id = node_id
+        self.reports = {report.member_id: report for report in reports}
+        self.documents: dict[str, Document] = {
+            report.member_id: report.document for report in reports if report.document is not None
+        }
+        self.local = self.documents[node_id]
+        status = self.local["status"]
+        self.members: dict[str, dict[str, Any]] = {
+            node_id: status,
+            **{peer["id"]: peer for peer in status["peers"]},
+        }
+        """The ``role``, ``address`` and ``http_address`` of each member."""
+        self.voters = sorted({*self.local["voters"], *self.local["voters_outgoing"]})
+        self.alive = {
+            member_id
+            for member_id, member in self.members.items()
+            if member.get("connected")
+            or (member_id in self.reports and self.reports[member_id].error != UNREACHABLE)
+        }
+        """The members that respond, even if they sent no report."""
+        self.witness_views = {
+            member_id: parse_witness(self.documents[member_id]["status"].get("witness"))
+            for member_id in (node_id, *self.documents)
+        }
+        leader_id = self.leader_id if self.leader_id in self.alive else None
+        self.witness = combine_witness(self.witness_views, self.voters, leader_id)
+        sides = (self.local["voters"], self.local["voters_outgoing"])
+        quorum = count_quorum(sides, self.alive, self.witness, has_leader=leader_id is not None)
+        self.spare_voters = quorum.spare
+        """How many more voters may fail; negative without a quorum."""
+        self.down_voters = [voter for voter in self.voters if voter not in self.alive]
+
+    @property
+    def leader_id(self) -> str | None:
+        """The leader that is known in the highest term, if any."""
+        statuses = [document["status"] for document in self.documents.values()]
+        term = max(status["term"] for status in statuses)
+        leaders = (status["leader_id"] for status in statuses if status["term"] == term)
+        return next(filter(None, leaders), None)
+
+    def leader_last(self) -> list[str]:
+        """Return the members that reported, in the order for a rolling restart."""
+        leader_id = self.leader_id
+        return sorted(self.documents, key=lambda member_id: member_id == leader_id)

@@ -1,0 +1,348 @@
+"""Converts etcd's transactions to commands, and their results to responses."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import repeat
+from typing import TYPE_CHECKING
+
+from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.errors import Code, server_error
+from anchor.etcd.responses.large import (
+    PartialMessage,
+    PreviousValues,
+    finish_response,
+    with_records,
+)
+from anchor.etcd.services.lease import lease_expiry
+from anchor.etcd.services.range import build_range_response, check_range
+from anchor.etcd.services.range_source import RangeSource, RevertedSource
+from anchor.fsm import (
+    MAX_OPERATIONS,
+    Comparison,
+    DeleteRange,
+    InvalidTransactionError,
+    Put,
+    Range,
+    Relation,
+    Target,
+    Transaction,
+    check_transaction,
+    decode_counts,
+)
+from anchor.fsm.commands import make_tuple
+from anchor.fsm.encoding.fast_path import varint
+from anchor.node.reads.context import ReadContext
+from anchor.replica.errors import Compacted, NodeError
+from anchor.settings import MAX_KEY_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from google.protobuf.message import Message
+
+    from anchor.etcd.context import ServiceContext
+    from anchor.etcd.responses.key_values import Record
+    from anchor.etcd.responses.large import LargeResponse, Records
+    from anchor.fsm import Operation, Result
+
+
+# --------------------------------------------------------------------- txn request
+# Validates etcd transactions and converts them to state machine commands.
+#
+# The checks run in the same order as in etcd, because clients compare the error messages.
+
+# By etcd's numbers. A target comes with the field of its operand.
+_TARGETS = {
+    each.value: (each, each.name.lower()) for each in Target if each is not Target.MOD_INDEX
+}
+_RELATIONS = {each.value: each for each in Relation}
+
+
+def to_transaction(request: pb.TxnRequest) -> Transaction:
+    """Convert a request to a transaction. Raises an EtcdError if it is invalid."""
+    transaction = _convert_transaction(request, MAX_OPERATIONS)
+    try:
+        check_transaction(transaction)
+    except InvalidTransactionError as error:
+        # Each list is within its limit, so an error without a location is about the total.
+        problem = "duplicate key given" if error.path else "too many operations"
+        raise server_error(Code.INVALID_ARGUMENT, f"{problem} in txn request") from None
+    return transaction
+
+
+def _convert_transaction(request: pb.TxnRequest, max_operations: int) -> Transaction:
+    compare, success, failure = request.compare, request.success, request.failure
+    left = max_operations - max(len(compare), len(success), len(failure))
+    if left < 0:
+        raise server_error(Code.INVALID_ARGUMENT, "too many operations in txn request")
+    # A repeated field has no iterator of its own, and a slice is faster than the generic one.
+    fields = (
+        tuple(map(_convert_comparison, compare[:])),
+        tuple(map(_convert_operation, success[:], repeat(left))),
+        tuple(map(_convert_operation, failure[:], repeat(left))),
+        None,
+    )
+    transaction: Transaction = make_tuple(Transaction, fields)
+    return transaction
+
+
+def _convert_comparison(compare: pb.Compare) -> Comparison:
+    key = compare.key
+    if not key:
+        raise server_error(Code.INVALID_ARGUMENT, "key is not provided")
+    try:
+        (target, field), relation = _TARGETS[compare.target], _RELATIONS[compare.result]
+    except KeyError:
+        raise server_error(Code.INVALID_ARGUMENT, "unknown comparison") from None
+    fields = key, target, relation, getattr(compare, field), compare.range_end
+    comparison: Comparison = make_tuple(Comparison, fields)
+    return comparison
+
+
+def _convert_operation(request: pb.RequestOp, max_operations: int) -> Operation:
+    kind = request.WhichOneof("request")
+    if kind == "request_put":
+        return to_put_operation(request.request_put)
+    if kind == "request_range":
+        read = request.request_range
+        check_range(read)
+        operation: Range = make_tuple(Range, (read.key, read.range_end, max(0, read.revision)))
+        return operation
+    if kind == "request_delete_range":
+        return to_delete_operation(request.request_delete_range)
+    if kind == "request_txn":
+        return _convert_transaction(request.request_txn, max_operations)
+    raise server_error(Code.INVALID_ARGUMENT, "key not found")
+
+
+def to_put_operation(request: pb.PutRequest) -> Put:
+    """Convert a put to an operation. Raises an EtcdError if it is invalid."""
+    check_put(request)
+    value = None if request.ignore_value else request.value
+    fields = request.key, value, lease_expiry(request.lease), request.ignore_lease
+    put: Put = make_tuple(Put, fields)
+    return put
+
+
+def check_put(request: pb.PutRequest) -> None:
+    """Raise an EtcdError if the request is invalid."""
+    key_bytes = len(request.key)
+    if not key_bytes:
+        raise server_error(Code.INVALID_ARGUMENT, "key is not provided")
+    if request.ignore_value and request.value:
+        raise server_error(Code.INVALID_ARGUMENT, "value is provided")
+    if request.ignore_lease and request.lease:
+        raise server_error(Code.INVALID_ARGUMENT, "lease is provided")
+    if key_bytes > MAX_KEY_BYTES:  # the HTTP API could not read, delete or import such a key
+        raise server_error(Code.INVALID_ARGUMENT, "request is too large")
+
+
+def iter_puts(request: pb.TxnRequest) -> Iterator[pb.PutRequest]:
+    """Yield the puts of both branches, including those of nested transactions."""
+    for each in (*request.success, *request.failure):
+        if each.HasField("request_put"):
+            yield each.request_put
+        elif each.HasField("request_txn"):
+            yield from iter_puts(each.request_txn)
+
+
+def is_serializable(request: pb.TxnRequest) -> bool:
+    """Return whether a read-only transaction has ranges, and all of them allow stale results.
+
+    One with only comparisons has no way to ask for that, so it is linearizable.
+    """
+    flags = {each.serializable for each in _iter_ranges(request)}
+    return flags == {True}
+
+
+def _iter_ranges(request: pb.TxnRequest) -> Iterator[pb.RangeRequest]:
+    for each in (*request.success, *request.failure):
+        if each.HasField("request_range"):
+            yield each.request_range
+        elif each.HasField("request_txn"):
+            yield from _iter_ranges(each.request_txn)
+
+
+def to_delete_operation(request: pb.DeleteRangeRequest) -> DeleteRange:
+    """Convert a delete to an operation. Raises an EtcdError if it is invalid."""
+    if not request.key:
+        raise server_error(Code.INVALID_ARGUMENT, "key is not provided")
+    return DeleteRange(request.key, request.range_end)
+
+
+def writes_with_prev_kv(request: pb.TxnRequest) -> Iterator[pb.PutRequest | pb.DeleteRangeRequest]:
+    """Yield the writes with ``prev_kv`` in both branches, including nested transactions."""
+    for each in request.success[:] + request.failure[:]:
+        if each.request_put.prev_kv:
+            yield each.request_put
+        elif each.request_delete_range.prev_kv:
+            yield each.request_delete_range
+        elif each.HasField("request_txn"):
+            yield from writes_with_prev_kv(each.request_txn)
+
+
+# --------------------------------------------------------------------- txn response
+# Builds the response to a transaction, operation by operation.
+#
+# The state machine returns only the branches taken and the number of keys that each operation
+# changed. Read results and previous values come from the MVCC history. An operation sees the
+# changes of earlier operations but not those of later ones, which are therefore reverted in its
+# result.
+
+_SUCCEEDED = pb.TxnResponse(succeeded=True).SerializeToString()
+_PUT_TAG = pb.ResponseOp.RESPONSE_PUT_FIELD_NUMBER << 3 | 2
+_DELETE_TAG = pb.ResponseOp.RESPONSE_DELETE_RANGE_FIELD_NUMBER << 3 | 2
+
+
+def encode_without_records(request: pb.TxnRequest, result: Result) -> bytes | None:
+    """Encode what follows the header of a response, if the result alone determines it.
+
+    That is so if only puts and deletes without ``prev_kv`` have run. Otherwise return None.
+    """
+    counts = decode_counts(result.counts)
+    encoded = _SUCCEEDED if result.existed else b""
+    operations = request.success if result.existed else request.failure
+    # A put's count is its version, so it is never 0.
+    revision = result.revision - any(counts)  # until the first change
+    for position, count in enumerate(counts):
+        each = operations[position]
+        kind = each.WhichOneof("request")
+        if kind == "request_put" and not each.request_put.prev_kv:
+            tag, deleted = _PUT_TAG, b""
+        elif kind == "request_delete_range" and not (count and each.request_delete_range.prev_kv):
+            tag, deleted = _DELETE_TAG, b"\x10" + varint(count) if count else b""
+        else:
+            return None
+        if count:
+            revision = result.revision
+        number = varint(revision)
+        size = 3 + len(number) + len(deleted)
+        # An element of ``responses``, in it the operation's response, in it a header's revision.
+        sizes = size + 2, tag, size, len(number) + 1
+        encoded += b"\x1a%c%c%c\x0a%c\x18%b%b" % (*sizes, number, deleted)
+    return encoded
+
+
+class TxnResponseBuilder:
+    """Builds one response by walking through the executed operations in order."""
+
+    def __init__(
+        self, service_context: ServiceContext, request: pb.TxnRequest, result: Result
+    ) -> None:
+        self._service_context = service_context
+        self._request = request
+        self._succeeded = result.existed
+        self._revision = result.revision
+        counts = decode_counts(result.counts)
+        self._counts = iter(counts)
+        self._changes = _count_changes(request, iter(counts), succeeded=result.existed)
+        self._visited_changes = 0  # the changes made by the operations visited so far
+        self._context = ReadContext(after_write=self._changes > 0)
+        self._previous = PreviousValues(service_context.store, self._context)
+
+    def build(self) -> pb.TxnResponse | LargeResponse:
+        """Build the response. Raises a NodeError, or an EtcdError if the revision is compacted.
+
+        A NodeError means that nothing was written, and clients retry some of them. So none is
+        raised after a write, even if a permission has been revoked since.
+        """
+        header = self._service_context.header(self._revision)
+        try:
+            with self._context as context:
+                txn_response = self._build_txn(self._request, header, succeeded=self._succeeded)
+                return finish_response(txn_response, context)
+        except NodeError as error:
+            if not self._changes and not isinstance(error, Compacted):
+                raise
+            raise server_error(Code.UNAVAILABLE, "request timed out") from None
+
+    def _build_txn(
+        self, request: pb.TxnRequest, header: pb.ResponseHeader, *, succeeded: bool
+    ) -> pb.TxnResponse | PartialMessage:
+        responses: list[Message | PartialMessage] = []
+        is_partial = False
+        for each in request.success if succeeded else request.failure:
+            if responses:
+                self._context.checkpoint()
+            field, response = self._operation(each, next(self._counts))
+            if isinstance(response, PartialMessage):
+                responses.append(PartialMessage(pb.ResponseOp(), field, [response]))
+                is_partial = True
+            else:
+                responses.append(pb.ResponseOp(**{field: response}))  # type: ignore[arg-type]
+        txn_response = pb.TxnResponse(header=header, succeeded=succeeded)
+        if is_partial:
+            return PartialMessage(txn_response, "responses", responses)
+        txn_response.responses.extend(responses)  # type: ignore[arg-type]
+        return txn_response
+
+    def _operation(self, request: pb.RequestOp, count: int) -> tuple[str, Message | PartialMessage]:
+        """Return the response to an operation, and its field in a ``ResponseOp``."""
+        kind = request.WhichOneof("request")
+        if kind == "request_put":
+            return "response_put", self._put(request.request_put)
+        if kind == "request_range":
+            return "response_range", self._range(request.request_range)
+        if kind == "request_delete_range":
+            return "response_delete_range", self._delete(request.request_delete_range, count)
+        inner = self._build_txn(request.request_txn, pb.ResponseHeader(), succeeded=count > 0)
+        return "response_txn", inner
+
+    def _put(self, request: pb.PutRequest) -> pb.PutResponse | PartialMessage:
+        replaced = self._previous_records(1) if request.prev_kv else []
+        self._visited_changes += 1
+        return with_records(pb.PutResponse(header=self._header()), "prev_kv", replaced)
+
+    def _delete(
+        self, request: pb.DeleteRangeRequest, count: int
+    ) -> pb.DeleteRangeResponse | PartialMessage:
+        replaced = self._previous_records(count) if request.prev_kv and count else []
+        self._visited_changes += count
+        txn_response = pb.DeleteRangeResponse(header=self._header(), deleted=count)
+        return with_records(txn_response, "prev_kvs", replaced)
+
+    def _range(self, request: pb.RangeRequest) -> pb.RangeResponse | PartialMessage:
+        store, revision = self._service_context.store, max(0, request.revision) or self._revision
+        if revision != request.revision and self._visited_changes < self._changes:
+            undone = partial(self._undone_after, self._visited_changes)
+            source: RangeSource = RevertedSource(store, revision, self._context, undone)
+        else:
+            source = RangeSource(store, revision, self._context)
+        return build_range_response(request, self._header(), source)
+
+    def _header(self) -> pb.ResponseHeader:
+        """Return the header of an operation. Before the first change it has the prior revision."""
+        is_before_all = self._changes > 0 and not self._visited_changes
+        return pb.ResponseHeader(revision=self._revision - is_before_all)
+
+    def _previous_records(self, count: int) -> list[Record] | Records:
+        """Return the previous records of the next ``count`` changes, where they exist."""
+        return self._previous.collect(
+            [(self._revision, self._visited_changes, self._visited_changes + count)]
+        )
+
+    def _undone_after(self, visited_changes: int) -> dict[bytes, bytes | None]:
+        """Return the records that the changes after the first ``done`` replaced, by key."""
+        cache = self._context.cache
+        if cache.get(self, (None,))[0] != visited_changes:
+            cache[self] = (
+                visited_changes,
+                dict(reversed(self._previous.at(self._revision)[visited_changes:])),
+            )
+        undone: dict[bytes, bytes | None] = cache[self][1]
+        return undone
+
+
+def _count_changes(request: pb.TxnRequest, counts: Iterator[int], *, succeeded: bool) -> int:
+    """Return the number of changed keys, given the count of each operation."""
+    changes = 0
+    for each in request.success if succeeded else request.failure:
+        count, kind = next(counts), each.WhichOneof("request")
+        if kind == "request_txn":
+            changes += _count_changes(each.request_txn, counts, succeeded=count > 0)
+        elif kind == "request_put":
+            changes += 1
+        else:
+            changes += count  # 0 for a range
+    return changes

@@ -1,1 +1,0 @@
-"""Parses RocksDB's write-ahead logs and manifests, to find damage that RocksDB ignores."""

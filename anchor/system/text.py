@@ -1,0 +1,59 @@
+"""Formats text for messages, terminals and logs."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+
+# --------------------------------------------------------------------- escaping
+# Escapes the characters that are unsafe on a terminal or in a log.
+
+# Characters that could forge or hide a log line, or fail to encode: control characters, line and
+# paragraph separators, bidirectional controls and lone surrogates.
+_CONTROLS = r"\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff"
+_UNPRINTABLE = re.compile(rf"[\t\n{_CONTROLS}]")
+_ESCAPES = {"\n": r"\n", "\r": r"\r", "\t": r"\t"}
+
+
+def printable(text: str, limit: int | None = None) -> str:
+    """Escape control characters, and truncate the text to ``limit`` characters."""
+    if limit is not None and len(text) > limit:
+        text = text[: limit - 1] + "…"
+    return _UNPRINTABLE.sub(_escaped, text)
+
+
+def printable_lines(text: str) -> str:
+    """Escape control characters, except for newlines and tabs."""
+    return re.sub(f"[{_CONTROLS}]", _escaped, text)
+
+
+def _escaped(match: re.Match[str]) -> str:
+    character = match[0]
+    code = ord(character)
+    if character in _ESCAPES:
+        return _ESCAPES[character]
+    if 0xDC80 <= code <= 0xDCFF:  # a byte that was not UTF-8 (PEP 383)
+        return f"\\x{code - 0xDC00:02x}"
+    return f"\\x{code:02x}" if code < 0x100 else f"\\u{code:04x}"
+
+
+# --------------------------------------------------------------------- plurals
+# Formats counts and lists for messages.
+
+
+def counted(count: int, singular: str, plural: str = "") -> str:
+    """Return ``1 key`` or ``2 keys``. Pass ``plural`` unless it only adds an "s".
+
+    Both forms may include a verb: ``counted(count, "key is", "keys are")``.
+    """
+    return f"{count} {singular if count == 1 else plural or singular + 's'}"
+
+
+def joined(parts: Iterable[str]) -> str:
+    """Return ``a``, ``a and b`` or ``a, b and c``. There must be at least one part."""
+    *others, last = parts
+    return f"{', '.join(others)} and {last}" if others else last

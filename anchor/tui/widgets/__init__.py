@@ -1,1 +1,0 @@
-"""Drawing and input components that know nothing about clusters."""
