@@ -12,10 +12,10 @@ from functools import partial
 import pytest
 
 from tests import minio, seaweedfs
+from tests.backup.locations.keys import age_program
 from tests.console import chromium
 from tests.etcd import servers
 from tests.etcd.control_plane import kubeadm
-from tests.storage.locations.keys import age_program
 
 STEPS = {
     "etcd 3.5": partial(servers.program, "etcd"),

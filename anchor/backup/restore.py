@@ -2,8 +2,8 @@
 
 The state matches the backup byte for byte: values, indexes, versions, origins, digest and applied
 index. The log starts after it, with a CONFIGURATION entry in a new term that lists only the new
-member, and a revision bump (:mod:`anchor.backup.restore`). The cluster id and
-incarnation are new, so members of the original cluster are rejected.
+member, and a revision bump (see below). The cluster id and incarnation are new, so members of the
+original cluster are rejected.
 
 The state is written as a second generation beside the new directory's empty one. Once the whole
 backup is verified, one synced batch makes it live. A crash therefore leaves either a complete

@@ -13,8 +13,7 @@ one API is visible through all the others.
 ``permissions.py``     converts between etcd's permissions and anchor's
 ``accounting.py``      accounts for calls, for ``GET /top`` and ``GET /slow``
 ``require_leader.py``  fails calls with ``hasleader`` metadata while there is no leader
-``services/``          the KV, Lease, Lock, Election, Auth, Cluster and Maintenance services
-``watch/``             the Watch service
+``services/``          the KV, Watch, Lease, Lock, Election, Auth, Cluster and Maintenance services
 ``responses/``         builds large responses in bounded memory
 ``snapshot/``          etcd's snapshot file format
 ``grpc/``              the gRPC server, with flow control and overload protection

@@ -14,7 +14,7 @@ from anchor.etcd.services.lease import LeaseService
 from anchor.etcd.services.locks import LockService
 from anchor.etcd.services.maintenance import MaintenanceService
 from anchor.etcd.services.members import MemberService
-from anchor.etcd.watch.service import WatchService
+from anchor.etcd.services.watch import WatchService
 from anchor.settings import MAX_VALUE_BYTES, WATCH_PROGRESS_MS
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ The caller's duties, in order
    and starts the node. A permanent failure raises a ``StorageError`` or ``TransportError`` whose
    text is meant for the operator.
 3. Serve clients through the node's ``store``: with ``submit``, or with the blocking calls, which
-   wait at most for their timeout and raise :class:`NodeError`.
+   wait at most for their timeout and raise a ``NodeError``.
 4. Call ``stop(grace_seconds)``. If the node has called ``fatal(message)``, it has already stopped
    participating: log the message and exit.
 
@@ -20,7 +20,6 @@ The files
 ``node.py``          wires the components together and runs their background tasks
 ``store.py``         the parts that the APIs use
 ``work_loop.py``     drives the replica, and knows whether the node is serving
-``peer_handler.py``  dispatches the messages of other nodes
 ``log_sync.py``      syncs the log without blocking the event loop
 ``consistency.py``   the consistency levels of a read
 ``inspection.py``    collects a report from every member
@@ -42,34 +41,7 @@ The files
 
 from __future__ import annotations
 
-from anchor.node.consistency import Consistency
 from anchor.node.node import Node
 from anchor.node.startup import open_node
-from anchor.replica.errors import (
-    CommitUnknown,
-    DiskFull,
-    MembershipError,
-    NodeError,
-    NoLeader,
-    Overloaded,
-    QuotaExceeded,
-    Removed,
-    RequestTimeout,
-    Stopping,
-)
 
-__all__ = [
-    "CommitUnknown",
-    "Consistency",
-    "DiskFull",
-    "MembershipError",
-    "NoLeader",
-    "Node",
-    "NodeError",
-    "Overloaded",
-    "QuotaExceeded",
-    "Removed",
-    "RequestTimeout",
-    "Stopping",
-    "open_node",
-]
+__all__ = ["Node", "open_node"]

@@ -547,7 +547,7 @@ class Node:
             last_included_index=index,
         )
 
-    # ----------------------------------------------------------------- from peer_handler.py
+    # ----------------------------------------------------------------- from startup.py
 
     def receive(self, message: Message) -> None:
         """Process a peer's Raft message. Raises InvalidMessage for a protocol violation."""

@@ -5,7 +5,7 @@
 ``reads``    ranges, listings, the history and backups (``reads/queries.py``)
 ``watches``  the watch fan-out (``watch/fan_out.py``)
 ``admin``    membership, monitoring and diagnostics
-``state``    the node's identity and its position in the log (``store.py``)
+``state``    the node's identity and its position in the log
 ===========  ======================================================================================
 
 With ``--secure``, the APIs get a store whose first four parts authorize the current caller.

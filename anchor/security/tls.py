@@ -1,6 +1,6 @@
 """TLS on non-blocking sockets: the handshakes, and the established connection.
 
-It keeps three properties of a socket, so that callers need no special cases:
+The connection keeps three properties of a socket, so that callers need no special cases:
 
 1. **Readiness is accurate.** The kernel reports only the bytes that it still holds. ``recv``
    therefore returns everything that it has decrypted, even if that is up to one record (16 KiB)
@@ -10,8 +10,6 @@ It keeps three properties of a socket, so that callers need no special cases:
    caller then calls again with at least that byte, which is skipped.
 3. **A clean close is distinguishable from a broken connection.** A clean close sends
    ``close_notify``. A reset (a close with ``SO_LINGER`` 0) does not.
-
-The handshake happens earlier, in :mod:`anchor.security.tls`.
 """
 
 from __future__ import annotations

@@ -30,14 +30,13 @@ from anchor.storage.errors import (
     translate_os,
 )
 from anchor.storage.hard_links import TableLinker
-from anchor.storage.inspection import discard_torn_tails
+from anchor.storage.inspection import Scrub, discard_torn_tails
 from anchor.storage.log import stable
 from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, WriteCounts
 from anchor.storage.log.rocks_log import RocksLog
 from anchor.storage.log.stable import Identity
 from anchor.storage.log.sync_mark import SyncMark
 from anchor.storage.rocks import SLICE_SPACE_FACTOR, sizes_on
-from anchor.storage.scrub import Scrub
 from anchor.storage.snapshots import Snapshot, SnapshotStore, metadata_of
 from anchor.storage.state.database import RocksState
 from anchor.system.failpoints import point

@@ -1,4 +1,4 @@
-"""Checks ``raft.db`` read-only, before it is opened for writing.
+"""Checks a data directory for damage: before it is opened, and regularly afterwards.
 
 Opening a RocksDB database for writing repairs, flushes and deletes files. Corruption and foreign
 directories must be detected before that.
@@ -269,3 +269,47 @@ def _any_state_is_torn(states: Path) -> bool:
             if generation.is_dir() and find_tails(generation):
                 return True
     return False
+
+
+# --------------------------------------------------------------------- scrub
+# The scrub periodically reads all data, to find bit rot before the data is needed.
+#
+# RocksDB verifies a table block's checksum only when the block is read. A member that serves only a
+# few keys would otherwise discover corruption just when the cluster has lost another member.
+
+SLICE_SECONDS = 0.001
+
+
+class Scrub:
+    """Reads all tables of a node, one time slice per ``step``.
+
+    The caller sets the rate and calls from a native thread. A step holds the GIL for about its
+    duration, plus at most one disk read, and does not fill the caches. Cached blocks are read from
+    disk only in a later pass. Write-ahead logs are not read.
+    """
+
+    def __init__(self, database: RaftDatabase, state: RocksState) -> None:
+        self._families = [*database.families(), state.family()]
+        self._paths = [database.path] * (len(self._families) - 1) + [state.path]
+        self._visitors = [None] * (len(self._families) - 1) + [state.large_records.add]
+        self._current = 0
+        self._next_key = b""
+
+    def step(self, seconds: float = SLICE_SECONDS) -> bool:
+        """Continue reading for this long; return True at the end of a pass.
+
+        Raises CorruptionError, after which the node must stop.
+        """
+        family, path = self._families[self._current], self._paths[self._current]
+        next_key = rocks.scan_for(
+            family, path, self._next_key, seconds, self._visitors[self._current]
+        )
+        self._next_key = next_key or b""
+        if next_key is not None:
+            return False
+        self._current = (self._current + 1) % len(self._families)
+        return self._current == 0
+
+    def close(self) -> None:
+        """Release the databases. Call this before closing them."""
+        self._families.clear()

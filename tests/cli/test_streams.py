@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.cli.streams import open_output
+from tests.backup.samples import RECORDS, written
 from tests.cli.processes import COMMAND, environment
 from tests.client.fakes import FakeNode, Reply
-from tests.storage.backup.samples import RECORDS, written
 
 if TYPE_CHECKING:
     from pathlib import Path

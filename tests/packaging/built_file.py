@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.backup.locations.keys import new_identity
 from tests.packaging.smoke import SmokeError, check_cluster, logs, start
 from tests.ports import free_ports
-from tests.storage.locations.keys import new_identity
 from tests.waiting import eventually
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import CorruptionError, DataDirectory, UnsupportedFormatError
 from anchor.storage.formats import FORMAT_OF_PROTOCOL
 from anchor.storage.log.stable import DIRECTORY_FORMAT
-from tests.storage.backup.samples import INITIAL, backup_of, drained, reader
+from tests.backup.samples import INITIAL, backup_of, drained, reader
 from tests.storage.builders import NODE_ID, as_after_a_crash, opened
 from tests.storage.old_formats import bootstrap, each_protocol, enabling, stored_format
 from tests.storage.snapshots.support import copy_snapshot

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 from gevent.event import Event
 
-from anchor.api.http.etags import parse_read_conditions
 from anchor.api.http.request_headers import RERUN, read_request_body, request_headers
 from anchor.api.http.responses import Problem, bad_request, not_found, send
 from anchor.api.http.revision_header import require_revisions
 from anchor.api.http.target import parse_duration, parse_key, parse_query, parse_revision
 from anchor.api.kv.points import Points
+from anchor.api.kv.preconditions import parse_read_conditions
 from anchor.api.kv.single_key import parse_consistency, value_too_large
 from anchor.api.net.subscribers import DISCONNECT_POLL_SECONDS, has_hung_up
 from anchor.fsm import KEY_PREFIX
@@ -25,9 +25,9 @@ if TYPE_CHECKING:
 
     import falcon
 
-    from anchor.api.http.etags import ReadConditions
     from anchor.api.http.request_headers import RequestHeaders
     from anchor.api.http.responses import Response
+    from anchor.api.kv.preconditions import ReadConditions
     from anchor.api.kv.single_key import SingleKeyHandler
     from anchor.api.limits import Limits
     from anchor.api.net.subscribers import WatchLimit

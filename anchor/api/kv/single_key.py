@@ -7,7 +7,6 @@ import re
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from anchor.api.http.etags import parse_read_conditions
 from anchor.api.http.key_json import encode_key_json
 from anchor.api.http.request_headers import make_named_tuple
 from anchor.api.http.responses import Problem, Response, bad_request, method_not_allowed, not_found
@@ -15,6 +14,7 @@ from anchor.api.http.revision_header import require_revisions, revision_header
 from anchor.api.http.target import parse_key, parse_query
 from anchor.api.kv.preconditions import (
     REPLAYED_HEADER,
+    parse_read_conditions,
     parse_write_conditions,
     result_to_problem,
     with_conditions,
@@ -37,8 +37,8 @@ from anchor.system.text import counted
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.http.etags import ReadConditions
     from anchor.api.http.request_headers import HeaderValues, WriteConditions
+    from anchor.api.kv.preconditions import ReadConditions
     from anchor.api.limits import Limits
     from anchor.api.store import ApiStore
     from anchor.fsm import KeyValue, Lifetime, Result

@@ -13,5 +13,5 @@ The Raft log is the only queue. A node keeps the entries that are not archived y
 (``backlog.py``). If no node has the next entry any more, one records a gap and takes a full backup.
 
 A child process (``worker.py``) compresses, encrypts and does all I/O, so a hung location blocks
-neither the node nor its shutdown. :mod:`anchor.backup.archive` defines what it writes.
+neither the node nor its shutdown. :mod:`anchor.backup.segments` defines what it writes.
 """

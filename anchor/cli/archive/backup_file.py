@@ -1,6 +1,6 @@
 """``snapshot save``, ``info`` and ``restore`` for one file.
 
-:mod:`anchor.backup.files` defines the file format, verifies a backup and restores it.
+:mod:`anchor.backup.file_format` verifies a backup, and :mod:`anchor.backup.restore` restores it.
 ``etcd_snapshot.py`` handles etcd snapshots.
 """
 

@@ -1,10 +1,13 @@
-"""The unary and lease services of etcd's API. Watches are in :mod:`anchor.etcd.watch`.
+"""The services of etcd's API.
 
 ====================  ================================================================
 ``kv.py``             Range, Put, DeleteRange, Txn and Compact
 ``fast_path.py``      plain gets, puts and transactions, without a greenlet
 ``range.py``          filters, sorts and limits the keys of a range
 ``txn.py``            converts a transaction to a command, and builds its response
+``watch.py``          Watch, on top of :mod:`anchor.node.watch`
+``watcher.py``        one watch of a stream, and the sending of its events
+``watch_events.py``   encodes changes as events
 ``lease.py``          leases, which are implemented as sessions
 ``locks.py``          locks and elections
 ``auth.py``           users, roles and password authentication

@@ -26,7 +26,7 @@ from anchor.etcd.services.txn import (
     to_transaction,
     writes_with_prev_kv,
 )
-from anchor.etcd.watch.events import parse_watch_request
+from anchor.etcd.services.watch_events import parse_watch_request
 from anchor.fsm import (
     AbortReason,
     Compact,

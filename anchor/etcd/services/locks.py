@@ -22,7 +22,7 @@ from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.key_values import to_key_value
 from anchor.etcd.services.range import first_record
 from anchor.etcd.services.range_source import RangeSource
-from anchor.etcd.watch.events import EventFormat
+from anchor.etcd.services.watch_events import EventFormat
 from anchor.fsm import KEY_PREFIX, decode_value, prefix_end
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from anchor.etcd.responses.key_values import Record
     from anchor.etcd.services.kv import KvService
     from anchor.etcd.services.lease import LeaseService
-    from anchor.etcd.watch.service import WatchService
+    from anchor.etcd.services.watch import WatchService
 
 
 # --------------------------------------------------------------------- service

@@ -246,7 +246,7 @@ _pack_footer = _FOOTER.pack
 class RecordTimes(NamedTuple):
     """The time of a record's changes, and that of the revision before them (0 if unknown).
 
-    Its run (:mod:`anchor.fsm.mvcc.records`) consists of the revisions after ``run_after``.
+    Its run (see below) consists of the revisions after ``run_after``.
     """
 
     time_us: int

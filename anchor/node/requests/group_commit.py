@@ -1,8 +1,8 @@
 """Decides when the next round of writes or of linearizable reads starts (group commit).
 
-The policies here wait for returning clients, and for the event loop to drain its sockets.
-``group_commit.py`` makes the leader wait for the writes of other members. ``group_commit.py``
-instead overlaps rounds when members are far apart.
+The first policies wait for returning clients, and for the event loop to drain its sockets.
+``SharedRounds`` makes the leader wait for the writes of other members. ``WanPipelining`` instead
+overlaps rounds when members are far apart.
 """
 
 from __future__ import annotations
@@ -318,8 +318,7 @@ class SharedRounds:
 # ===================
 #
 # Within one data centre, the duration of a round is mostly processing time. Overlapping rounds
-# would only add work, so one runs at a time and later requests share the next
-# (``group_commit.py``).
+# would only add work, so one runs at a time and later requests share the next.
 #
 # Between distant sites the duration is mostly network latency, and waiting for the previous round
 # would raise a request's latency by 50%. So from a round trip of FAR_SECONDS on, a round starts

@@ -1,1 +1,1 @@
-"""Tests of anchor.api.history."""
+"""Tests of the routes that query the history."""

@@ -6,15 +6,15 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from anchor.api.http.etags import (
+from anchor.api.http.request_headers import ConditionHeaders
+from anchor.api.http.responses import Problem
+from anchor.api.kv.preconditions import (
     MAX_TAGS,
     ETags,
     parse_etags,
     parse_read_conditions,
     parse_write_condition,
 )
-from anchor.api.http.request_headers import ConditionHeaders
-from anchor.api.http.responses import Problem
 
 etag_characters = st.sampled_from([0x21, *range(0x23, 0x7F), *range(0x80, 0x100)])
 tags = st.lists(etag_characters, max_size=12).map(bytes)

@@ -8,7 +8,7 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.http.etags import MAX_TAGS
+from anchor.api.kv.preconditions import MAX_TAGS
 from anchor.api.limits import Limits
 from anchor.fsm import IDEMPOTENCY_TTL_MS, MAX_CACHED_RESULTS
 from anchor.fsm.apply import idempotency

@@ -10,8 +10,8 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.http.etags import parse_read_conditions
 from anchor.api.http.request_headers import ConditionHeaders
+from anchor.api.kv.preconditions import parse_read_conditions
 from anchor.api.kv.queries import LongPoll
 from anchor.fsm import encode_delete, encode_put
 from anchor.node.consistency import Consistency

@@ -8,9 +8,9 @@ import subprocess
 import pytest
 
 from anchor.fsm import Lifetime, Write
+from tests.backup.locations.keys import new_identity
+from tests.backup.replay.archives import Archived, alter
 from tests.cli.processes import COMMAND, environment, run
-from tests.storage.locations.keys import new_identity
-from tests.storage.replay.archives import Archived, alter
 
 pytestmark = pytest.mark.system
 

@@ -11,7 +11,7 @@ from anchor.backup.locations import age
 from anchor.cli.archive import single_backup
 from anchor.cli.archive.single_backup import open_backup
 from anchor.storage import StorageError
-from tests.storage.locations.keys import new_identity
+from tests.backup.locations.keys import new_identity
 
 CONTENT = MAGIC + bytes(3 << 20)
 

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.backup.recovery import examine
+from tests.backup.samples import ADDRESSES, follower
 from tests.cli.processes import COMMAND, environment, run
-from tests.storage.backup.samples import ADDRESSES, follower
 from tests.storage.builders import opened
 
 if TYPE_CHECKING:

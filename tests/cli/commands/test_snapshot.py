@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.backup.samples import RECORDS, written
 from tests.cli.processes import run
 from tests.client.fakes import Act, FakeNode, Reply, problem
-from tests.storage.backup.samples import RECORDS, written
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -9,11 +9,11 @@ from anchor.backup.locations.backups import list_full_backups
 from anchor.backup.segments import decode_segment, parse_segment_name
 from anchor.fsm import Write, decode_batch
 from anchor.raft import EntryKind
+from tests.backup.locations.keys import new_identity
 from tests.cluster.backups.support import archive_of, await_archived, endpoints, run_cli
 from tests.cluster.harness.relay import Relay
 from tests.cluster.harness.writers import Writers
 from tests.cluster.processes import children_of, is_running, running_cluster
-from tests.storage.locations.keys import new_identity
 from tests.waiting import eventually
 
 

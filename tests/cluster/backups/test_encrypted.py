@@ -11,9 +11,9 @@ import pytest
 from anchor.backup.locations import open_location
 from anchor.backup.locations.backups import list_full_backups
 from anchor.testing import Node, ServerError
+from tests.backup.locations.keys import age_program, new_identity
 from tests.cli.processes import run
 from tests.seaweedfs import WRITER, use_environment
-from tests.storage.locations.keys import age_program, new_identity
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -5,11 +5,11 @@ from datetime import UTC, datetime
 
 import pytest
 
+from tests.backup.locations.keys import new_identity
 from tests.cli.processes import run
 from tests.cluster.backups.support import await_archived
 from tests.cluster.harness.secure import new_token, request_as, running_secure_cluster
 from tests.security.pki import create_pki
-from tests.storage.locations.keys import new_identity
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -13,6 +13,7 @@ import pytest
 
 from anchor.security import pki_directory
 from anchor.security.pki_directory import CERTIFICATE_DAYS
+from tests.backup.replay.archives import alter
 from tests.cluster.backups.support import await_archived, endpoints, run_cli
 from tests.cluster.harness.clocks import HostClock
 from tests.cluster.harness.secure import new_token, request_as, running_secure_cluster
@@ -30,7 +31,6 @@ from tests.diagnostics.doctor.fixing import (
 )
 from tests.ports import free_ports
 from tests.security.pki import create_pki
-from tests.storage.replay.archives import alter
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system

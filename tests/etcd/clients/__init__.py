@@ -1,1 +1,1 @@
-"""Tests of ``anchor.etcd.clients``."""
+"""Tests with other people's etcd clients."""

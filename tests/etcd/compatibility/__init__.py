@@ -1,1 +1,1 @@
-"""Tests of ``anchor.etcd.compatibility``."""
+"""Tests that compare anchor's behaviour with etcd's."""

@@ -10,7 +10,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.service import EtcdService
-from anchor.etcd.watch.service import WatchService
+from anchor.etcd.services.watch import WatchService
 from tests.etcd.compatibility.clients import EtcdClient
 from tests.etcd.nodes import running_node
 from tests.etcd.servers import running_etcd

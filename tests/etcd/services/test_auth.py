@@ -19,7 +19,7 @@ from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.gateway import PATHS
 from anchor.etcd.methods import AUTH_METHODS, METHODS
-from anchor.etcd.watch.service import WatchService
+from anchor.etcd.services.watch import WatchService
 from anchor.fsm import encode_put
 from anchor.replica.errors import NoLeader
 from anchor.security.access_policy import CALL_REQUIREMENTS, NO_CALLER, current_caller

@@ -17,7 +17,7 @@ from anchor.etcd.responses.chunked import ChunkedMessage
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.etcd.watch.service import WatchService
+    from anchor.etcd.services.watch import WatchService
 
 TIMEOUT_SECONDS = 60  # long enough that only a hang reaches it, even on a busy machine
 

@@ -13,7 +13,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.grpc import GrpcServer
-from anchor.etcd.watch.service import WatchService
+from anchor.etcd.services.watch import WatchService
 from anchor.node.watch import fan_out
 from tests.etcd.grpc import slow_clients
 from tests.etcd.grpc.accounting import discarding

@@ -16,9 +16,9 @@ from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.gateway import encode_stream_response
 from anchor.etcd.responses.chunked import ChunkedMessage
-from anchor.etcd.watch import events
-from anchor.etcd.watch.events import EventFormat
-from anchor.etcd.watch.service import WatchService
+from anchor.etcd.services import watch_events
+from anchor.etcd.services.watch import WatchService
+from anchor.etcd.services.watch_events import EventFormat
 from anchor.fsm import KEY_PREFIX
 from anchor.fsm.mvcc import recent_changes
 from anchor.node.watch import fan_out, unsynced
@@ -81,7 +81,7 @@ def test_json_events_equal_the_json_of_the_protobuf_events(
     node: MemoryNode, monkeypatch: pytest.MonkeyPatch, *, fragment: bool
 ) -> None:
     """Both are encoded in pieces, and again for each chunk if the cache drops them."""
-    monkeypatch.setattr(events, "FRAGMENT_BYTES", 150_000)
+    monkeypatch.setattr(watch_events, "FRAGMENT_BYTES", 150_000)
     monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", 1)
     service = WatchService(ServiceContext(node, 1.0))
     create = pb.WatchCreateRequest(
@@ -134,8 +134,8 @@ def test_queued_events_that_are_compacted_cancel_only_their_watch(node: MemoryNo
 def test_a_compaction_of_revisions_that_were_sent_does_not_cancel_the_watch(
     node: MemoryNode, monkeypatch
 ) -> None:
-    monkeypatch.setattr("anchor.etcd.watch.service.MAX_UNSENT_BYTES", 1)
-    monkeypatch.setattr("anchor.etcd.watch.events.RESPONSE_BYTES", 1)
+    monkeypatch.setattr("anchor.etcd.services.watch.MAX_UNSENT_BYTES", 1)
+    monkeypatch.setattr("anchor.etcd.services.watch_events.RESPONSE_BYTES", 1)
     service = WatchService(ServiceContext(node, 1.0))
     with open_watch_stream(service, capacity=1) as client:
         client.create(b"a")

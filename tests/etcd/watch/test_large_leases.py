@@ -4,7 +4,7 @@ import gevent
 import pytest
 
 from anchor.api.kv.watch_format import ChangeFormat
-from anchor.etcd.watch.events import EventFormat, batch_at
+from anchor.etcd.services.watch_events import EventFormat, batch_at
 from anchor.fsm import CloseSession, Compact, Lifetime, OpenSession, StateMachine, Write, session_id
 from anchor.node.watch import unsynced
 from anchor.node.watch.fan_out import WatchHub, WatchScope

@@ -9,9 +9,9 @@ import gevent
 import pytest
 
 from anchor.etcd.context import ServiceContext
-from anchor.etcd.watch import events
-from anchor.etcd.watch import service as under_test
-from anchor.etcd.watch.service import WatchService
+from anchor.etcd.services import watch as under_test
+from anchor.etcd.services import watch_events
+from anchor.etcd.services.watch import WatchService
 from anchor.node.watch import fan_out, unsynced
 from tests.etcd.watch.client import WatchClient, events_of, open_watch_stream
 from tests.etcd.watch.memory_node import MemoryNode, running_memory_node
@@ -122,7 +122,7 @@ def test_each_watch_receives_exactly_its_events(
     rng = random.Random(FIRST_SEED + seed)
     monkeypatch.setattr(under_test, "MAX_UNSENT_BYTES", rng.choice([1, 200, 64 << 10]))
     monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", rng.choice([1, 64 << 10]))
-    monkeypatch.setattr(events, "RESPONSE_BYTES", rng.choice([1, 32 << 10]))
+    monkeypatch.setattr(watch_events, "RESPONSE_BYTES", rng.choice([1, 32 << 10]))
     monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", rng.choice([1, 16 << 20]))
     monkeypatch.setattr(fan_out, "SENDING_SECONDS", rng.choice([-1.0, 0.002]))
     node.machine.recent._max_changes = rng.choice([3, 8192])

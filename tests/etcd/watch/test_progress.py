@@ -4,8 +4,8 @@ import gevent
 import pytest
 
 from anchor.etcd.context import ServiceContext
-from anchor.etcd.watch import service as under_test
-from anchor.etcd.watch.service import WatchService
+from anchor.etcd.services import watch as under_test
+from anchor.etcd.services.watch import WatchService
 from anchor.node.watch import fan_out
 from anchor.replica.errors import NoLeader
 from tests.etcd.watch.client import TIMEOUT_SECONDS, open_watch_stream

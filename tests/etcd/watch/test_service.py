@@ -11,9 +11,9 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import Code
-from anchor.etcd.watch import events as watch_events
-from anchor.etcd.watch import service as under_test
-from anchor.etcd.watch.service import WatchService
+from anchor.etcd.services import watch as under_test
+from anchor.etcd.services import watch_events
+from anchor.etcd.services.watch import WatchService
 from anchor.fsm import (
     BumpRevision,
     Compact,

@@ -27,9 +27,9 @@ from anchor.backup.file_format import (
 )
 from anchor.backup.restore import InitialMember, restore
 from anchor.storage import StorageError
+from tests.backup.samples import HEADER
 from tests.fuzzing.target import Target, kind_of, require
 from tests.fuzzing.targets.batches import machine
-from tests.storage.backup.samples import HEADER
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -17,10 +17,10 @@ from anchor.raft import Configuration, Entry, EntryKind, HardState
 from anchor.storage import SnapshotManifest, StorageError, checked_file
 from anchor.storage.log import stable
 from anchor.storage.snapshot_manifest import _checksum, decode_manifest
+from tests.backup.samples import HEADER
 from tests.fsm.stores import DictStore
 from tests.fuzzing.target import Target, kind_of
 from tests.fuzzing.targets.batches import machine
-from tests.storage.backup.samples import HEADER
 from tests.storage.builders import configuration, snapshot
 
 if TYPE_CHECKING:

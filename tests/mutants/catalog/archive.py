@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant, Tested
 
-_ARCHIVER = "tests/node/archive/test_archiver.py"
-_FAILURES = "tests/node/archive/test_failures.py"
-_TIMELINES = "tests/node/archive/test_timelines.py"
+_ARCHIVER = "tests/backup/continuous/test_archiver.py"
+_FAILURES = "tests/backup/continuous/test_failures.py"
+_TIMELINES = "tests/backup/continuous/test_timelines.py"
 
 ARCHIVE = (
     Mutant(

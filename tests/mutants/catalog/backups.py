@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant, Tested
 
-_TESTS = "tests/node/backups/test_retention.py::"
+_TESTS = "tests/backup/scheduled/test_retention.py::"
 
 BACKUPS = (
     Mutant(

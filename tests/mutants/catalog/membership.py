@@ -155,7 +155,7 @@ MEMBERSHIP = (
         "return self._clock() - claim.received_at < self._claim_ttl_seconds",
         "return self._clock() < claim.received_at",
         Tested(
-            "tests/node/bootstrap/test_single_node.py::test_single_node_cluster_stops_serving_while_another_cluster_claims_it"
+            "tests/node/membership/test_single_node.py::test_single_node_cluster_stops_serving_while_another_cluster_claims_it"
         ),
     ),
     Mutant(
@@ -189,7 +189,7 @@ MEMBERSHIP = (
         "Configuration({deps.local_member.id: deps.local_member}, frozenset({deps.local_"
         "member.id}))",
         Tested(
-            "tests/node/bootstrap/test_expect.py::test_one_name_for_all_nodes_bootstraps_with_all_as_voters"
+            "tests/node/membership/test_expect.py::test_one_name_for_all_nodes_bootstraps_with_all_as_voters"
         ),
     ),
     Mutant(
@@ -199,7 +199,7 @@ MEMBERSHIP = (
         "is_growing = self._directory.identity.restored or (",
         "is_growing = (",
         Tested(
-            "tests/node/bootstrap/test_initial_voters.py"
+            "tests/node/membership/test_initial_voters.py"
             "::test_a_restored_node_rejects_writes_until_all_expected_members_vote"
         ),
     ),

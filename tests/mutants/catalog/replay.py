@@ -2,7 +2,7 @@
 
 from tests.mutants.mutant import Mutant, Tested
 
-_TESTS = "tests/storage/replay/"
+_TESTS = "tests/backup/replay/"
 
 REPLAY = (
     Mutant(

@@ -112,7 +112,7 @@ STALE_DIRECTORIES = (
         'fields["forgotten"] = identity.lost_state',
         "pass",
         Tested(
-            "tests/node/bootstrap/test_stale_directory.py"
+            "tests/node/membership/test_stale_directory.py"
             "::test_stale_directory_is_rejected_now_and_at_every_later_start",
             "DID NOT",
         ),
@@ -124,7 +124,7 @@ STALE_DIRECTORIES = (
         "incarnation=incarnation, lost_state=lost_state",
         "lost_state=lost_state",
         Tested(
-            "tests/node/bootstrap/test_stale_directory.py"
+            "tests/node/membership/test_stale_directory.py"
             "::test_stale_directory_is_rejected_now_and_at_every_later_start"
         ),
     ),
@@ -135,7 +135,7 @@ STALE_DIRECTORIES = (
         "            if lost_state:\n",
         "            if not others:\n",
         Tested(
-            "tests/node/bootstrap/test_stale_directory.py"
+            "tests/node/membership/test_stale_directory.py"
             "::test_running_node_stops_when_a_returning_peer_proves_it_stale",
             "Timeout",
         ),

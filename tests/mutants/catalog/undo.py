@@ -22,8 +22,8 @@ UNDO = (
         "revert-ignores-new-keys",
         "revert succeeds although a key was created just before its transaction",
         "cli/undo/writer.py",
-        "batches.transaction(batch, guard)",
-        "batches.transaction(batch)",
+        "transaction(batch, guard)",
+        "transaction(batch)",
         Tested(
             f"{_REVERT}::test_write_after_the_preview_is_a_conflict[unseen-write]",
             "mod_revision",

@@ -1,0 +1,292 @@
+"""Draws the events of one run, and checks what the nodes report against real restores."""
+
+import random
+from collections import Counter
+from dataclasses import replace
+from typing import NamedTuple
+
+from anchor.backup.locations import open_location
+from anchor.backup.locations.backups import list_full_backups
+from anchor.backup.replay import LATEST, Archive, Target, state_at
+from anchor.backup.replay.catalog import AmbiguousError
+from anchor.backup.replay.verify import verify
+from anchor.backup.timelines import timeline_id
+from anchor.fsm import Write
+from anchor.raft import SnapshotMetadata
+from tests.backup.continuous.model.world import Process, World, keys_in
+from tests.fsm.random_log import backup_records
+
+EVENTS = 30
+SETTLE_SECONDS = 40
+WEIGHTS = {
+    "write": 30, "idle": 12, "keep_alive": 4, "elect": 4, "compact": 8, "back_up": 6,
+    "crash": 6, "restart_all": 3, "isolate": 3, "heal": 6, "break_storage": 5, "unmount": 2,
+    "copy_disks": 5, "roll_back": 6, "recover": 3, "restore": 2, "lose_disks": 1, "bootstrap": 1,
+    "expire": 2, "settle": 2,
+}  # fmt: skip
+
+
+class Claim(NamedTuple):
+    """A point that a node has reported as restorable, and the keys that the cluster had."""
+
+    cluster_id: str
+    timeline: int
+    revision: int
+    keys: dict
+
+
+def run_seed(seed, directory):
+    """Run the events of a seed; return how often each took effect. Errors have them as a note."""
+    run = Run(World(directory, random.Random(seed)))
+    try:
+        with run.world.patched():
+            run.run()
+    except Exception as error:
+        error.add_note("\n".join([f"seed {seed}", *run.world.events]))
+        raise
+    return run.counts
+
+
+class Run:
+    """Each event is a method that takes a cluster, and returns False if it does not apply."""
+
+    def __init__(self, world):
+        self.world, self.rng, self.counts = world, world.rng, Counter()
+        self._claims, self._copies = {}, {}
+        self._families = set()  # of the clusters that have ever had a backup
+        self._needs_flag = False  # whether the location may have several lines of history
+
+    def run(self):
+        self.settle(self.world.bootstrap(self.rng.choice((1, 1, 3, 4))))
+        for name in self.rng.choices(list(WEIGHTS), list(WEIGHTS.values()), k=EVENTS):
+            cluster = self.rng.choice(self.world.clusters)
+            self.world.note(f"{name} {cluster.id[:8]}")
+            if getattr(self, name)(cluster) is not False:
+                self.counts[name] += 1
+            self.world.sleep(self.rng.choice((0, 1, 1, 3)))
+            self._check_reports()
+        self.settle(None)
+        for claim in self.rng.sample(list(self._claims.values()), min(6, len(self._claims))):
+            self._check_claim(claim)
+
+    # ----------------------------------------------------------------- the rule
+
+    def _restore(self, target, **options):
+        with state_at(Archive(open_location(self.world.path), **options), target) as state:
+            return keys_in(state.store)
+
+    def _check_reports(self):
+        for node in (node for each in self.world.clusters for node in each.nodes if node.process):
+            status = node.process.archiver.status()
+            if status["revision"] and not status["waiting_for"]:
+                revision = status["revision"]
+                if revision > node.process.machine.revision:  # an isolated node may know more
+                    assert not node.is_current(), f"{node} reports a revision from the future"
+                    continue
+                keys = node.disk.states.get(revision)
+                assert keys is not None, f"{node} reports revision {revision}, which it never had"
+                claim = Claim(node.cluster.id, status.get("timeline"), revision, keys)
+                if self._claims.get(claim[:3]) != claim:
+                    self._claims[claim[:3]] = claim
+                    self._check_claim(claim)
+
+    def _backups_of(self, claim):
+        return list_full_backups(open_location(self.world.path), timeline_id(*claim[:2]))
+
+    def _selector(self, claim):
+        return f"{claim.cluster_id}_{claim.timeline}"
+
+    def _check_claim(self, claim):
+        """Only a later backup may take the place of a point, through retention or after a gap."""
+        revisions = sorted(each.position.revision for each in self._backups_of(claim))
+        assert revisions, f"the location has no backup for {claim[:3]}"
+        if revisions[0] > claim.revision:
+            return
+        self.counts["claims"] += 1
+        try:
+            restored = self._restore(Target(claim.revision), cluster_id=self._selector(claim))
+        except Exception as error:
+            error.add_note(f"{claim[:3]} was reported as restorable")
+            raise
+        assert restored == claim.keys, f"{claim[:3]} restores to other data"
+
+    def settle(self, _cluster):
+        """End all faults. The archive must then catch up, and a restore must not guess."""
+        world = self.world
+        for cluster in world.clusters:
+            self.heal(cluster)
+        world.sleep(SETTLE_SECONDS)
+        self._families |= {cluster.family for cluster in world.clusters}
+        recently = Target(time_us=int((world.now - 15) * 1e6))
+        for cluster in world.clusters:
+            for node in cluster.nodes:
+                status = node.process.archiver.status()
+                problems = status["lag_seconds"], status["waiting_for"], status["failure"]
+                assert problems == (0, None, None), f"{node} has not caught up: {status}"
+                node.disk.has_seen_backups = True
+            self._check_choice(cluster, self.rng.choice((LATEST, recently)))
+        archive = Archive(open_location(world.path))
+        for catalog in archive.restorable[-1:]:
+            assert verify(archive, catalog).problems == []
+
+    def _check_choice(self, cluster, target):
+        keys = keys_in(cluster.leader.disk.store)
+        try:
+            restored = self._restore(target)
+        except AmbiguousError:
+            self.counts["questions"] += 1
+            assert self._needs_flag, "a location with one line of history needs a flag"
+        else:
+            assert restored == keys, f"{target} gives another cluster's data"
+            assert len(self._families) == 1, f"{target} is a guess"
+        assert self._restore_own(target, cluster) == keys, f"{target} is not the cluster's own"
+
+    def _restore_own(self, target, cluster):
+        return self._restore(target, own_cluster=cluster.id)
+
+    # ----------------------------------------------------------------- ordinary events
+
+    def write(self, cluster):
+        for _ in range(self.rng.choice((1, 1, 3, 30))):
+            cluster.execute(Write(b"key%d" % self.rng.randrange(4), self.rng.randbytes(4)))
+            self.world.sleep(self.rng.random() < 0.1)
+
+    def keep_alive(self, cluster):
+        cluster.execute()
+
+    def idle(self, _cluster):
+        self.world.sleep(self.rng.choice((3, 8, 15, 65)))
+
+    def elect(self, cluster):
+        cluster.elect()
+
+    def compact(self, cluster):
+        for node in cluster.current:
+            if self.rng.random() < 0.8:
+                node.compact()
+
+    def back_up(self, cluster):
+        self.rng.choice(cluster.current).process.take_backup(self.rng.choice((1, 2, 100)))
+
+    def expire(self, _cluster):
+        """Delete each timeline's oldest objects, as a lifecycle rule does."""
+        backups = list_full_backups(location := open_location(self.world.path))
+        for timeline in {each.cluster for each in backups}:
+            own = [each for each in backups if each.cluster == timeline]
+            newest = max(own, key=lambda each: each.position.index)
+            old = [each.name for each in own if each != newest]
+            for kind in ("gaps", "segments"):
+                names = (each.name for each in location.list(f"{kind}/{timeline}/"))
+                old += (n for n in names if int(n.rpartition("/")[2][:13]) <= newest.position.index)
+            location.delete(*old)
+
+    # ----------------------------------------------------------------- faults
+
+    def crash(self, cluster):
+        node = self.rng.choice(cluster.current)
+        node.process = None if len(cluster.current) > 1 else Process(node)
+        if node.process or self.rng.random() < 0.5:
+            cluster.elect()
+
+    def restart_all(self, cluster):
+        for node in cluster.current:
+            node.process = Process(node)
+        cluster.elect()
+
+    def isolate(self, cluster):
+        if len(cluster.current) == 1:
+            return False
+        self.rng.choice(cluster.current).is_isolated = True
+        return True
+
+    def break_storage(self, cluster):
+        rate = self.rng.choice((0.3, 0.3, 4.0))
+        for node in self.rng.sample(cluster.nodes, self.rng.randint(1, len(cluster.nodes))):
+            node.mount.failure_rate = rate
+
+    def unmount(self, cluster):
+        node = self.rng.choice(cluster.current)
+        if not node.disk.has_seen_backups:
+            return False
+        node.mount.path = self.world.new_path()
+        node.mount.path.mkdir()
+        node.process = Process(node)
+        return True
+
+    def heal(self, cluster):
+        for node in cluster.nodes:
+            node.is_isolated, node.mount.failure_rate, node.mount.path = False, 0.0, self.world.path
+            node.process = node.process or Process(node)
+        cluster.catch_up()
+
+    # ----------------------------------------------------------------- other histories
+
+    def copy_disks(self, cluster):
+        self._copies[cluster.id] = {
+            n.id: n.disk.copy_to(self.world.new_path()) for n in cluster.nodes
+        }
+
+    def roll_back(self, cluster):
+        if cluster.id not in self._copies:
+            return False
+        disks = {
+            i: disk.copy_to(self.world.new_path()) for i, disk in self._copies[cluster.id].items()
+        }
+        cluster = self._replace(cluster, cluster.id, disks)
+        cluster.catch_up()
+        cluster.elect()
+        return True
+
+    def recover(self, cluster):
+        """Continue with the nodes that are behind, if any. A single one gets a new ID."""
+        behind = [node for node in cluster.nodes if not node.is_current()] or cluster.nodes[-2:]
+        disks, cluster_id = {node.id: node.disk for node in behind}, cluster.id
+        self._copies.pop(cluster_id, None)
+        if len(disks) == 1:
+            disk, cluster_id = behind[0].disk, self.rng.randbytes(16).hex()
+            disk.identity = replace(disk.identity, cluster_id=cluster_id, succeeds=cluster.id)
+            self._needs_flag |= not disk.has_seen_backups  # the location may lack this link
+            disk.has_seen_backups = False
+        self._replace(cluster, cluster_id, disks).force()
+
+    def _replace(self, cluster, cluster_id, disks):
+        """The new cluster meets the same storage faults."""
+        self.world.clusters.remove(cluster)
+        self.world.sleep(1)
+        new = self.world.add(cluster_id, disks, cluster.family)
+        for node in new.nodes:
+            node.mount.failure_rate = cluster.nodes[0].mount.failure_rate
+        return new
+
+    def restore(self, cluster, is_beside=None):
+        """Restore the latest point into a new cluster, sometimes beside the original."""
+        self.settle(cluster)
+        world, archive = self.world, Archive(open_location(self.world.path), own_cluster=cluster.id)
+        cluster_id, disks = world.new_disks(self.rng.choice((1, 3)), cluster.id)
+        with state_at(archive) as state:
+            machine = state.machine
+            position = machine.applied_index, machine.applied_term
+            for disk in disks.values():
+                disk.store.records = backup_records(state.store)
+                disk.log.install(SnapshotMetadata(*position, cluster.configuration, 1))
+        if is_beside is None:
+            is_beside = len(world.clusters) == 1 and self.rng.random() < 0.3
+        if not is_beside:
+            world.clusters.remove(cluster)
+            world.sleep(1)
+        else:
+            self._needs_flag = True
+        restored = world.add(cluster_id, disks, cluster.family)
+        restored.force(max(each.last_revision for each in archive.all_catalogs))
+        restored.execute()
+
+    def lose_disks(self, cluster):
+        self.world.clusters.remove(cluster)
+        self.bootstrap(cluster)
+
+    def bootstrap(self, _cluster):
+        if len(self.world.clusters) > 1:
+            return False
+        self._needs_flag = True
+        self.world.bootstrap(self.rng.choice((1, 1, 3)))
+        return True

@@ -1,0 +1,35 @@
+"""A few seeds of the model test. ``python -m tests.backup.continuous.model`` runs more."""
+
+from collections import Counter
+
+import pytest
+
+from tests.backup.continuous.model.run import WEIGHTS, run_seed
+from tests.seeds import FIRST_SEED
+
+pytestmark = pytest.mark.system
+
+
+@pytest.mark.parametrize(
+    "seeds", [range(30), pytest.param(range(30, 300), marks=pytest.mark.extended)], ids=str
+)
+def test_whatever_is_reported_as_restorable_restores_exactly(tmp_path_factory, seeds):
+    counts = Counter()
+    for seed in seeds:
+        counts += run_seed(FIRST_SEED + seed, tmp_path_factory.mktemp("model"))
+    assert counts.keys() >= {*WEIGHTS, "questions"}
+    assert counts["claims"] > 5 * len(seeds)
+
+
+REGRESSIONS = {
+    "the head is between a gap and the backup that closes it": 976584010,
+    "the log has dropped the entries that would show another history": 2618,
+    "an idle cluster uploads entries just before it would renew the marker": 3820,
+    "a restart leaves an entry before a backup in doubt": 3825,
+    "the log drops unarchived entries before a backup": 4588,
+}
+
+
+@pytest.mark.parametrize("case", REGRESSIONS)
+def test_seeds_that_once_found_a_fault(tmp_path, case):
+    assert run_seed(REGRESSIONS[case], tmp_path)["claims"]

@@ -1,1 +1,0 @@
-"""Tests of :mod:`anchor.node.requests.group_commit`."""
