@@ -1,1 +1,1 @@
-"""Tests of ``anchor.etcd.watch``."""
+"""Tests of etcd's Watch service."""
