@@ -27,8 +27,6 @@ def main() -> int:
 
     process.reset_streams_and_signals()
     if os.getpid() == 1:
-        from anchor.cli import process  # noqa: PLC0415 - only needed in a container
-
         process.fork_init()
     from anchor.cli.help import program_name  # noqa: PLC0415 - see above
     from anchor.cli.parse import parse_command_line  # noqa: PLC0415 - see above

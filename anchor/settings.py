@@ -37,12 +37,13 @@ NEWEST_PROTOCOL = 5
 S3_SCHEME = "s3://"
 
 WATCH_PROGRESS_MS = 300_000
-SLOW_THRESHOLD_MS = 300
 """The default interval of progress notifications for idle etcd watches.
 
-etcd uses twice this. anchor compacts history automatically, by default after 600 s, and a client
-must be able to resume from the last revision that it received.
+etcd uses twice this. anchor compacts history automatically, and a client must be able to resume
+from the last revision that it received.
 """
+
+SLOW_THRESHOLD_MS = 300
 
 DISK_FULL_EXIT_CODE = 75
 """The exit code after an unexpected disk-full error: EX_TEMPFAIL in sysexits.h.

@@ -53,6 +53,13 @@ _configuration = tempfile.TemporaryDirectory(prefix="anchor-tests-")
 os.environ["XDG_CONFIG_HOME"] = _configuration.name
 
 
+@pytest.fixture
+def small_cache(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Size the block cache as on a small machine: each open zeroes its table of up to 16 MiB."""
+    if "cache" not in request.node.nodeid:
+        monkeypatch.setattr("anchor.storage.state.database._MAX_BYTES", 64 << 20)
+
+
 @pytest.fixture(scope="module", autouse=True)
 def _own_configuration() -> Generator[None]:
     """Keep a module's variables and default certificates from the clients of later modules.

@@ -20,12 +20,11 @@ from typing import TYPE_CHECKING, cast
 
 from anchor.api.admin.backup import confirm_location, download_backup
 from anchor.api.admin.bench import BenchHandler
+from anchor.api.admin.diagnosis import get_cluster, get_findings
 from anchor.api.admin.du import get_usage
 from anchor.api.admin.events import get_events
 from anchor.api.admin.health import (
     etcd_health,
-    get_cluster,
-    get_findings,
     get_status,
     get_version,
     liveness_checks,

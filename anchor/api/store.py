@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.api.auth.authorized_admin import authorized_admin
-from anchor.api.auth.authorized_reads import AuthorizedReads, AuthorizedWatches
+from anchor.api.auth.authorized_reads import AuthorizedReads
 from anchor.api.auth.authorized_requests import AuthorizedRequests
+from anchor.api.auth.authorized_watches import AuthorizedWatches
 from anchor.api.auth.authorizer import Authorizer
 from anchor.api.auth.ownership import SessionOwnership
 from anchor.api.auth.user_admin import UserAdmin, member_ids

@@ -8,7 +8,7 @@ one API is visible through all the others.
 =====================  =========================================================================
 ``service.py``         assembles the services into one object
 ``methods.py``         the table of RPC methods and their request types
-``context.py``         what services share: the store, response headers and the mapping of errors
+``context.py``         what services share: the store and the response headers
 ``errors.py``          ``EtcdError`` and the status codes
 ``permissions.py``     converts between etcd's permissions and anchor's
 ``accounting.py``      accounts for calls, for ``GET /top`` and ``GET /slow``

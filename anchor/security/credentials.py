@@ -13,6 +13,7 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from anchor.security.expiry import ChainCertificate, cas_in, certificates_in, verified_chain
 from anchor.security.names import (
     ACCOUNT_NAME,
     ANY_NODE,
@@ -34,13 +35,7 @@ from anchor.security.validation import (
     reject,
     validate,
 )
-from anchor.security.x509 import (
-    ChainCertificate,
-    allows_server_authentication,
-    cas_in,
-    certificates_in,
-    verified_chain,
-)
+from anchor.security.x509 import allows_server_authentication
 from anchor.system.text import counted
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NoReturn
 
-from anchor.security.x509 import PEM_CERTIFICATE, ChainCertificate, cas_in, first_to_expire
+from anchor.security.expiry import PEM_CERTIFICATE, ChainCertificate, cas_in, first_to_expire
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
     from pathlib import Path
 
+    from anchor.node.requests.request import Request
+
 CHUNK_BYTES = 100_000
 _log = logging.getLogger("test")
 
@@ -103,9 +105,14 @@ class ServedStore(NodeStore):
             delete_user(self, key)
         if key == b"bug":
             raise ZeroDivisionError("a secret")
-        if slow := re.fullmatch(rb"sleep-([0-9.]+)", key):
+
+    def execute(self, request: Request) -> object:
+        """Have the node perform a request, and delay the outcome if its key asks for that."""
+        outcome = super().execute(request)
+        if slow := re.fullmatch(rb"sleep-([0-9.]+)", getattr(request, "key", b"")):
             _log.info(SLEEPS)
             gevent.sleep(float(slow[1]))
+        return outcome
 
     def _export(self, *arguments: object, **options: object) -> object:
         stream = self._entries(*arguments, **options)

@@ -1,3 +1,8 @@
-"""Many of these tests open data directories."""
+"""Fixtures for the tests that open many data directories."""
 
-from tests.storage.conftest import _small_cache  # noqa: F401 - a fixture
+import pytest
+
+
+@pytest.fixture(autouse=True)
+def _use_small_cache(small_cache):
+    """Request that fixture for each test."""

@@ -1,14 +1,8 @@
 """Fixtures for the tests that open many data directories."""
 
-from __future__ import annotations
-
 import pytest
-
-from anchor.storage.state import database
 
 
 @pytest.fixture(autouse=True)
-def _small_cache(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Size the block cache as on a small machine: each open zeroes its table of up to 16 MiB."""
-    if "cache" not in request.node.nodeid:
-        monkeypatch.setattr(database, "_MAX_BYTES", 64 << 20)
+def _use_small_cache(small_cache):
+    """Request that fixture for each test."""

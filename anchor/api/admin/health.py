@@ -13,14 +13,11 @@ from typing import TYPE_CHECKING
 from anchor.api.http.responses import (
     Problem,
     Response,
-    bad_request,
     json_response,
     not_found,
     ok,
     send,
 )
-from anchor.api.http.target import parse_query
-from anchor.diagnostics.cluster import describe_cluster
 from anchor.etcd.services.cluster import ETCD_CLUSTER_VERSION, ETCD_VERSION, health_failure
 from anchor.node.monitoring.health import Check
 from anchor.replica.errors import Removed, WrongCluster
@@ -121,34 +118,3 @@ def get_version(_req: falcon.Request, resp: falcon.Response) -> None:
 def get_status(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
     """Return this node's status."""
     send(json_response(store.admin.status()), resp)
-
-
-# --------------------------------------------------------------------- cluster
-# ``GET /cluster``: the status of every member, and the health that follows from them.
-
-_MIN_TIMEOUT_SECONDS = 1.0
-
-
-def get_cluster(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
-    """Describe the cluster. This needs no leader, and the status is 200 whatever the health."""
-    timeout_seconds = max(_MIN_TIMEOUT_SECONDS, store.state.election_timeout_seconds)
-    reports = store.admin.inspection.collect("status", timeout_seconds=timeout_seconds)
-    send(json_response(describe_cluster(store.admin.membership.members(), reports)), resp)
-
-
-# --------------------------------------------------------------------- doctor
-# ``GET /doctor``: the findings of all checks. The status is 200 whatever they are.
-
-
-def get_findings(store: Store, req: falcon.Request, resp: falcon.Response) -> None:
-    """Run the checks. With ``reports=true``, also return what they were given."""
-    from anchor.diagnostics.doctor import examine  # noqa: PLC0415 - rare
-
-    query = parse_query(req.query_string.encode("latin-1"), ("reports",))
-    reports = query.get("reports", b"false")
-    if reports not in {b"true", b"false"}:
-        raise bad_request("reports is neither true nor false")
-    document = examine(
-        store.admin.inspection, store.state.member_id, with_reports=reports == b"true"
-    )
-    send(json_response(document), resp)

@@ -1,4 +1,4 @@
-"""The parts ``reads`` and ``watches`` of a store, limited to what the caller may read.
+"""The part ``reads`` of a store, limited to what the caller may read.
 
 A read is authorized before it waits for the latest state, and again afterwards if permissions
 changed in the meantime. A caller without read permission is never shown previous values.
@@ -6,129 +6,16 @@ changed in the meantime. A caller without read permission is never shown previou
 
 from __future__ import annotations
 
-from operator import attrgetter
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
-from anchor.fsm import KEY_PREFIX, accessed_ranges, key_range_of, prefix_end
-from anchor.replica.errors import Forbidden, Unauthenticated
-from anchor.security.access_policy import NO_CALLER, current_caller
+from anchor.api.auth.authorized_watches import delegate
+from anchor.fsm import accessed_ranges
 from anchor.security.permissions import (
     contains_key,
     intersect_ranges,
     prefix_range,
     single_key_range,
 )
-
-# --------------------------------------------------------------------- authorized watches
-# A watch wrapper that sends callers only the changes that they may read.
-#
-# When permissions change, all synced watchers are checked again before they receive another event.
-# An unsynced watcher is checked before each batch of history.
-
-if TYPE_CHECKING:
-    from anchor.api.auth.authorizer import Authorizer
-    from anchor.fsm import Change, KeyRange, RevokedChanges
-    from anchor.node.store import Store
-    from anchor.node.watch.fan_out import Subscriber, WatchFormat, WatchHub, WatchScope
-    from anchor.replica.errors import NodeError
-    from anchor.security.access_policy import Caller
-else:
-    WatchHub = object  # Nothing is inherited, so a method without a wrapper cannot be called.
-
-
-class _Delegate:
-    def __init__(self, target: str) -> None:
-        self._target = target
-
-    def __set_name__(self, owner: type, name: str) -> None:
-        setattr(owner, name, property(attrgetter(f"{self._target}.{name}")))
-
-
-def delegate(target: str) -> Any:  # noqa: ANN401 - the type of the wrapped attribute
-    """Declare a property that returns the same-named attribute of ``target``, unchecked."""
-    return _Delegate(target)
-
-
-class AuthorizedWatches(WatchHub):
-    """The part ``watches`` of a store that enforces the current caller's permissions."""
-
-    checks_permissions = True
-
-    revision = delegate("_watches")
-    delivered_revision = delegate("_watches")
-    call_when_delivered = delegate("_watches")
-    dispatch = delegate("_watches")
-    check = delegate("_watches")
-    has_changes_after = delegate("_watches")
-    call_at = delegate("_watches")
-    cancel_call = delegate("_watches")
-    cancel_one = delegate("_watches")
-    cancel_all = delegate("_watches")
-    lagging = delegate("_watches")
-
-    def __init__(self, store: Store, authorizer: Authorizer) -> None:
-        self._watches = store.watches
-        self._authorizer = authorizer
-        self._callers: dict[Subscriber, tuple[Caller, WatchScope, WatchFormat]] = {}
-        store.state.access_change_callbacks.append(self._reauthorize)
-
-    def subscribe(
-        self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, revision: int
-    ) -> bool:
-        """Subscribe if the caller may read the whole watched range; else raise NodeError."""
-        caller = current_caller.get()
-        if caller is NO_CALLER:  # on the event loop: the watcher retries on its own greenlet
-            return False
-        self._authorizer.check_reads(watched_range(scope, encoder))
-        is_synced = self._watches.subscribe(watcher, scope, encoder, revision)
-        if is_synced:
-            self._callers[watcher] = caller, scope, encoder
-        return is_synced
-
-    def authorize_watch(self, scope: WatchScope, encoder: WatchFormat) -> None:
-        """Raise NodeError unless the caller may read the whole watched range."""
-        self._authorizer.check_reads(watched_range(scope, encoder))
-
-    def unsubscribe(self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat) -> None:
-        self._callers.pop(watcher, None)
-        self._watches.unsubscribe(watcher, scope, encoder)
-
-    def _reauthorize(self) -> None:
-        """Cancel the watches whose callers have lost read permission."""
-        access = self._authorizer.access
-        for watcher, (caller, scope, encoder) in list(self._callers.items()):
-            access.refresh(caller)
-            error: NodeError | None = None
-            if caller.permissions is None:
-                error = Unauthenticated("the caller's credentials are no longer valid")
-            elif not caller.permissions.may_read(watched_range(scope, encoder)):
-                error = Forbidden("read permission for this watch was revoked")
-            if error is not None:
-                del self._callers[watcher]
-                self._watches.cancel_one(watcher, scope, encoder, error)
-
-    def changes_after(
-        self, revision: int, scope: WatchScope
-    ) -> tuple[list[Change] | RevokedChanges, int]:
-        """Read history for a caller that ``subscribe`` has just authorized."""
-        if current_caller.get() is NO_CALLER:
-            raise Unauthenticated("the caller is not authenticated")
-        return self._watches.changes_after(revision, scope)
-
-
-def watched_range(scope: WatchScope, encoder: WatchFormat) -> KeyRange:
-    """Return the watched key range: the scope, narrowed by the bounds of the format."""
-    key = scope.stored_key[len(KEY_PREFIX) :]
-    start, end = key_range_of(key, prefix_end(key)) if scope.is_prefix else single_key_range(key)
-    first, last = getattr(encoder, "first", b""), getattr(encoder, "end", b"")
-    if first:
-        start = max(start, first[len(KEY_PREFIX) :])
-    if last:
-        end = last[len(KEY_PREFIX) :] if end is None else min(end, last[len(KEY_PREFIX) :])
-    return start, end
-
-
-# --------------------------------------------------------------------- authorized reads
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -144,6 +31,8 @@ if TYPE_CHECKING:
     from anchor.node.reads.listing import EntryStream, KeyPage, ListedSession, LockPage
     from anchor.node.reads.queries import Reads
     from anchor.node.reads.scanner import Cursor
+
+    _Ranges = tuple[KeyRange, ...]
 else:
     Reads = object  # Nothing is inherited, so a method without a wrapper cannot be called.
 
@@ -304,9 +193,6 @@ class AuthorizedReads(Reads):
 #
 # The key ranges are checked or narrowed before the query runs, so its results, their number and its
 # cursor cannot depend on any other key. The caller's current permissions apply to all revisions.
-
-if TYPE_CHECKING:
-    _Ranges = tuple[KeyRange, ...]
 
 
 def read_history(

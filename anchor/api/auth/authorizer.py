@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from anchor.api.auth.audit import AuditLog
 from anchor.api.net.permissive_warnings import PermissiveModeWarner
-from anchor.etcd.context import to_etcd_error
+from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated

@@ -1,6 +1,6 @@
 """Streaming responses, which are generated while they are sent.
 
-Those libraries keep a lot of state for each response in progress. Once they have produced the
+Gunicorn and Falcon keep a lot of state for each response in progress. Once they have produced the
 status and headers, their request objects are released, and the stream costs little more than an
 idle connection.
 """

@@ -17,7 +17,7 @@ import signal
 import sys
 from typing import TYPE_CHECKING
 
-from anchor.cli import errors
+from anchor.cli import journal
 from anchor.cli.children import EventQueue, Reaper, describe_exit, signal_group
 from anchor.cli.commands.lock import check_name
 from anchor.cli.errors import fail, print_error
@@ -138,8 +138,8 @@ def _log(level: int, message: str) -> None:
         print_error(f"warning: {line}")
         return
     line = f"anchor: {line}"
-    if errors.is_journal_stream(sys.stderr, os.environ):
-        line = errors.with_priority(line, errors.INFO)
+    if journal.is_journal_stream(sys.stderr, os.environ):
+        line = journal.with_priority(line, journal.INFO)
     with contextlib.suppress(OSError, ValueError):
         print(line, file=sys.stderr, flush=True)
 

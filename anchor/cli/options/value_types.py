@@ -23,13 +23,13 @@ from anchor.settings import (
     split_address,
 )
 from anchor.system.text import printable
+from anchor.system.units import MILLISECOND_UNITS, format_exact_duration
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 _BYTE_UNITS = {"": 1, "b": 1, "kb": 10**3, "kib": 1 << 10, "mb": 10**6, "mib": 1 << 20}
 _BYTE_UNITS |= {"gb": 10**9, "gib": 1 << 30}
-_MILLISECOND_UNITS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000}
 
 
 def no_warning(_text: str) -> str:
@@ -245,24 +245,18 @@ def milliseconds(low: int, high: int, default_unit_ms: int = 1) -> Callable[[str
         if not match:
             plain = "1500 (milliseconds)" if default_unit_ms == 1 else "3 (seconds)"
             raise ValueError(f"expected a duration such as 1500ms, 1.5s or {plain}")
-        unit = _MILLISECOND_UNITS[match[2]] if match[2] else default_unit_ms
+        unit = MILLISECOND_UNITS[match[2]] if match[2] else default_unit_ms
         exact = Decimal(match[1]) * unit
         if not low <= exact <= high or exact != int(exact):
-            limits = f"from {_format_duration(low)} to {_format_duration(high)}"
+            limits = f"from {format_exact_duration(low)} to {format_exact_duration(high)}"
             message = f"must be whole milliseconds {limits}"
             other = "s" if default_unit_ms == 1 else "ms"
-            if not match[2] and low <= Decimal(match[1]) * _MILLISECOND_UNITS[other] <= high:
+            if not match[2] and low <= Decimal(match[1]) * MILLISECOND_UNITS[other] <= high:
                 message += f"; did you mean {match[1]}{other}?"
             raise ValueError(message)
         return int(exact)
 
     return parse
-
-
-def _format_duration(ms: int) -> str:
-    """Format a duration in the largest unit that needs no fraction."""
-    unit, unit_ms = [each for each in _MILLISECOND_UNITS.items() if ms % each[1] == 0][-1]
-    return f"{ms // unit_ms}{unit}" if ms else "0"
 
 
 def byte_count(low: int, high: int) -> Callable[[str], int]:

@@ -3,7 +3,7 @@
 Limits per client
 =================
 
-- :mod:`.flow_control` bounds the memory of requests, and :mod:`.response_memory` that of responses.
+- :mod:`.flow_control` bounds the memory of requests, and :mod:`.writer` that of responses.
 - While the socket is full, calls wait before they send more. If the client provokes more than
   ``_PAUSE_READING_BYTES`` of control frames meanwhile, the node stops reading from it.
 - A client may have about ``MAX_STREAMS`` unary calls at once, including cancelled ones that still

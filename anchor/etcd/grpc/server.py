@@ -419,7 +419,7 @@ class GrpcServer:
 
 
 class _StreamSender:
-    """The ``send`` argument of a streaming handler: see ``watch.sending.Send``."""
+    """The ``send`` argument of a streaming handler: see ``services.watcher.Send``."""
 
     __slots__ = ("_call", "_connection", "try_send")
 

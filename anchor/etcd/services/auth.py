@@ -14,7 +14,7 @@ from gevent import get_hub
 from gevent.lock import BoundedSemaphore
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import to_etcd_error
+from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.permissions import ROOT, permission_range, to_permissions
 from anchor.replica.errors import NodeError

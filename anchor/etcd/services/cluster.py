@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, cast
 import gevent
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import to_etcd_error
+from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from anchor.node.consistency import Consistency

@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any, Protocol
 from google.protobuf.message import DecodeError
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import ServiceContext, to_etcd_error
+from anchor.etcd.context import ServiceContext
+from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
-from anchor.etcd.methods import parse_txn
 from anchor.etcd.responses.key_values import value_prefix
 from anchor.etcd.services.kv import abort_error
 from anchor.etcd.services.lease import lease_expiry
@@ -27,6 +27,7 @@ from anchor.etcd.services.txn import (
     to_transaction,
     writes_with_prev_kv,
 )
+from anchor.etcd.txn_limits import parse_txn
 from anchor.fsm import (
     Status,
     encode_command,

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import to_etcd_error
+from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, server_error
 from anchor.etcd.responses.key_values import to_key_value
 from anchor.etcd.responses.large import PreviousValues, finish_response, replaced_at, with_records

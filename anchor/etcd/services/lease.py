@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, TypeAlias
 from gevent.queue import Queue
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import to_etcd_error
+from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.responses.large import Keys, LargeResponse, PartialMessage, collect_keys
 from anchor.fsm import (

@@ -16,7 +16,7 @@ import gevent
 from anchor.etcd import election_pb2 as election
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd import lock_pb2
-from anchor.etcd.context import to_etcd_error
+from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.key_values import to_key_value

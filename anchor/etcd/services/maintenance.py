@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import to_etcd_error
+from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.responses.key_values import record_lease
 from anchor.fsm.encoding.records import header_bytes, unpack_header

@@ -23,7 +23,7 @@ from gevent import get_hub, getcurrent
 from gevent.event import Event
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import to_etcd_error
+from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.require_leader import UNREACHABLE_REVISION
 from anchor.etcd.services.watch_events import batch_at, parse_watch_request
 from anchor.etcd.services.watcher import (

@@ -35,6 +35,8 @@ _SHORT_QUEUE, _MIN_STALL_SHARE = 8, 0.02
 
 # One process serves one node, and these limit the memory of the process.
 SCAN_SLOTS = ReclaimingBudget(8)
+PAGE_SLOTS = ReclaimingBudget(8)
+"""For the pages of listings. Locks depend on those, so they must not wait behind long ranges."""
 CACHE_BYTES = ReclaimingBudget(32 << 20)
 SPARE_BYTES = ReclaimingBudget(min(memory_bytes() // 32, 64 << 20))
 """For the range cache, and what scans keep beyond ``MAX_CACHED_BYTES``. Nothing waits for it."""
@@ -107,6 +109,10 @@ class ReadContext:
         if self._budget is not SCAN_SLOTS:
             self._acquire(SCAN_SLOTS, 1)
 
+    def take_page_slot(self) -> None:
+        """Wait until this request may read a page of a listing. Raises RequestTimeout."""
+        self._acquire(PAGE_SLOTS, 1)
+
     def try_scan_slot(self) -> bool:
         """Take a scan slot if that needs no waiting. Return whether the request has one."""
         if self._budget is not SCAN_SLOTS and SCAN_SLOTS.try_acquire(self, 1):
@@ -151,7 +157,8 @@ class ReadContext:
 
     def check_cancelled(self) -> None:
         """Raise RequestTimeout if the client has given up."""
-        check_cancelled(self.requester, others_wait=SCAN_SLOTS.waiting + CACHE_BYTES.waiting > 0)
+        waiting = SCAN_SLOTS.waiting + PAGE_SLOTS.waiting + CACHE_BYTES.waiting
+        check_cancelled(self.requester, others_wait=waiting > 0)
 
     def _acquire(self, budget: ReclaimingBudget, size: int) -> None:
         self._release()

@@ -121,7 +121,7 @@ class Reads:
     ) -> KeyPage:
         """List keys from one snapshot, or at a revision. The page may be shorter than the limit."""
         self._await_readable(revision, consistency, timeout_seconds)
-        with self._scanner.page() as snapshot:
+        with self._scanner.page(reads_past=revision > 0) as snapshot:
             return page_of_keys(snapshot, query, limit, self._position(revision))
 
     def _position(self, as_of: int = 0) -> ReadPosition:

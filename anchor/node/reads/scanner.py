@@ -1,9 +1,9 @@
 """The range scanner, which every API uses to read more than one key.
 
 An etcd range or a transaction opens a ``Cursor``, which reads a short range at once and takes a
-scan slot and a snapshot only for a long one. A page of a listing or of the history takes both for
-its duration (``Scanner.page``). An export has a snapshot without a slot, because it lasts for as
-long as its client wants: ``downloads.py`` limits those.
+scan slot and a snapshot only for a long one. A page of a listing or of the history takes a page
+slot and a snapshot for its duration (``Scanner.page``). An export has a snapshot without a slot,
+because it lasts for as long as its client wants: ``downloads.py`` limits those.
 """
 
 from __future__ import annotations
@@ -52,7 +52,12 @@ class Scanner:
         self._scanning: WeakSet[ReadContext] = WeakSet()
 
     def open_snapshot(
-        self, context: ReadContext, oldest: int | None = None, *, fill_cache: bool = True
+        self,
+        context: ReadContext,
+        oldest: int | None = None,
+        *,
+        reads_past: bool = True,
+        fill_cache: bool = True,
     ) -> ReadSnapshot:
         """Give the context a snapshot: see ``ReadSnapshot``. Raises a NodeError."""
 
@@ -63,16 +68,18 @@ class Scanner:
         check_serving()
         with self.loop.read_guard:
             open_view = partial(StateView, self._directory.state, fill_cache=fill_cache)
-            context.snapshot = ReadSnapshot(self.machine, open_view, oldest, check_serving)
+            context.snapshot = ReadSnapshot(
+                self.machine, open_view, oldest, check_serving, reads_past=reads_past
+            )
         self._scanning.add(context)
         return context.snapshot
 
     @contextmanager
-    def page(self) -> Iterator[ReadSnapshot]:
-        """Wait for a scan slot, and hold it and a snapshot during the block."""
+    def page(self, *, reads_past: bool = False) -> Iterator[ReadSnapshot]:
+        """Wait for a page slot, and hold it and a snapshot during the block."""
         with closing(ReadContext()) as context:
-            context.take_scan_slot()
-            snapshot = self.open_snapshot(context)
+            context.take_page_slot()
+            snapshot = self.open_snapshot(context, reads_past=reads_past)
             with self.loop.read_guard:
                 yield snapshot
 

@@ -121,6 +121,7 @@ class ReadSnapshot:
     It can read every revision that is not compacted, and the recent ones from just before
     ``oldest`` on, which the state machine may have only in memory. ``check_serving`` raises when
     the node stops or the client has given up. ``open_view`` takes the view's ``on_skip``.
+    Without ``reads_past`` it opens faster, but can read keys only at its own revision.
 
     A reader calls ``pause`` after each step, which lets other requests run and then checks that.
     """
@@ -131,6 +132,8 @@ class ReadSnapshot:
         open_view: Callable[[Pause], StateView],
         oldest: int | None,
         check_serving: Callable[[], None],
+        *,
+        reads_past: bool = True,
     ) -> None:
         machine.flush()
         self.revision = machine.revision
@@ -139,8 +142,8 @@ class ReadSnapshot:
         self._recent = machine.recent.copy_after(self.revision if oldest is None else oldest - 1)
         self._check_serving = check_serving
         self.pause = pause_of(check_serving)
-        self._views = [open_view(self.pause), open_view(self.pause)]
-        self._history = HistoryReader(self._views[1])
+        self._views = [open_view(self.pause) for _ in range(2 if reads_past else 1)]
+        self._history = HistoryReader(self._views[-1])
         self._oldest_read = self.revision
         # Consecutive reads mostly ask for the same revision, so the last result is kept.
         self._undone: tuple[int, dict[bytes, bytes | None]] | None = None

@@ -69,7 +69,7 @@ class WatchFormat(Protocol):
     def changes(self, changes: Sequence[Change]) -> Iterator[bytes]:
         """Encode these changes, which are complete revisions, as pieces of one payload.
 
-        An empty piece marks a point at which the caller may pause; see :mod:`.splitting`.
+        An empty piece marks a point at which the caller may pause; see the section on splitting.
         """
 
     def page(self, changes: Sequence[Change], *, is_first: bool, is_last: bool) -> bytes:

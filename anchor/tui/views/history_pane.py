@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, TypeVar
 
 from anchor.tui.canvas import UNKNOWN, Style, clip, format_count
-from anchor.tui.model.client import (
+from anchor.tui.model.key_history import (
     HistoryPage,
     KeyVersion,
     PageEnd,

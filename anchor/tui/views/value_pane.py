@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 
     from anchor.client import Client, Entry
     from anchor.tui.canvas import Canvas
-    from anchor.tui.model.client import DashboardClient, KeyExpiry, KeyState, KeyVersion
+    from anchor.tui.model.client import DashboardClient, KeyExpiry, KeyState
+    from anchor.tui.model.key_history import KeyVersion
     from anchor.tui.views.context import ViewContext
     from anchor.tui.widgets import Text
 

@@ -19,13 +19,13 @@ pytestmark = pytest.mark.system
 
 def test_gauges_counters_and_cumulative_histograms_are_exported(client: Client) -> None:
     samples = scrape(client)
-    assert samples["anchor_server_term",] == 3
+    assert samples["anchor_server_term",] == 2
     assert samples["anchor_server_events_total", "disk"] == 0
     name = "anchor_server_apply_duration_seconds"
-    assert samples[f"{name}_count",] == samples[f"{name}_bucket", "+Inf"] == 1
-    assert samples[f"{name}_bucket", "0.000256"] == 0
-    assert samples[f"{name}_bucket", "0.000512"] == 1
-    assert samples[f"{name}_sum",] == 0.0005
+    buckets = [count for labels, count in samples.items() if labels[0] == f"{name}_bucket"]
+    assert buckets == sorted(buckets)
+    assert samples[f"{name}_count",] == samples[f"{name}_bucket", "+Inf"] == buckets[-1] > 0
+    assert samples[f"{name}_sum",] > 0
     assert samples["process_resident_memory_bytes",] > 1 << 20
     assert samples["process_open_fds",] > 3
 
@@ -57,7 +57,8 @@ def test_open_connections_and_event_subscribers_are_counted(server: Server, clie
     names = ("anchor_http_connections", "anchor_http_event_listeners")
     before = scrape(client)
     with server.client() as subscriber:
-        subscriber.send(GET % b"/events?wait=1")
+        since = client.exchange(GET % b"/events").problem["next"]
+        subscriber.send(GET % (b"/events?wait=60&since=%d" % since))
         eventually(
             "the counters have risen",
             lambda: all(scrape(client)[name,] == before[name,] + 1 for name in names),

@@ -13,7 +13,7 @@ from gevent.event import AsyncResult
 from anchor.api.app import etcd_service
 from anchor.api.limits import Limits
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import to_etcd_error
+from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
 from anchor.fsm import (
     ListQuery,

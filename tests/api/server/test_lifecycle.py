@@ -79,7 +79,8 @@ def test_pending_requests_finish_before_the_shutdown(line: bytes) -> None:
 
 def test_a_long_poll_does_not_delay_the_shutdown() -> None:
     with serving() as server, server.client() as listener:
-        listener.send(b"GET /events?wait=60 HTTP/1.1\r\nHost: h\r\n\r\n")
+        since = listener.exchange(b"GET /events HTTP/1.1\r\nHost: h\r\n\r\n").problem["next"]
+        listener.send(b"GET /events?wait=60&since=%d HTTP/1.1\r\nHost: h\r\n\r\n" % since)
         busy = b"anchor_http_event_listeners 1.0"
         metrics = b"GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n"
         eventually("the poll has arrived", lambda: busy in server.exchange(metrics).body)

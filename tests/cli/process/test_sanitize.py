@@ -96,7 +96,7 @@ def test_subcommand_succeeds_with_closed_standard_streams(
 def test_output_to_a_closed_stream_does_not_reach_the_next_opened_file(tmp_path: Path) -> None:
     program = (
         "import os, sys; os.close(1); os.close(2); sys.stdout = sys.stderr = None\n"
-        "from anchor.cli.process import sanitize; sanitize.reset_streams_and_signals()\n"
+        "from anchor.cli import process; process.reset_streams_and_signals()\n"
         "file = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY); os.write(file, b'data')\n"
         "print('said'); print('said', file=sys.stderr, flush=True); os.write(2, b'said')"
     )

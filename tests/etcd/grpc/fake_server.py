@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import anchor.etcd.service
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, server_error
+from anchor.etcd.services.fast_path import FastPathService
 from tests.api.serving import SLEEPS, Server, main
 
 if TYPE_CHECKING:
@@ -93,4 +94,5 @@ class FakeService:
 
 if __name__ == "__main__":
     anchor.etcd.service.EtcdService = FakeService
+    FastPathService._submit = lambda *_: False  # it would bypass the service
     sys.exit(main())

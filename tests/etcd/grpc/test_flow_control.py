@@ -16,7 +16,7 @@ from gevent.queue import Queue
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.grpc import GrpcServer, flow_control
-from anchor.etcd.grpc import resources as write_throttle
+from anchor.etcd.grpc import resources as grpc_resources
 from anchor.http2.frames import CANCEL, rst_stream
 from anchor.system.budget import Budget
 from tests.etcd.grpc.accounting import discarding
@@ -96,8 +96,8 @@ def server() -> Iterator[Server]:
         )
         run_until(
             lambda: (
-                not resources.write_throttle.running_bytes
-                and not resources.write_throttle.unreceived
+                not resources.grpc_resources.running_bytes
+                and not resources.grpc_resources.unreceived
             )
         )
 
@@ -171,7 +171,7 @@ def test_a_short_pause_is_harmless_if_nobody_waits(server: Server) -> None:
 
 def queue_writes(server: Server, monkeypatch: pytest.MonkeyPatch) -> Client:
     """Send five puts, of which the throttle starts two."""
-    monkeypatch.setattr(write_throttle, "MAX_RUNNING_BYTES", 20_000)
+    monkeypatch.setattr(grpc_resources, "MAX_RUNNING_BYTES", 20_000)
     client = server.connect()
     for stream_id in range(1, 10, 2):
         begin(client, stream_id, 10_000)
@@ -300,9 +300,9 @@ def test_a_cancelled_write_holds_its_memory_until_its_outcome(server, error):
     client = connect_and_put(server)
     client.send(rst_stream(1, CANCEL))
     client.ping()
-    assert min(resources.express_request_bytes, resources.write_throttle.running_bytes) > 20_000
+    assert min(resources.express_request_bytes, resources.grpc_resources.running_bytes) > 20_000
     if error:
         calls[0].fail(error)
     else:
         calls[0].respond(b"")
-    assert resources.express_request_bytes == resources.write_throttle.running_bytes == 0
+    assert resources.express_request_bytes == resources.grpc_resources.running_bytes == 0

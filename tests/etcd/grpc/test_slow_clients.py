@@ -10,7 +10,7 @@ import gevent
 import pytest
 
 from anchor.etcd.grpc import flow_control, writer
-from anchor.etcd.grpc import resources as write_throttle
+from anchor.etcd.grpc import resources as grpc_resources
 from tests.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
@@ -150,7 +150,7 @@ def test_incomplete_requests_are_bounded_and_do_not_block_others(
             greedy.send(frame(HEADERS, END_HEADERS, stream_id, greedy.block()))
             greedy.send(frame(DATA, 0, stream_id, message(bytes(16_000))[:-1]))
         headers, _ = greedy.read_response(399)
-        assert (headers["grpc-status"], headers["grpc-message"]) == ("8", write_throttle.TOO_MANY)
+        assert (headers["grpc-status"], headers["grpc-message"]) == ("8", grpc_resources.TOO_MANY)
         assert server.grpc.resources.unreserved_request_bytes < 2 * MIB + 20_000
         other.send(other.range_call(1, b"0" * 4000 + b"1"))
         assert other.read_response(1)[0]["grpc-status"] == "0"

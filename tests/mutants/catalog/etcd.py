@@ -9,7 +9,7 @@ ETCD = (
     Mutant(
         "unknown-outcome-reported-as-rejected",
         "a write that may still commit is reported as rejected",
-        "etcd/context.py",
+        "etcd/error_mapping.py",
         'CommitUnknown: (Code.UNAVAILABLE, "request timed out")',
         'CommitUnknown: (Code.RESOURCE_EXHAUSTED, "too many requests")',
         Simulated(plans.ETCD_TIMEOUTS, "not linearizable"),

@@ -10,7 +10,7 @@ from gevent.util import wrap_errors
 
 from anchor.fsm import ListedKey, ListQuery, encode_delete, encode_put
 from anchor.node.consistency import Consistency
-from anchor.node.reads.context import SCAN_SLOTS, ReadContext
+from anchor.node.reads.context import PAGE_SLOTS, ReadContext
 from anchor.node.reads.downloads import MAX_BACKUPS
 from anchor.node.reads.listing import PAGE_BYTES, ReadPosition, page_of
 from anchor.replica.errors import Overloaded, Stopping
@@ -57,12 +57,16 @@ def test_listing_fails_at_its_next_yield_when_the_node_stops(store, monkeypatch)
     assert isinstance(reading.get(), Stopping)
 
 
-def test_a_listing_waits_for_the_scan_slots_of_ranges_but_an_export_does_not(store) -> None:
-    with ExitStack() as ranges:
-        while (context := ranges.enter_context(closing(ReadContext()))).try_scan_slot():
-            last = context
+def test_a_listing_waits_for_other_listings_but_not_for_ranges(store) -> None:
+    with ExitStack() as others:
+        while others.enter_context(closing(ReadContext())).try_scan_slot():
+            pass
+        assert len(store.reads.keys(ListQuery(), 9, *NOW).keys) == 8
+        for _ in range(PAGE_SLOTS.limit):
+            last = others.enter_context(closing(ReadContext()))
+            last.take_page_slot()
         listing = gevent.spawn(store.reads.keys, ListQuery(), 9, *NOW)
-        run_until(lambda: SCAN_SLOTS.waiting)
+        run_until(lambda: PAGE_SLOTS.waiting)
         with closing(store.reads.entries(b"", *NOW)) as export:
             assert next(export)
             last.close()

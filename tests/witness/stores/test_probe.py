@@ -9,7 +9,7 @@ import pytest
 
 from anchor.node.witness.stores import UnsafeStorageError, WitnessError, probe
 from anchor.node.witness.stores.directory import DirectoryBackend
-from anchor.node.witness.stores.worker import probe_backend
+from anchor.node.witness.stores.probing import probe_backend
 from tests.seaweedfs import WRITER, use_environment
 from tests.witness.stores.http_server import FaultyS3
 from tests.witness.stores.support import backend

@@ -1,0 +1,45 @@
+"""``GET /cluster`` and ``GET /doctor``, which collect reports from all members.
+
+Their status is 200 whatever the health of the cluster.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from anchor.api.http.responses import (
+    bad_request,
+    json_response,
+    send,
+)
+from anchor.api.http.target import parse_query
+from anchor.diagnostics.cluster import describe_cluster
+
+if TYPE_CHECKING:
+    import falcon
+
+    from anchor.node.store import Store
+
+
+_MIN_TIMEOUT_SECONDS = 1.0
+
+
+def get_cluster(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
+    """Describe the cluster. This needs no leader, and the status is 200 whatever the health."""
+    timeout_seconds = max(_MIN_TIMEOUT_SECONDS, store.state.election_timeout_seconds)
+    reports = store.admin.inspection.collect("status", timeout_seconds=timeout_seconds)
+    send(json_response(describe_cluster(store.admin.membership.members(), reports)), resp)
+
+
+def get_findings(store: Store, req: falcon.Request, resp: falcon.Response) -> None:
+    """Run the checks. With ``reports=true``, also return what they were given."""
+    from anchor.diagnostics.doctor import examine  # noqa: PLC0415 - rare
+
+    query = parse_query(req.query_string.encode("latin-1"), ("reports",))
+    reports = query.get("reports", b"false")
+    if reports not in {b"true", b"false"}:
+        raise bad_request("reports is neither true nor false")
+    document = examine(
+        store.admin.inspection, store.state.member_id, with_reports=reports == b"true"
+    )
+    send(json_response(document), resp)

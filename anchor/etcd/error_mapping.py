@@ -1,0 +1,57 @@
+"""Maps node errors to etcd's status codes and messages.
+
+A write with an unknown outcome is UNAVAILABLE, because etcd's own client keeps retrying after
+DEADLINE_EXCEEDED and CANCELLED.
+"""
+
+from __future__ import annotations
+
+from anchor.etcd.errors import Code, EtcdError, server_error
+from anchor.replica.errors import (
+    CommitUnknown,
+    Compacted,
+    DiskFull,
+    Forbidden,
+    FutureRevision,
+    NodeError,
+    NoLeader,
+    Overloaded,
+    PermissionsChanged,
+    QuotaExceeded,
+    Removed,
+    RequestTimeout,
+    Stalled,
+    StalledWrite,
+    Stopping,
+    Unauthenticated,
+    UpgradeInProgress,
+    WrongCluster,
+)
+
+_STATUS_BY_ERROR: dict[type[NodeError], tuple[Code, str]] = {
+    NoLeader: (Code.UNAVAILABLE, "no leader"),
+    RequestTimeout: (Code.UNAVAILABLE, "request timed out"),
+    CommitUnknown: (Code.UNAVAILABLE, "request timed out"),
+    Overloaded: (Code.RESOURCE_EXHAUSTED, "too many requests"),
+    PermissionsChanged: (Code.RESOURCE_EXHAUSTED, "too many requests"),
+    DiskFull: (Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded"),
+    QuotaExceeded: (Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded"),
+    Stalled: (Code.UNAVAILABLE, "this member cannot apply committed entries"),
+    Stopping: (Code.UNAVAILABLE, "server stopped"),
+    Removed: (Code.UNAVAILABLE, "server stopped"),
+    WrongCluster: (Code.UNAVAILABLE, "server stopped"),
+    Compacted: (Code.OUT_OF_RANGE, "mvcc: required revision has been compacted"),
+    Unauthenticated: (Code.UNAUTHENTICATED, "invalid auth token"),
+    Forbidden: (Code.PERMISSION_DENIED, "permission denied"),
+    FutureRevision: (Code.OUT_OF_RANGE, "mvcc: required revision is a future revision"),
+    UpgradeInProgress: (Code.UNAVAILABLE, "a member runs a version without this feature"),
+}
+
+
+def to_etcd_error(error: NodeError) -> EtcdError:
+    """Return the error that etcd reports in the same situation."""
+    if isinstance(error, StalledWrite):
+        # etcd's Go client retries a write on its next endpoint only after exactly this text.
+        return EtcdError(Code.UNAVAILABLE, "there is no connection available")
+    status = _STATUS_BY_ERROR.get(type(error))
+    return EtcdError(Code.UNKNOWN, str(error)) if status is None else server_error(*status)
