@@ -109,7 +109,7 @@ class ServedStore(NodeStore):
     def execute(self, request: Request) -> object:
         """Have the node perform a request, and delay the outcome if its key asks for that."""
         outcome = super().execute(request)
-        if slow := re.fullmatch(rb"sleep-([0-9.]+)", getattr(request, "key", b"")):
+        if slow := re.fullmatch(rb"sleep-([0-9.]+)", getattr(request, "key", None) or b""):
             _log.info(SLEEPS)
             gevent.sleep(float(slow[1]))
         return outcome

@@ -228,9 +228,11 @@ def test_an_unknown_route_is_not_found(client: TestClient, path: str) -> None:
 def test_status_returns_the_nodes_status_for_any_query(
     client: TestClient, store: NodeStore
 ) -> None:
+    status = store.admin.status()
+    store.admin.status = lambda: status  # its uptime would advance
     for query in ("", "pretty=1"):
         response = client.simulate_get("/status", query_string=query)
-        assert response.json == store.admin.status()
+        assert response.json == status
         assert response.headers["content-type"] == "application/json"
 
 

@@ -27,7 +27,9 @@ TIMEOUT_SECONDS = 60.0  # generous: the machine may be busy with other tests
 def running_node(directory: Path, history_ms: int = 600_000) -> Iterator[Node]:
     """Run a single-node cluster, and yield the node once it is the leader."""
     port, http_port = free_ports(2)
-    settings = Settings("n1", port, directory, http_port=http_port, history_ms=history_ms)
+    settings = Settings(
+        "n1", port, directory, http_port=http_port, history_ms=history_ms, is_alone=True
+    )
     fatal_errors: list[str] = []
     node = open_node(settings, lambda reason, _status=1: fatal_errors.append(reason), VERSION)
     try:
