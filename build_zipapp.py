@@ -1,17 +1,18 @@
 """Build ``anchor.pyz``: anchor and its dependencies in one executable zip file.
 
-``python3 build_zipapp.py [--output FILE]`` needs only a Python listed in :data:`SUPPORTED`, with
-``venv``, and a package index.
+``python3 build_zipapp.py [--arch ARCH] [--output FILE]`` needs only a Python listed in
+:data:`SUPPORTED`, with ``venv``, and a package index. The file runs on all of :data:`PYTHONS`.
 
 1. Create a private virtual environment with pip and the tools in ``.build/tools.txt``.
-2. Install the dependencies into a staging directory, verifying the hashes in
-   ``.build/runtime.txt``. Copy anchor there, and remove what is not needed at run time (tests, C
-   sources, type stubs).
-3. Compile everything to unchecked bytecode, so that no start compiles or checks source timestamps.
-4. Pack the directory with shiv. Rewrite the archive with ``.build/main.py`` and
-   ``.build/launcher.py`` instead of shiv's bootstrap, and with fixed times, modes and order.
+2. Download the wheels for each Python and architecture, verifying the hashes in
+   ``.build/runtime.txt``. Leave out what is not needed at run time (tests, C sources, type stubs).
+3. Pack anchor and the files that all targets share with shiv, as ``site-packages/``.
+4. Rewrite the archive with ``.build/main.py`` and ``.build/launcher.py`` instead of shiv's
+   bootstrap, and with fixed times, modes and order. The other files go below ``native/``, by
+   architecture (``native/x86_64/``) or by architecture and Python (``native/x86_64-3.11/``).
 
-The build is reproducible: the same checkout, interpreter and platform give the same bytes.
+The file has no bytecode, which would add 6 MB for each Python: the launcher compiles it. The build
+is reproducible: the same checkout and zlib give the same bytes.
 
 Annotations are quoted so that Python 3.6 and later can parse this file and report being too old.
 """
@@ -32,12 +33,17 @@ import sysconfig
 import tempfile
 import time
 import zipfile
+from concurrent.futures import ThreadPoolExecutor
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
     from typing import IO
+
+    Files = dict[str, bytes]  # contents by path
+    Target = tuple[str, str]  # an architecture and a Python version
 
 ROOT = Path(__file__).resolve().parent
 LOCKS = ROOT / ".build"
@@ -46,6 +52,9 @@ FILE = ROOT / "anchor.pyz"
 CONTEXT = ROOT / "examples" / "docker"
 
 # The platforms for which every locked package has wheels.
+PYTHONS = ("3.11", "3.12", "3.13", "3.14")
+MACHINES = ("x86_64", "aarch64")
+GLIBC = (2, 28)
 SUPPORTED = (
     "CPython 3.11 to 3.14 on x86-64 or ARM64 Linux with glibc 2.28 or later "
     "(for development also on macOS, from 3.12)"
@@ -69,7 +78,6 @@ ZIP_EPOCH = (1980, 1, 1, 0, 0, 0)
 UNWANTED_TREES = (
     "asciimatics/renderers",  # the dashboard uses only the screen and its events
     "asciimatics/widgets",
-    "bin",
     "cffi",  # cryptography needs only the compiled backend, which is outside this directory
     "falcon/asgi",
     "falcon/bench",
@@ -80,7 +88,6 @@ UNWANTED_TREES = (
     "google/protobuf/testdata",
     "gunicorn/asgi",
     "greenlet/tests",
-    "include",
     "packaging/licenses",  # a module that parses licence names
     "obstore/auth",  # needs the cloud providers' own libraries
     "zope/interface/common/tests",
@@ -106,7 +113,7 @@ UNWANTED_SUFFIXES = frozenset(
     {".asm", ".c", ".cc", ".cmd", ".cpp", ".h", ".hpp", ".obj", ".pxd", ".pyi", ".pyx", ".typed"}
 )
 # … and installer metadata.
-UNWANTED_NAMES = frozenset({"RECORD", "INSTALLER", "REQUESTED", "direct_url.json"})
+UNWANTED_NAMES = frozenset({"RECORD", "WHEEL"})
 
 
 class BuildError(Exception):
@@ -117,10 +124,17 @@ def main(arguments: "list[str] | None" = None) -> int:
     """Build the file and print its size. A failure prints a message and returns 1."""
     parser = argparse.ArgumentParser(description="Build anchor.pyz.")
     parser.add_argument("--output", type=Path, default=FILE, metavar="FILE")
-    output: Path = parser.parse_args(arguments).output.absolute()
+    parser.add_argument(
+        "--arch",
+        type=lambda name: {"amd64": "x86_64", "arm64": "aarch64"}.get(name, name),
+        choices=(*MACHINES, "all"),
+        help="the architecture of the Linux hosts (default: this machine's)",
+    )
+    options = parser.parse_args(arguments)
+    output: Path = options.output.absolute()
     started = time.monotonic()
     try:
-        build(output)
+        build(output, options.arch)
     except (BuildError, OSError) as error:
         print(f"build_zipapp.py: {error}", file=sys.stderr)
         return 1
@@ -130,30 +144,32 @@ def main(arguments: "list[str] | None" = None) -> int:
     return 0
 
 
-def build(output: Path) -> None:
+def build(output: Path, arch: "str | None" = None) -> None:
     """Build the archive and move it to ``output`` atomically."""
     check_interpreter()
     check_output(output)
+    system = "linux" if arch else sys.platform
+    machines = MACHINES if arch == "all" else (arch or platform.machine(),)
+    pythons = PYTHONS if system == "linux" else (f"3.{sys.version_info.minor}",)
+    built_for = {"system": system, "machines": machines, "pythons": pythons, "glibc": GLIBC}
     with tempfile.TemporaryDirectory(prefix="anchor-build-") as directory:
-        staging, packed = Path(directory, "staging"), Path(directory, "packed.pyz")
+        work = Path(directory)
         report("creating a private virtual environment")
-        python = create_environment(Path(directory, "environment"))
-        install(python, "tools")
+        python = create_environment(work / "environment")
         report("fetching the dependencies")
-        install(python, "runtime", target=staging)
-        package = staging / "anchor"
-        shutil.copytree(ROOT / "anchor", package, ignore=shutil.ignore_patterns("__pycache__"))
-        prune(staging)
-        add_licenses(staging)
+        with ThreadPoolExecutor(1) as pool:
+            tools = pool.submit(install, python, "tools")
+            wheels: dict[Target, list[Path]] = {}
+            for machine in machines:
+                wheels.update(download(python, work, system, machine, pythons))
+            tools.result()
         report("packing")
-        compile_all(python, staging)
-        start = Path(directory, "start")
-        start.mkdir()
-        shutil.copy(LOCKS / "launcher.py", start)
-        compile_all(python, start, "-b")  # next to the source, where zipimport looks
-        pack(python, staging, packed)
-        finished = Path(directory, "finished.pyz")
-        finish(packed, staging, start, finished)
+        layers = split_into_layers(wheels)
+        contents = pack(python, layers.pop(""), work)
+        for layer, files in layers.items():
+            contents.update({f"native/{layer}/{name}": files[name] for name in files})
+        finished = work / "finished.pyz"
+        finish(contents, built_for, finished)
         move_into_place(finished, output)
         if output == FILE:
             move_into_place(finished, CONTEXT / FILE.name)
@@ -188,7 +204,7 @@ def is_supported() -> bool:
         and ((3, 12) if on_mac else (3, 11)) <= sys.version_info[:2] <= (3, 14)
         and "t" not in sys.abiflags  # free-threaded builds: the dependencies need the GIL
         and sys.maxsize > 2**32
-        and platform.machine() in {"x86_64", "aarch64", "arm64"}
+        and platform.machine() in {*MACHINES, "arm64"}
         and (on_mac or has_glibc())
     )
 
@@ -196,7 +212,7 @@ def is_supported() -> bool:
 def has_glibc() -> bool:
     """Return whether the C library is glibc 2.28 or later."""
     name, version = platform.libc_ver()
-    return name == "glibc" and [int(part) for part in version.split(".")[:2]] >= [2, 28]
+    return name == "glibc" and tuple(map(int, version.split(".")[:2])) >= GLIBC
 
 
 # Virtual environments; tests/__main__.py uses these too.
@@ -225,23 +241,20 @@ def bundled_pip() -> "Path | None":
     return None
 
 
-def install(python: Path, lock: str, *, target: "Path | None" = None) -> None:
+def install(python: Path, lock: str) -> None:
     """Install the packages in a lock file, verifying their hashes."""
-    pip = [str(python), "-m", "pip", "-v", "--disable-pip-version-check", "--no-input"]
-    options = [
-        "--retries",
-        "4",
-        "--no-compile",
-        "--no-warn-script-location",
-        "--only-binary",
-        ":all:",
-    ]
+    options = ["--no-compile", "--no-warn-script-location"]
     options += ["--no-build-isolation"]  # source packages are built with the tools in tools.txt
     # otherwise Debian 12's pip runs a setup.py that cannot import its own modules
     options += ["--use-pep517"]
-    destination = ["--target", str(target)] if target else []
-    requirements = ["--require-hashes", "--no-deps", "-r", str(LOCKS / f"{lock}.txt")]
-    fetch([*pip, "install", *options, *destination, *requirements])
+    fetch([*pip_command(python, "install", LOCKS / f"{lock}.txt"), *options])
+
+
+def pip_command(python: Path, action: str, lock: Path) -> "list[str]":
+    """Return the command that installs or downloads exactly the packages in a lock file."""
+    pip = [str(python), "-m", "pip", "-v", "--disable-pip-version-check", "--no-input", action]
+    options = ["--retries", "4", "--only-binary", ":all:", "--require-hashes", "--no-deps"]
+    return [*pip, *options, "-r", str(lock)]
 
 
 def fetch(pip: "list[str | Path]") -> None:
@@ -292,9 +305,7 @@ def start(command: "list[str | Path]") -> "subprocess.Popen[bytes]":
     kept = {name: value for name, value in os.environ.items() if not name.startswith(unwanted)}
     return subprocess.Popen(
         command,
-        # A fixed hash seed makes set order, and so the bytecode, reproducible. PYTHONSAFEPATH
-        # ignores modules in the current directory.
-        env={**kept, "PYTHONHASHSEED": "0", "PYTHONSAFEPATH": "1"},
+        env={**kept, "PYTHONSAFEPATH": "1"},  # ignores modules in the current directory
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -313,89 +324,129 @@ def check(command: "list[str | Path]", status: int, output: str) -> None:
 # The archive's contents.
 
 
-def prune(staging: Path) -> None:
-    """Remove what is not needed at run time."""
-    for tree in UNWANTED_TREES:
-        shutil.rmtree(staging / tree, ignore_errors=True)
-    for pattern in UNWANTED_FILES:
-        for path in staging.glob(pattern):
-            path.unlink()
-    for path in sorted(staging.rglob("*")):
-        if path.suffix in UNWANTED_SUFFIXES or path.name in UNWANTED_NAMES:
-            path.unlink()
+def download(
+    python: Path, work: Path, system: str, machine: str, pythons: "tuple[str, ...]"
+) -> "dict[Target, list[Path]]":
+    """Return the wheels for each Python on one architecture.
+
+    Most of those for the oldest Python serve all. Only the others are downloaded for each.
+    """
+    # pip would evaluate the markers for this interpreter, and each applies to some target.
+    lock = re.sub(r" ;.* \\", r" \\", (LOCKS / "runtime.txt").read_text())
+    pins = {
+        pin.partition("==")[0].replace("-", "_"): pin
+        for pin in re.split(r"(?m)^(?=\w)", lock)
+        if "--hash" in pin
+    }
+
+    def fetch_wheels(version: str, names: "list[str]") -> "list[Path]":
+        directory = work / f"{machine}-{version}"
+        requirements = work / f"{directory.name}.txt"
+        requirements.write_text("".join(pins[name] for name in names))
+        target = wheel_options(machine, version) if system == "linux" else []
+        fetch([*pip_command(python, "download", requirements), *target, "--dest", directory])
+        return sorted(directory.glob("*.whl"))
+
+    oldest = fetch_wheels(pythons[0], list(pins))
+    shared = [wheel for wheel in oldest if wheel.name.split("-")[-2] in {"none", "abi3"}]
+    names = [wheel.name.split("-")[0].lower() for wheel in oldest if wheel not in shared]
+    with ThreadPoolExecutor() as pool:
+        own = list(pool.map(lambda version: shared + fetch_wheels(version, names), pythons[1:]))
+    return {(machine, version): each for version, each in zip(pythons, [oldest, *own], strict=True)}
 
 
-def add_licenses(staging: Path) -> None:
-    """Add the licence texts that the wheels of some packages omit."""
-    for text in (LOCKS / "licenses").iterdir():
-        (metadata,) = staging.glob(f"{text.name}-*.dist-info")
-        shutil.copyfile(text, metadata / "LICENSE")
+def wheel_options(machine: str, version: str) -> "list[str]":
+    """Return the options with which pip selects wheels for a Linux with the oldest glibc."""
+    glibcs = [*(f"_2_{minor}" for minor in range(GLIBC[1], 16, -1)), "2014"]
+    platforms = [f"--platform=manylinux{glibc}_{machine}" for glibc in glibcs]
+    abi = f"cp{version.replace('.', '')}"
+    return [*platforms, "--implementation=cp", f"--python-version={version}", f"--abi={abi}"]
 
 
-def compile_all(python: Path, staging: Path, *options: str) -> None:
-    """Compile each module into its ``__pycache__``, unless options say otherwise."""
-    arguments: list[str | Path] = [
-        *options,
-        "-q",
-        "--invalidation-mode",
-        "unchecked-hash",
-        "-s",
-        staging,
-        staging,
-    ]
-    run([python, "-m", "compileall", *arguments])
+def split_into_layers(wheels: "dict[Target, list[Path]]") -> "dict[str, Files]":
+    """Put each file into the widest layer in which it is the same for all targets.
+
+    The layers are named "" for all targets, after an architecture, or after a target.
+    """
+    contents = {wheel: read_wheel(wheel) for wheel in set().union(*wheels.values())}
+    remaining = {
+        target: {name: content for wheel in own for name, content in contents[wheel].items()}
+        for target, own in wheels.items()
+    }
+
+    def take_shared(group: "list[Files]") -> "Files":
+        shared = {
+            name: content
+            for name, content in group[0].items()
+            if all(files.get(name) == content for files in group)
+        }
+        for files in group:
+            for name in shared:
+                del files[name]
+        return shared
+
+    layers = {"": take_shared(list(remaining.values()))}
+    for machine in {machine for machine, _ in remaining}:
+        layers[machine] = take_shared([remaining[each] for each in remaining if each[0] == machine])
+    return {**layers, **{"-".join(target): files for target, files in remaining.items()}}
 
 
-def pack(python: Path, staging: Path, packed: Path) -> None:
-    """Pack the staging directory with shiv."""
+def read_wheel(wheel: Path) -> "Files":
+    """Return the files that are needed at run time, and the licence if the wheel omits it."""
+    files = {name: content for name, content in read_archive(wheel).items() if is_wanted(name)}
+    name, version = wheel.name.split("-")[:2]
+    licence = LOCKS / "licenses" / name
+    if licence.exists():
+        files[f"{name}-{version}.dist-info/LICENSE"] = licence.read_bytes()
+    return files
+
+
+def is_wanted(name: str) -> bool:
+    """Return whether a file of a wheel is needed at run time."""
+    path = Path(name)
+    return not (
+        path.suffix in UNWANTED_SUFFIXES
+        or path.name in UNWANTED_NAMES
+        or path.parts[0].endswith(".data")  # scripts and headers
+        or any(name.startswith(f"{tree}/") for tree in UNWANTED_TREES)
+        or any(fnmatchcase(name, pattern) for pattern in UNWANTED_FILES)
+    )
+
+
+def pack(python: Path, shared: "Files", work: Path) -> "Files":
+    """Pack anchor and the shared files with shiv, and return the contents without its bootstrap."""
+    staging, packed = work / "staging", work / "packed.pyz"
+    ignored = shutil.ignore_patterns("__pycache__", "*.pyi", "py.typed")
+    shutil.copytree(ROOT / "anchor", staging / "anchor", ignore=ignored)
+    for name, content in shared.items():
+        (staging / name).parent.mkdir(parents=True, exist_ok=True)
+        (staging / name).write_bytes(content)
     options = ["--reproducible", "--uncompressed", "--entry-point", ENTRY_POINT]
     run([python, "-m", "shiv", *options, "--site-packages", staging, "--output-file", packed])
+    contents = read_archive(packed)
+    return {name: contents[name] for name in contents if not name.startswith("_bootstrap/")}
 
 
-def finish(packed: Path, staging: Path, start: Path, finished: Path) -> None:
-    """Rewrite shiv's archive reproducibly, with our launcher and the compiled files."""
-    contents = {
-        name: content
-        for name, content in read_archive(packed).items()
-        if not name.startswith("_bootstrap/")
-    }
-    for path in staging.rglob("*.pyc"):
-        contents[f"site-packages/{path.relative_to(staging).as_posix()}"] = path.read_bytes()
-    contents["__main__.py"] = main_source().encode()
-    for name in ("launcher.py", "launcher.pyc"):
-        contents[name] = (start / name).read_bytes()
+def finish(contents: "Files", built_for: "Mapping[str, object]", finished: Path) -> None:
+    """Write the archive reproducibly, with our launcher."""
+    main, placeholder = (LOCKS / "main.py").read_text(), "\nBUILT_FOR = {}\n"
+    if placeholder not in main:
+        raise BuildError(".build/main.py has no line `BUILT_FOR = {}` to fill in")
+    contents["__main__.py"] = main.replace(placeholder, f"\nBUILT_FOR = {built_for!r}\n").encode()
+    contents["launcher.py"] = (LOCKS / "launcher.py").read_bytes()
     settings = json.loads(contents.pop("environment.json"))
     settings["build_id"] = build_id(contents)
     contents["environment.json"] = json.dumps(settings, sort_keys=True).encode()
     write_archive(contents, finished)
 
 
-def read_archive(path: Path) -> "dict[str, bytes]":
+def read_archive(path: Path) -> "Files":
     """Return the contents of a zip archive's files by name."""
     with zipfile.ZipFile(path) as archive:
         return {name: archive.read(name) for name in archive.namelist() if name[-1] != "/"}
 
 
-def main_source() -> str:
-    """Return ``.build/main.py`` with this build's platform filled in."""
-    built_for = {
-        "python": list(sys.version_info[:2]),
-        "name": sys.implementation.name,
-        "flags": sys.abiflags,
-        "system": sys.platform,
-        "machine": os.uname().machine,
-        "library": getattr(sys.implementation, "_multiarch", ""),
-    }
-    source = (LOCKS / "main.py").read_text()
-    for name, empty, value in [("BUILT_FOR", "{}", built_for), ("SUPPORTED", '""', SUPPORTED)]:
-        placeholder = f"\n{name} = {empty}\n"
-        if placeholder not in source:
-            raise BuildError(f".build/main.py has no line `{name} = {empty}` to fill in")
-        source = source.replace(placeholder, f"\n{name} = {value!r}\n")
-    return source
-
-
-def build_id(contents: "dict[str, bytes]") -> str:
+def build_id(contents: "Files") -> str:
     """Return a hash of the contents, so that different builds unpack to different directories."""
     digest = hashlib.sha256()
     for name, content in sorted(contents.items()):
@@ -404,7 +455,7 @@ def build_id(contents: "dict[str, bytes]") -> str:
     return digest.hexdigest()[:16]
 
 
-def write_archive(contents: "dict[str, bytes]", path: Path) -> None:
+def write_archive(contents: "Files", path: Path) -> None:
     """Write an executable zip archive; equal contents give equal bytes."""
     with path.open("wb") as file:
         file.write(f"#!{SHEBANG}\n".encode())

@@ -1,7 +1,8 @@
 """Unpacks anchor.pyz into a cache directory and runs the program from there.
 
 Python cannot load extension modules from a zip file, so a build's first start unpacks it into
-``anchor.pyz_<build id>/`` under the first usable one of these directories:
+``anchor.pyz_<build id>_<architecture>-<Python version>/``, with the extension modules for that
+Python, and compiles it there. It uses the first usable one of these directories:
 
 1. ``$SHIV_ROOT``
 2. ``$XDG_CACHE_HOME/anchor``
@@ -15,9 +16,9 @@ by root is also usable if the build is already unpacked there, as in a container
 
 Unpacked files are trusted until the next boot, because a power failure may leave them empty. After
 a boot, and always in temporary directories (which are cleaned file by file), each file is compared
-with the archive and rewritten if it differs. This also repairs an interrupted first start. A lock
-serializes concurrent first starts. Unpacked builds are never removed, because an older anchor may
-be running from one.
+with the archive and rewritten if it differs. Bytecode ends with its own checksum, which Python
+ignores. This also repairs an interrupted first start. A lock serializes concurrent first starts.
+Unpacked builds are never removed, because an older anchor may be running from one.
 """
 
 from __future__ import annotations
@@ -29,11 +30,18 @@ import sys
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     import zipfile
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
     from typing import IO
 
 CHUNK_BYTES = 1 << 16
 BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id"
+MACHINE = os.uname().machine
+TARGET = f"{MACHINE}-3.{sys.version_info.minor}"
+LAYERS = ("site-packages/", f"native/{MACHINE}/", f"native/{TARGET}/")
+"""The directories of the archive that together hold this interpreter's packages."""
+
+MAX_COMPILERS = 4
+UNCHECKED_BYTECODE = (1).to_bytes(4, "little")  # the flags of PEP 552
 
 
 class Unusable(Exception):  # noqa: N818 - reads as a condition
@@ -87,13 +95,13 @@ def exit_with_error(archive_path: str, skipped: list[str]) -> None:
 
 
 def settings(archive_path: str) -> tuple[str, str]:
-    """Return the unpack directory's name (archive name and build ID) and the entry point."""
+    """Return the unpack directory's name and the entry point."""
     import json
     import zipimport
 
     environment_json = json.loads(zipimport.zipimporter(archive_path).get_data("environment.json"))
     name = f"{os.path.basename(os.path.realpath(archive_path))}_{environment_json['build_id']}"
-    return name, environment_json["entry_point"]
+    return f"{name}_{TARGET}", environment_json["entry_point"]
 
 
 def candidates(environment: Mapping[str, str]) -> Iterator[tuple[str, bool]]:
@@ -179,23 +187,82 @@ def unpack_once(archive_path: str, root: str, target: str, marker: str, *, tempo
         umask = os.umask(0o022)
         try:
             with zipfile.ZipFile(archive_path) as archive:
-                unpack(archive, target)
+                sources = unpack(archive, target)
+            compile_all([source for source in sources if not is_compiled(source)])
             with open(marker, "w", encoding="ascii") as file:
                 file.write(boot_id())
         finally:
             os.umask(umask)
 
 
-def unpack(archive: zipfile.ZipFile, target: str) -> None:
-    """Extract the archive to ``target``, skipping files that are intact."""
+def unpack(archive: zipfile.ZipFile, target: str) -> list[str]:
+    """Extract the packages to ``target``, skipping intact files. Return the Python sources."""
+    sources = []
     for entry in archive.infolist():
-        if not entry.filename.startswith("site-packages/"):
+        layer = next(filter(entry.filename.startswith, LAYERS), None)
+        if layer is None:
             continue
-        path = os.path.join(target, entry.filename)
+        path = os.path.join(target, "site-packages", entry.filename.removeprefix(layer))
         if not is_intact(path, entry):
-            os.makedirs(os.path.dirname(path), exist_ok=True)
             with archive.open(entry) as content:
-                write(path, content, entry.external_attr >> 16)
+                write(path, chunks(content), entry.external_attr >> 16)
+        if path.endswith(".py"):
+            sources.append(path)
+    return sources
+
+
+def compile_all(sources: list[str]) -> None:
+    """Compile the sources in child processes, which keeps this one small. Raises OSError.
+
+    Otherwise a node would stall at each first import, and a read-only copy would never be compiled.
+    """
+    count = min(os.cpu_count() or 1, MAX_COMPILERS, len(sources))
+    parent, children = os.getpid(), []
+    for number in range(count):
+        if child := os.fork():
+            children.append(child)
+            continue
+        try:
+            for source in sources[number::count]:
+                if os.getppid() == parent:  # an orphan would keep the lock
+                    compile_source(source)
+        finally:
+            os._exit(0)
+    for child in children:
+        try:  # noqa: SIM105 - contextlib is slow to import
+            os.waitpid(child, 0)
+        except ChildProcessError:  # it has ended, and SIGCHLD is ignored
+            pass
+    for source in sources:
+        if not is_compiled(source):  # a child has failed, and this raises its error
+            compile_source(source)
+
+
+def compile_source(source: str) -> None:
+    """Write a module's bytecode, which Python uses without looking at the source."""
+    import marshal
+    import warnings
+    import zlib
+    from importlib.util import MAGIC_NUMBER, cache_from_source, source_hash
+
+    with open(source, "rb") as file, warnings.catch_warnings(action="ignore"):
+        text = file.read()
+        code = compile(text, source, "exec", dont_inherit=True, optimize=0)
+    bytecode = MAGIC_NUMBER + UNCHECKED_BYTECODE + source_hash(text) + marshal.dumps(code)
+    write(cache_from_source(source), [bytecode, zlib.crc32(bytecode).to_bytes(4)], 0o644)
+
+
+def is_compiled(source: str) -> bool:
+    """Return whether a module has intact bytecode for this interpreter."""
+    import zlib
+    from importlib.util import MAGIC_NUMBER, cache_from_source
+
+    try:
+        with open(cache_from_source(source), "rb") as file:
+            content = file.read()
+    except OSError:
+        return False
+    return content.startswith(MAGIC_NUMBER) and zlib.crc32(content[:-4]).to_bytes(4) == content[-4:]
 
 
 def is_intact(path: str, entry: zipfile.ZipInfo) -> bool:
@@ -219,10 +286,11 @@ def chunks(file: IO[bytes]) -> Iterator[bytes]:
     return iter(lambda: file.read(CHUNK_BYTES), b"")
 
 
-def write(path: str, content: IO[bytes], mode: int) -> None:
+def write(path: str, content: Iterable[bytes], mode: int) -> None:
     """Replace a file atomically, so that a running program never sees a partial one."""
+    os.makedirs(os.path.dirname(path), exist_ok=True)
     temporary = f"{path}.partial"
     with open(temporary, "wb") as file:
-        file.writelines(chunks(content))
+        file.writelines(content)
     os.chmod(temporary, mode & 0o777)
     os.replace(temporary, path)

@@ -1,6 +1,6 @@
-"""The entry point of anchor.pyz: finds the right interpreter and isolates it from other packages.
+"""The entry point of anchor.pyz: finds a supported interpreter and isolates it from other packages.
 
-This file must parse in Python 2.7 and later; the code after it needs the right version.
+This file must parse in Python 2.7 and later; the code after it needs a supported version.
 """
 
 import os
@@ -8,15 +8,14 @@ import sys
 
 # Filled in by build_zipapp.py.
 BUILT_FOR = {}
-SUPPORTED = ""
 
 # Run by another interpreter with the archive as its argument. Prints the interpreter's own path,
-# without any shim or wrapper, if it matches the build.
+# without any shim or wrapper, if the file runs on it.
 PROBE = """
 import os, sys, zipimport
 names = {"__name__": "probe"}
 exec(zipimport.zipimporter(sys.argv[1]).get_source("__main__"), names)
-if names["current_platform"]() == names["BUILT_FOR"]:
+if names["is_supported"](names["current_platform"]()):
     os.write(1, os.fsencode(sys.executable))
 """
 PROBE_SECONDS = 20
@@ -25,54 +24,89 @@ SWITCHED = "anchor_switched"
 
 
 def current_platform():
-    """Describe the running interpreter in the format of BUILT_FOR."""
-    implementation = getattr(sys, "implementation", None)
+    """Describe the running interpreter and its host."""
+    implementation = getattr(getattr(sys, "implementation", None), "name", "cpython")
+    name = {"cpython": "CPython", "pypy": "PyPy"}.get(implementation, implementation)
+    flags = getattr(sys, "abiflags", "").replace("m", "")  # "t" if it is free-threaded
     return {
-        "python": list(sys.version_info[:2]),
-        "name": getattr(implementation, "name", "cpython"),
-        "flags": getattr(sys, "abiflags", ""),
+        "name": name if sys.maxsize > 2**32 else "32-bit " + name,
+        "python": "%d.%d%s" % (sys.version_info[0], sys.version_info[1], flags),
         "system": sys.platform.replace("linux2", "linux"),  # as Python 2 calls it
         "machine": os.uname()[4] if hasattr(os, "uname") else "",
-        "library": getattr(implementation, "_multiarch", ""),
+        "glibc": glibc_version(),
     }
 
 
-def describe(platform):
-    """Format a platform, such as `CPython 3.11 on linux x86_64`."""
-    name = {"cpython": "CPython", "pypy": "PyPy"}.get(platform["name"], platform["name"])
-    words = "%s %s%s on %s %s" % (
-        name,
-        ".".join(map(str, platform["python"])),
-        platform["flags"],
-        platform["system"],
-        platform["machine"],
+def glibc_version():
+    """Return the version of glibc as two numbers, or () for another C library."""
+    try:
+        return tuple(map(int, os.confstr("CS_GNU_LIBC_VERSION").split()[1].split(".")[:2]))
+    except (AttributeError, IndexError, OSError, ValueError):
+        return ()
+
+
+def is_supported(current):
+    """Return whether the file runs on a platform."""
+    return (
+        current["name"] == "CPython"
+        and current["python"] in BUILT_FOR["pythons"]
+        and is_supported_host(current)
     )
-    library = platform["library"]
-    return words if library in ("", platform["system"]) else "%s (%s)" % (words, library)
+
+
+def is_supported_host(current):
+    """Return whether the file would run on a platform with another Python."""
+    return (
+        current["system"] == BUILT_FOR["system"]
+        and current["machine"] in BUILT_FOR["machines"]
+        and (current["system"] != "linux" or current["glibc"] >= BUILT_FOR["glibc"])
+    )
+
+
+def complaint(current):
+    """Return one line with what the file needs, what this host has, and what to do."""
+    pythons, machines = BUILT_FOR["pythons"], BUILT_FOR["machines"]
+    versions = " to ".join(sorted({pythons[0], pythons[-1]}))
+    needs = "CPython %s on %s %s" % (versions, BUILT_FOR["system"], " or ".join(machines))
+    has = "%(name)s %(python)s on %(system)s %(machine)s" % current
+    if BUILT_FOR["system"] == "linux":
+        needs += " with glibc %d.%d or later" % BUILT_FOR["glibc"]
+    if current["glibc"]:
+        has += " with glibc %d.%d" % current["glibc"]
+    elif current["system"] == "linux":
+        has += " with musl or another C library"
+    if is_supported_host(current):
+        advice = "found no such Python: install one, such as python" + pythons[-1]
+    elif current["system"] == "linux" and is_supported_host(dict(current, machine=machines[0])):
+        advice = "build_zipapp.py --arch builds it for x86_64, aarch64 or all"
+    else:
+        advice = "use another host, or the container image"
+    return "%s needs %s; this is %s; %s" % (os.path.basename(sys.argv[0]), needs, has, advice)
 
 
 def candidates():
-    """Yield the programs that may be the right interpreter: on the PATH, then pyenv's and uv's."""
+    """Yield the programs that may be a supported Python: on the PATH, then pyenv's and uv's."""
     import glob
 
-    version = "%d.%d" % tuple(BUILT_FOR["python"])
-    name = "python" + version
+    names = ["python" + version for version in reversed(BUILT_FOR["pythons"])]
     for directory in os.environ.get("PATH", os.defpath).split(os.pathsep):
         if os.path.isabs(directory):
-            yield os.path.join(directory, name)
+            for name in names:
+                yield os.path.join(directory, name)
     setting, home = os.environ.get, os.environ.get("HOME", "")
     pyenv = setting("PYENV_ROOT") or os.path.join(home, ".pyenv")
     data = setting("XDG_DATA_HOME") or os.path.join(home, ".local", "share")
     uv = setting("UV_PYTHON_INSTALL_DIR") or os.path.join(data, "uv", "python")
     for directory in filter(os.path.isabs, [os.path.join(pyenv, "versions"), uv]):
-        found = glob.glob(os.path.join(directory, "*", "bin", name))
-        for path in sorted(filter(os.path.exists, found), key=os.path.getmtime, reverse=True):
-            if os.stat(path).st_uid in (0, os.geteuid()):  # sudo may keep another user's HOME
-                yield path
+        for name in names:
+            found = glob.glob(os.path.join(directory, "*", "bin", name))
+            for path in sorted(filter(os.path.exists, found), key=os.path.getmtime, reverse=True):
+                if os.stat(path).st_uid in (0, os.geteuid()):  # sudo may keep another user's HOME
+                    yield path
 
 
 def probe(program):
-    """Return the interpreter that a program starts if it matches the build, or else None.
+    """Return the interpreter that a program starts if the file runs on it, or else None.
 
     The name proves nothing: pyenv has a shim for each version, but only the selected ones work.
     """
@@ -93,21 +127,14 @@ def probe(program):
     return python if os.path.isfile(python) and os.access(python, os.X_OK) else None
 
 
-def switch_interpreter():
-    """Re-execute under the interpreter that the file is built for, or exit with one line."""
-    current = current_platform()
-    advice = "it can be built for " + SUPPORTED
-    if all(current[part] == BUILT_FOR[part] for part in ("system", "machine")):
-        if SWITCHED not in getattr(sys, "_xoptions", {}):
-            for program in filter(os.path.isfile, candidates()):
-                python = probe(program)
-                if python:
-                    os.execv(python, [python, "-I", "-S", "-X", SWITCHED] + sys.argv)
-        name = "python%d.%d" % tuple(BUILT_FOR["python"])
-        advice = "found no matching %s: install it, or rebuild the file; %s" % (name, advice)
-    words = (os.path.basename(sys.argv[0]), describe(BUILT_FOR), describe(current), advice)
-    sys.stderr.write("this %s is built for %s; you run %s; %s\n" % words)
-    sys.exit(1)
+def switch_interpreter(current):
+    """Re-execute under a supported interpreter, or exit with one line."""
+    if is_supported_host(current) and SWITCHED not in getattr(sys, "_xoptions", {}):
+        for program in filter(os.path.isfile, candidates()):
+            python = probe(program)
+            if python:
+                os.execv(python, [python, "-I", "-S", "-X", SWITCHED] + sys.argv)
+    sys.exit(complaint(current))
 
 
 def isolate():
@@ -133,8 +160,9 @@ def reset_sigint():
 
 def main():
     """Check the interpreter, then run launcher.py."""
-    if current_platform() != BUILT_FOR:
-        switch_interpreter()
+    current = current_platform()
+    if not is_supported(current):
+        switch_interpreter(current)
     reset_sigint()
     isolate()
     import launcher

@@ -14,20 +14,22 @@ from tests.debian import locked
 CACHE = Path(__file__).parent.parent / ".cache" / "conda"
 
 
-def require_package(specification: str) -> Path:
+def require_package(specification: str, *others: str, platform: str = "") -> Path:
     """Install a package such as ``python=3.13`` and return its ``bin`` directory.
 
+    ``others`` go into the same prefix. ``platform`` is another one, such as ``linux-aarch64``.
     Skips the test if ``micromamba`` is missing or the installation fails.
     """
     tiers.require_system_tier(f"{specification} from conda-forge")
     if not shutil.which("micromamba"):
         pytest.skip(f"needs {specification}, or micromamba to fetch it")
-    prefix = CACHE / specification.replace("=", "-")
+    prefix = CACHE / "-".join(filter(None, [specification, *others, platform])).replace("=", "-")
     with locked(CACHE):
         if not (prefix / "finished").exists():
             shutil.rmtree(prefix, ignore_errors=True)
             command = ["micromamba", "create", "--yes", "--quiet", "--prefix", prefix]
             command += ["--root-prefix", CACHE / "root", "--channel=conda-forge", specification]
+            command += [*others, *([f"--platform={platform}"] if platform else [])]
             result = subprocess.run(command, capture_output=True, text=True, check=False)
             if result.returncode:
                 pytest.skip(f"cannot fetch {specification}: {result.stderr.strip()}")

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 # Access to this machine: the root check, ``systemctl`` and the service's user account.
 
 _BOOTED = Path("/run/systemd/system")  # sd_booted(3)
+_PYTHON_MINORS = (14, 13, 12, 11)  # as in build_zipapp.py
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _USER_COMMENT = "anchor, a key-value store"  # marks the account as created by ``install``
 
@@ -44,16 +45,29 @@ def check(subcommand: str) -> None:
 
 
 def interpreter() -> str:
-    """Return a Python that the service can access: this one, or a system one of that version."""
-    version = f"python{sys.version_info.major}.{sys.version_info.minor}"
+    """Return a Python that the service can access, by a name that survives upgrades of Python.
+
+    That is the system's ``python3`` if it leads to a supported one: anchor.pyz searches the PATH.
+    """
     current = Path(sys.executable).resolve()
-    for candidate in (current, shutil.which(version, path=_PATH)):
-        if candidate is not None and not is_hidden(Path(candidate)):
-            return str(candidate)
-    raise StartError(
-        f"install: {current}: the service cannot access this Python; install {version} system-wide "
-        f"(Debian: apt install {version})"
-    )
+    names = (f"python3.{minor}" for minor in _PYTHON_MINORS)
+    installed = [path for name in names if (path := _system_program(name))]
+    if installed and (default := _system_program("python3")):
+        return default
+    if is_hidden(current):
+        if installed:
+            return installed[0]
+        raise StartError(
+            f"install: {current}: the service cannot access this Python; install one from 3.11 to "
+            "3.14 system-wide"
+        )
+    alias = current.with_name("python3")
+    return str(alias if alias.resolve() == current else current)
+
+
+def _system_program(name: str) -> str | None:
+    path = shutil.which(name, path=_PATH)
+    return None if path is None or is_hidden(Path(path).resolve()) else path
 
 
 def systemctl(*arguments: str) -> None:

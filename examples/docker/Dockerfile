@@ -4,9 +4,9 @@
 #   python3 build_zipapp.py && docker build -t anchor examples/docker
 #   docker build -t anchor -f examples/docker/Dockerfile .
 #
-# The first uses the built file and needs the network only for the base image. If the file was built
-# with a Python other than 3.11, add --build-arg PYTHON=3.13, for example. The second builds the file
-# inside Docker and needs nothing else on this machine.
+# The first uses the built file and needs the network only for the base image. The second builds the
+# file inside Docker and needs nothing else on this machine. --build-arg PYTHON=3.13 selects another
+# Python.
 
 ARG PYTHON=3.11
 FROM python:${PYTHON}-slim AS build

@@ -81,14 +81,12 @@ def find_file() -> Path:
 
 
 def unpack(file: Path, packages: Path) -> None:
-    """Run the file so that it unpacks itself, which also checks the Python version."""
+    """Run the file so that it unpacks itself, which also checks the platform."""
     cache = Path("/tmp/unpacked")  # noqa: S108 - private to the build
     command: list[str | Path] = [sys.executable, file, "--version"]
     environment = {**os.environ, "SHIV_ROOT": str(cache)}
     if subprocess.run(command, env=environment, check=False).returncode:  # noqa: S603 - ours
-        sys.exit(
-            f"select the file's Python version with --build-arg PYTHON=3.N, {DOCKER_BUILD_HINT}"
-        )
+        sys.exit(f"build the file for this platform, {DOCKER_BUILD_HINT}")
     (unpacked,) = cache.glob("*/site-packages")
     shutil.copytree(unpacked, packages)
 

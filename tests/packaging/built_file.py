@@ -28,12 +28,12 @@ if TYPE_CHECKING:
 ROOT = Path(__file__).resolve().parent.parent.parent
 # The interpreter that runs the tests, outside their virtual environment.
 PYTHON = Path(sys.base_prefix, "bin", f"python3.{sys.version_info.minor}")
-MAX_SIZE_BYTES = 28_000_000
+MAX_SIZE_BYTES = 45_000_000
 
 
-def build(checkout: Path, output: Path, python: Path = PYTHON) -> None:
+def build(checkout: Path, output: Path, python: Path = PYTHON, *options: str) -> None:
     """Build ``anchor.pyz`` from a checkout."""
-    run(python, checkout / "build_zipapp.py", "--output", output)
+    run(python, checkout / "build_zipapp.py", "--output", output, *options)
 
 
 def run(*command: str | Path) -> None:

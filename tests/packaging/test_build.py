@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 import zipfile
 from pathlib import Path
@@ -27,7 +28,7 @@ def names_in_file(pyz: Path) -> list[str]:
 
 
 def test_the_file_is_small_and_executable(pyz: Path) -> None:
-    """It is at most 28 MB and runs the PATH's python3 in isolated mode."""
+    """It is at most 45 MB and runs the PATH's python3 in isolated mode."""
     assert pyz.stat().st_size <= MAX_SIZE_BYTES
     assert pyz.stat().st_mode & 0o111 == 0o111
     with pyz.open("rb") as file:
@@ -93,18 +94,19 @@ def test_the_file_contains_the_console(names: list[str]) -> None:
     assert {f"site-packages/anchor/console/{path}" for path in files} <= set(names)
 
 
-def test_every_module_is_compiled(names: list[str]) -> None:
-    """A first start, or a start from a read-only directory, then compiles nothing."""
-    modules = {name for name in names if name.endswith(".py") and "/" in name}
-    modules = {name for name in modules if name.startswith("site-packages/")}
-    assert "launcher.pyc" in names
-    compiled = {Path(name) for name in names if name.endswith(".pyc") and "/" in name}
-    sources = {path.parent.parent / f"{path.name.partition('.')[0]}.py" for path in compiled}
-    assert {Path(name) for name in modules} == sources
+def test_no_library_needs_a_newer_glibc(pyz: Path) -> None:
+    with zipfile.ZipFile(pyz) as archive:
+        libraries = [
+            archive.read(name) for name in archive.namelist() if ".so" in Path(name).suffixes
+        ]
+    minors = {int(minor) for each in libraries for minor in re.findall(rb"GLIBC_2\.(\d+)", each)}
+    assert max(minors) <= 28
 
 
 def test_the_file_contains_every_licence(names: list[str]) -> None:
-    parts = {Path(name).parts[1] for name in names if ".dist-info/" in name}
+    def packages(files: list[str]) -> set[str]:
+        return {part for name in files for part in Path(name).parts if part.endswith(".dist-info")}
+
+    parts, licensed = packages(names), packages([name for name in names if "LICEN" in name])
     assert len(parts) >= 12
-    licensed = {Path(name).parts[1] for name in names if "LICEN" in name}
     assert parts <= licensed

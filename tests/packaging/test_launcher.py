@@ -128,6 +128,25 @@ def test_the_copy_is_verified_after_a_reboot(
     assert provide(archive, tmp_path / "root").read_text() == "whole = True\n"
 
 
+@pytest.mark.parametrize("kept_bytes", [0, 20, -1])
+def test_damaged_bytecode_is_compiled_again(archive: Path, tmp_path: Path, kept_bytes: int) -> None:
+    module = provide(archive, tmp_path / "root", temporary=True)
+    (bytecode,) = module.parent.glob("__pycache__/*")
+    intact = bytecode.read_bytes()
+    bytecode.write_bytes(intact[:kept_bytes])
+    provide(archive, tmp_path / "root", temporary=True)
+    assert len(bytecode.read_bytes()) == len(intact)
+
+
+def test_only_this_interpreters_libraries_are_unpacked(archive: Path, tmp_path: Path) -> None:
+    layers = {"a": launcher.MACHINE, "b": launcher.TARGET, "c": "m68k", "d": f"{launcher.TARGET}0"}
+    with zipfile.ZipFile(archive, "a") as file:
+        for name, layer in layers.items():
+            file.writestr(f"native/{layer}/{name}.so", b"")
+    packages = provide(archive, tmp_path / "root").parent.parent
+    assert {path.stem for path in packages.glob("*.so")} == {"a", "b", "native"}
+
+
 def test_a_temporary_copy_is_verified_at_each_start(archive: Path, tmp_path: Path) -> None:
     """Cleaners of /tmp delete individual files."""
     module = provide(archive, tmp_path / "root", temporary=True)

@@ -34,7 +34,7 @@ def unresponsive_index(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socke
 def install(directory: Path) -> str:
     """Install the build tools, which must fail, and return the error message."""
     with pytest.raises(build_zipapp.BuildError) as failure:
-        build_zipapp.install(Path(sys.executable), "tools", target=directory)
+        build_zipapp.install(Path(sys.executable), "tools")
     return str(failure.value)
 
 

@@ -1,4 +1,4 @@
-"""Under another Python, the built file runs the right interpreter or names it."""
+"""Under an old Python, the built file runs a supported one or says that it needs one."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.packaging.built_file import PYTHON
-from tests.packaging.interpreters import OTHERS, find_python
+from tests.packaging.interpreters import find_python
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module")
 def other():
-    return find_python(OTHERS[0])
+    return find_python("3.10")
 
 
 @pytest.fixture(scope="module")
@@ -71,4 +71,4 @@ def test_without_the_right_interpreter_it_is_named(other, start, tmp_path, line)
     script(tmp_path, f'exec {PYTHON} "$@"')
     result = start(other, "--version")
     assert (result.returncode, result.stdout, result.stderr.count("\n")) == (1, "", 1)
-    assert f"found no matching {PYTHON.name}: install it" in result.stderr
+    assert "; found no such Python: install one" in result.stderr

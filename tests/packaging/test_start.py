@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import ast
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
 import time
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
+from importlib.util import cache_from_source
 from pathlib import Path
 
 import pytest
@@ -62,7 +63,9 @@ def test_only_the_first_start_unpacks_and_compiles(
         return {path: path.stat().st_mtime_ns for path in (root / build).glob("*/**/*")}
 
     first = files_after_a_start()
-    assert any(path.match("anchor/cli/__pycache__/*.pyc") for path in first)
+    sources = [path for path in first if path.suffix == ".py"]
+    assert len(sources) > 500
+    assert all(Path(cache_from_source(source)) in first for source in sources)
     assert files_after_a_start() == first
 
 
@@ -104,7 +107,7 @@ def test_two_versions_live_side_by_side(
     version(pyz, bare_environment)
     names = unpacked(own_directory(bare_environment))
     assert len(names) == 2
-    assert "anchor.pyz_fedcba9876543210" in names
+    assert any(name.startswith("anchor.pyz_fedcba9876543210_") for name in names)
 
 
 def test_many_first_starts_at_once_all_succeed(pyz: Path, bare_environment: Environment) -> None:
@@ -157,35 +160,31 @@ def test_a_full_disk_is_skipped(pyz: Path, bare_environment: Environment, tmp_pa
 
 
 @pytest.mark.parametrize(
-    ("what", "value", "complaint"),
+    ("pretence", "has"),
     [
-        ("python", [3, 99], "found no matching python3.99: install it"),
-        ("machine", "m68k", "m68k"),
-        ("system", "plan9", "on plan9"),
-        ("library", "x86_64-linux-musl", "(x86_64-linux-musl)"),
-        ("name", "pypy", "is built for PyPy"),
+        ("sys.version_info = (3, 15, 0)", "CPython 3.15 on .*; found no such Python"),
+        ("sys.abiflags = 't'", r"CPython 3\.\d+t on"),
+        ("sys.implementation.name = 'pypy'", "PyPy"),
+        ("sys.maxsize = 2**31 - 1", "32-bit CPython"),
+        ("sys.platform = 'freebsd14'", ".* on freebsd14"),
+        ("os.uname = lambda: [''] * 4 + ['m68k']", ".* on linux m68k .*--arch"),
+        ("os.confstr = lambda name: 'glibc 2.17'", r".* with glibc 2\.17; use another host"),
+        ("os.confstr = lambda name: os.close(-1)", ".* with musl"),
     ],
 )
 def test_another_interpreter_or_platform_gets_a_one_line_error(
-    pyz: Path,
-    bare_environment: Environment,
-    tmp_path: Path,
-    what: str,
-    value: object,
-    complaint: str,
+    pyz: Path, bare_environment: Environment, pretence: str, has: str
 ) -> None:
     """The error names the required and the actual platform, and nothing is unpacked."""
-    other = tmp_path / "anchor.pyz"
-    rewrite(pyz, other, **{what: value})
-    command = [sys.executable, str(other), "--version"]
+    program = f"import glob, os, sys, zipimport; del sys.argv[0]; {pretence}\n"
+    program += "exec(zipimport.zipimporter(sys.argv[0]).get_source('__main__'))"
+    command = [sys.executable, "-c", program, pyz, "--version"]
     result = subprocess.run(
-        command, env=bare_environment, capture_output=True, text=True, check=False
+        command, env=bare_environment | {"PATH": ""}, capture_output=True, text=True, check=False
     )
-    assert result.returncode == 1
-    assert result.stderr.count("\n") == 1
-    assert complaint in result.stderr
-    assert f"; you run CPython 3.{sys.version_info.minor}" in result.stderr
-    assert "; it can be built for CPython 3.11 to 3.14 on" in result.stderr
+    assert (result.returncode, result.stderr.count("\n")) == (1, 1)
+    needs = r"anchor.pyz needs CPython 3.11 to 3.14 on linux \w+ with glibc 2.28 or later"
+    assert re.match(f"{needs}; this is {has}", result.stderr)
     assert list(Path(bare_environment["TMPDIR"]).iterdir()) == []
 
 
@@ -201,28 +200,10 @@ def test_a_child_started_as_documented_finds_everything(
 
 
 def rewrite(pyz: Path, other: Path, **changes: object) -> None:
-    """Copy the file with another build ID, entry point or target platform."""
+    """Copy the file with another build ID or entry point."""
     shutil.copy(pyz, other)
     with zipfile.ZipFile(other, "a") as archive:
         settings = json.loads(archive.read("environment.json"))
-        replaced = {
-            "environment.json": json.dumps({**settings, **pick(changes, settings)}),
-            "__main__.py": retarget(archive.read("__main__.py").decode(), changes),
-        }
-        for name, content in replaced.items():
-            # Dropping the old entry from the index saves compressing all the others again.
-            archive.filelist.remove(archive.NameToInfo.pop(name))
-            archive.writestr(name, content)
-
-
-def pick(changes: dict[str, object], known: dict[str, object]) -> dict[str, object]:
-    """Return the changes whose keys are in ``known``."""
-    return {name: value for name, value in changes.items() if name in known}
-
-
-def retarget(source: str, changes: dict[str, object]) -> str:
-    """Change the target platform that the launcher's source declares."""
-    before, marker, rest = source.partition("BUILT_FOR = ")
-    line, newline, after = rest.partition("\n")
-    built_for = ast.literal_eval(line.partition("#")[0].strip())
-    return f"{before}{marker}{ {**built_for, **pick(changes, built_for)}!r}{newline}{after}"
+        # Dropping the old entry from the index saves compressing all the others again.
+        archive.filelist.remove(archive.NameToInfo.pop("environment.json"))
+        archive.writestr("environment.json", json.dumps(settings | changes))

@@ -1,0 +1,107 @@
+"""One built file works on every supported Python, on the oldest glibc and on ARM64."""
+
+import platform
+import shlex
+import subprocess
+from contextlib import ExitStack
+from functools import partial
+
+import pytest
+
+from tests import debian
+from tests.conda import require_package
+from tests.packaging import smoke
+from tests.packaging.built_file import PYTHON, ROOT, back_up_to_s3, build, run, serve
+from tests.packaging.interpreters import SUPPORTED, find_python
+from tests.ports import HTTP_PORT_OFFSET, consecutive_ports
+from tests.tiers import UNSUPPORTED
+from tests.tui.pty_terminal import Terminal
+
+pytestmark = pytest.mark.long
+on_x86 = pytest.mark.skipif(platform.machine() != "x86_64", reason=f"{UNSUPPORTED}x86-64")
+
+
+def only_python(directory, *command):
+    """Return the start of a command line whose PATH has nothing but this Python."""
+    python = directory / "bin" / "python3"
+    python.parent.mkdir()
+    if command[1:]:  # The node's children are started as ``sys.executable``, which is the script.
+        python.write_text(f'#!/bin/sh\nexec {shlex.join(map(str, command))} "$@"\n')
+        python.chmod(0o755)
+    else:
+        python.symlink_to(*command)
+    return "/usr/bin/env", f"PATH={python.parent}", f"SHIV_ROOT={directory}/cache"
+
+
+def check_features(program, directory, s3):
+    """Make certificates, serve, make an encrypted backup and draw the dashboard."""
+    elsewhere = ("/usr/bin/env", f"XDG_CONFIG_HOME={directory}")
+    run(*elsewhere, *program, "secure", "new", directory / "secure", "--node", "a=localhost")
+    assert (directory / "secure" / "a" / "node.key").exists()
+    serve(*program, directory=directory)
+    back_up_to_s3(*program, s3=s3, directory=directory)
+    node = ("--id=a", f"--port={consecutive_ports(1)}", f"--dir={directory}/a")
+    with Terminal("--tui", *node, command=tuple(map(str, program))) as terminal:
+        terminal.shows("a leads")
+
+
+@pytest.mark.parametrize("version", SUPPORTED)
+def test_the_file_works_on_each_python(version, pyz, tmp_path, s3):
+    check_features((*only_python(tmp_path, find_python(version)), pyz), tmp_path, s3)
+    assert list(tmp_path.glob(f"cache/*-{version}"))
+
+
+@on_x86
+def test_the_file_works_on_glibc_2_28(pyz, tmp_path, s3):
+    prefix = require_package("python=3.11", "libstdcxx", "sysroot_linux-64=2.28").parent
+    (libraries,) = prefix.glob("x86_64-*/sysroot/lib64")
+    # This loader cannot set argv[0], so a module tells Python what to start its children with.
+    script = tmp_path / "bin" / "python3"
+    start = (
+        "import runpy, sys; sys.executable = sys.argv[1]; del sys.argv[:2]\n"
+        "while sys.argv[0] in ('-I', '-S'): del sys.argv[0]\n"
+        "if sys.argv[0] == '-c': exec(sys.argv.pop(1))\n"
+        "else: runpy.run_path(sys.argv[0], run_name='__main__')"
+    )
+    loader = (libraries / "ld-linux-x86-64.so.2", "--library-path", f"{libraries}:{prefix}/lib")
+    python = (prefix / "bin" / "python3.11", "-I", "-S", "-c", start, script)
+    environment = only_python(tmp_path, *loader, *python)
+    version = [script, "-c", "import os; print(os.confstr('CS_GNU_LIBC_VERSION'))"]
+    assert subprocess.check_output(version) == b"glibc 2.28\n"
+    check_features((*environment, pyz), tmp_path, s3)
+
+
+@on_x86
+def test_a_file_for_both_architectures_works_on_both(tmp_path, s3):
+    qemu = debian.require_packages("bookworm", "qemu-user-static") / "usr/bin/qemu-aarch64-static"
+    packages = ("python=3.11", "libstdcxx", "sysroot_linux-aarch64=2.28")
+    prefix = require_package(*packages, platform="linux-aarch64").parent
+    (sysroot,) = prefix.glob("aarch64-*/sysroot")
+    file = tmp_path / "anchor.pyz"
+    build(ROOT, file, PYTHON, "--arch", "all")
+    serve(PYTHON, file, directory=tmp_path / "x86")
+    emulator = (qemu, "-L", sysroot, "-0", tmp_path / "bin/python3")
+    environment = only_python(tmp_path, *emulator, prefix / "bin" / "python3.11")
+    (tmp_path / "pyvenv.cfg").write_text(f"home = {prefix}/bin\n")  # finds its standard library
+    check_features((*environment, file), tmp_path, s3)
+    assert list(tmp_path.glob("cache/*_aarch64-3.11"))
+
+
+def test_members_with_different_pythons_form_a_cluster_and_can_change_theirs(pyz, tmp_path):
+    count, pythons = len(SUPPORTED), [find_python(version) for version in SUPPORTED]
+    base = consecutive_ports(count)
+    ports = [base + HTTP_PORT_OFFSET + number for number in range(count)]
+
+    def start(number, python):
+        flags = [f"--id=n{number}", f"--port={base + number}", f"--dir={tmp_path}/n{number}"]
+        flags += [f"--peers=localhost:{base}"] if number else []
+        node = smoke.start([python, pyz, *flags], tmp_path, f"n{number}", cleanup)
+        smoke.wait_for("a voter", partial(smoke.is_voter, ports[number]))
+        smoke.wait_for("a write", partial(smoke.try_put, ports[number], f"k{number}", b"v"))
+        return node
+
+    with ExitStack() as cleanup:
+        nodes = [start(*each) for each in enumerate(pythons)]
+        nodes[0].kill()
+        start(0, pythons[-1])
+        smoke.expect_everywhere({f"k{number}": b"v" for number in range(count)}, ports)
