@@ -96,8 +96,8 @@ def server() -> Iterator[Server]:
         )
         run_until(
             lambda: (
-                not resources.grpc_resources.running_bytes
-                and not resources.grpc_resources.unreceived
+                not resources.write_throttle.running_bytes
+                and not resources.write_throttle.unreceived
             )
         )
 
@@ -300,9 +300,9 @@ def test_a_cancelled_write_holds_its_memory_until_its_outcome(server, error):
     client = connect_and_put(server)
     client.send(rst_stream(1, CANCEL))
     client.ping()
-    assert min(resources.express_request_bytes, resources.grpc_resources.running_bytes) > 20_000
+    assert min(resources.express_request_bytes, resources.write_throttle.running_bytes) > 20_000
     if error:
         calls[0].fail(error)
     else:
         calls[0].respond(b"")
-    assert resources.express_request_bytes == resources.grpc_resources.running_bytes == 0
+    assert resources.express_request_bytes == resources.write_throttle.running_bytes == 0
