@@ -23,18 +23,22 @@ def main() -> int:
     # These come first, because they affect the remaining imports.
     gc_tuning.raise_threshold()
 
-    from anchor.cli import process  # noqa: PLC0415 - see above
+    from anchor.cli import process, quick  # noqa: PLC0415 - see above
 
     process.reset_streams_and_signals()
     if os.getpid() == 1:
         process.fork_init()
+    try:
+        return quick.run(sys.argv[1:], os.environ)
+    except quick.DeclinedError as declined:
+        idempotency_key = declined.idempotency_key
     from anchor.cli.help import program_name  # noqa: PLC0415 - see above
     from anchor.cli.parse import parse_command_line  # noqa: PLC0415 - see above
 
     plan = parse_command_line(sys.argv[1:], os.environ, program_name(sys.argv[0]))
     from anchor.cli import run  # noqa: PLC0415 - not needed for parsing
 
-    return run.execute(plan)
+    return run.execute(plan, idempotency_key)
 
 
 if __name__ == "__main__":

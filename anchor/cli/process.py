@@ -5,7 +5,10 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from typing import NoReturn
+
+TYPE_CHECKING = False  # ``typing`` is slow to import
+if TYPE_CHECKING:
+    from typing import NoReturn
 
 # --------------------------------------------------------------------- sanitize
 # Resets inherited process state that could keep a node from starting or stopping.

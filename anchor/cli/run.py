@@ -10,12 +10,18 @@ import importlib
 import os
 import signal
 import sys
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
 
 from anchor.cli import manual
 from anchor.cli.errors import print_error, print_note
 from anchor.cli.parse import actions
 from anchor.cli.preflight import StartError
 from anchor.cli.streams import OutputError, guarded_stdout
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 OK, ERROR, USAGE, INTERRUPTED = 0, 1, 2, 130
 
@@ -29,15 +35,35 @@ _MODULES = {
 }
 
 
-def execute(plan: actions.Plan) -> int:
-    """Execute the plan and return the exit code. A ``StartError`` prints without a traceback."""
+def execute(plan: actions.Plan, idempotency_key: str = "") -> int:
+    """Execute the plan and return the exit code. A ``StartError`` prints without a traceback.
+
+    ``idempotency_key`` is that of the plan's write, if :mod:`anchor.cli.quick` has sent it.
+    """
+    if isinstance(plan, actions.RunSubcommand):
+        plan = replace(plan, idempotency_key=idempotency_key)
+    # These write colors, and escape what they show themselves.
+    is_raw = isinstance(plan, actions.RunNode | actions.RunCluster | actions.RunDashboard)
+    return _report_errors(partial(_execute, plan), is_raw=is_raw)
+
+
+def finish_output(content: bytes) -> int:
+    """Write what :mod:`anchor.cli.quick` could not, and return the exit code."""
+
+    def write() -> int:
+        sys.stdout.buffer.write(content)
+        sys.stdout.buffer.flush()
+        return OK
+
+    return _report_errors(write)
+
+
+def _report_errors(run: Callable[[], int], *, is_raw: bool = False) -> int:
     try:
-        if signal.getsignal(signal.SIGINT) == signal.SIG_DFL:  # set by ``sanitize`` during start-up
+        if signal.getsignal(signal.SIGINT) == signal.SIG_DFL:  # as ``process`` has set it
             signal.signal(signal.SIGINT, signal.default_int_handler)
-        if isinstance(plan, actions.RunNode | actions.RunCluster | actions.RunDashboard):
-            return _execute(plan)  # these write colors, and escape what they show themselves
-        with guarded_stdout():
-            return _execute(plan)
+        with contextlib.nullcontext() if is_raw else guarded_stdout():
+            return run()
     except OutputError as error:
         print_error(str(error))
         return ERROR

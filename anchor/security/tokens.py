@@ -4,6 +4,9 @@ from __future__ import annotations
 
 TOKEN_PREFIX = "anchor_"  # noqa: S105 - makes a leaked token recognizable
 
+PLAINTEXT_PREFIX = "plain_"
+"""Starts the tokens from a node without ``--secure``. Clients send only these without TLS."""
+
 
 def parse_authorization(authorization: bytes | None) -> bytes | None:
     """Return the token in an Authorization header, or b"" if the scheme is not Bearer."""

@@ -32,9 +32,9 @@ def unresponsive_index(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socke
 
 
 def install(directory: Path) -> str:
-    """Install the build tools, which must fail, and return the error message."""
+    """Download the dependencies, which must fail, and return the error message."""
     with pytest.raises(build_zipapp.BuildError) as failure:
-        build_zipapp.install(Path(sys.executable), "tools")
+        build_zipapp.download(Path(sys.executable), directory, "linux", "x86_64", ("3.11",))
     return str(failure.value)
 
 

@@ -7,15 +7,26 @@ exit code alone.
 from __future__ import annotations
 
 import os
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from anchor.cli.errors import endpoints_hint, fail, print_note
 from anchor.cli.output import ERROR, NO_LEADER, NOT_FOUND, UNREACHABLE, describe_error
 from anchor.cli.parse.subcommands import load
-from anchor.client import BadCredentials, Client, CommitUnknown, NoLeader, Refused, Unreachable
+from anchor.client import (
+    BadCredentials,
+    Client,
+    ClientError,
+    CommitUnknown,
+    NoLeader,
+    Refused,
+    Unreachable,
+)
 from anchor.client.core.responses import UPGRADING
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from anchor.cli.parse.actions import RunSubcommand
 
 
@@ -34,7 +45,8 @@ def run(plan: RunSubcommand) -> int:
         print_note(note)
     with connect(plan, sessions=subcommand.uses_sessions) as client:
         try:
-            return subcommand.run(client, plan)
+            with _retrying(client, plan.idempotency_key):
+                return subcommand.run(client, plan)
         except NoLeader as error:
             return fail(subject, f"no leader: {error}", NO_LEADER)
         except Unreachable as error:
@@ -54,6 +66,18 @@ def run(plan: RunSubcommand) -> int:
             if subcommand.no_route_reason and "no such route" in reason:
                 reason = subcommand.no_route_reason
             return fail(subject, reason, NOT_FOUND if is_missing else ERROR)
+
+
+@contextmanager
+def _retrying(client: Client, idempotency_key: str) -> Iterator[None]:
+    """With a key, make the client's write the retry of one that may have been applied."""
+    client._operations._writer.next_key = idempotency_key  # noqa: SLF001 - not for applications
+    try:
+        yield
+    except ClientError as error:
+        if idempotency_key and not isinstance(error, CommitUnknown):
+            raise CommitUnknown(f"a node did not confirm the write, and then: {error}") from None
+        raise
 
 
 def _is_leaderless(client: Client) -> bool:

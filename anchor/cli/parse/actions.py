@@ -72,6 +72,8 @@ class RunSubcommand:
     """The command after ``--``, for the subcommands that run one."""
     notes: tuple[str, ...] = ()
     """How times without a zone were read."""
+    idempotency_key: str = field(default="", compare=False)
+    """The key with which the subcommand's write was sent already, with an unknown outcome."""
     variables: Variables = ()
     warnings: tuple[str, ...] = ()
 

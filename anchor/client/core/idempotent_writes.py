@@ -45,6 +45,7 @@ class IdempotentWriter:
         self._sessions = sessions
         self._can_deduplicate = False  # never reset: a cluster's protocol only advances
         self._no_sessions_until = 0.0
+        self.next_key = ""  # replaces the random idempotency key of the next write
 
     async def write(self, request: Request, budget: TimeBudget) -> Response:
         """Send a write and return its final response. Raises ClientError."""
@@ -114,11 +115,12 @@ class IdempotentWriter:
         return response
 
     async def _write_with_key(self, request: Request, budget: TimeBudget) -> Response:
-        if not self._can_deduplicate:
+        key, self.next_key = self.next_key, ""
+        if not (key or self._can_deduplicate):
             self._can_deduplicate = await self._probe_deduplication(budget)
-        if not self._can_deduplicate:
+        if not (key or self._can_deduplicate):
             raise _DeduplicationUnsupported
-        request = request.with_headers(Idempotency_Key=secrets.token_hex(16))
+        request = request.with_headers(Idempotency_Key=key or secrets.token_hex(16))
         return await self._caller.call(request, budget)
 
     async def _probe_deduplication(self, budget: TimeBudget) -> bool:

@@ -1,0 +1,248 @@
+"""The fast path of ``get``, ``put``, ``del`` and ``ls``, which scripts call in loops.
+
+Importing the parser and the client takes several times as long as everything else that these
+subcommands do; ``python -m tests.benchmarks.command_line`` measures both paths. This module sends
+the request of a plain command line to its first endpoint, without TLS. It reports no errors: any
+other command line, and any response but the expected one, are left to the full program.
+"""
+
+from __future__ import annotations
+
+import _socket
+import _thread
+import os
+import time
+
+from anchor.security.tokens import PLAINTEXT_PREFIX
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+    from typing import Any
+
+TIMEOUT_SECONDS = 1.0
+"""For all requests together. The full program then tries every endpoint."""
+
+_OPERAND_COUNTS = {"get": (1,), "put": (2,), "del": (1,), "ls": (0, 1)}
+_VARIABLES = {"ANCHOR_ENDPOINTS", "ANCHOR_TOKEN", "ANCHOR_BINARY"}  # the last has no effect
+_UNRESERVED = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._"
+_MAX_RESPONSE_BYTES = 4 << 20
+_MAX_SHOWN_KEY_BYTES = 100
+_READY = b"/readyz"
+_NOT_FOUND = 3  # the exit code
+
+
+class DeclinedError(Exception):
+    """The full program must run the command line. Nothing has been printed.
+
+    A write may have been applied if there is an ``idempotency_key``, which its retry must carry.
+    """
+
+    def __init__(self, idempotency_key: str = "") -> None:
+        super().__init__()
+        self.idempotency_key = idempotency_key
+
+
+def run(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
+    """Run the command line and return its exit code. Raises DeclinedError."""
+    words, endpoints = _split(arguments, environ.get("ANCHOR_ENDPOINTS", "localhost:8001"))
+    if not words or len(words) - 1 not in _OPERAND_COUNTS.get(words[0], ()):
+        raise DeclinedError
+    name, (key, *value) = words[0], [*map(os.fsencode, words[1:])] or [b""]
+    if not (key or name == "ls") or key.endswith(b"*"):  # an error or a warning
+        raise DeclinedError
+    host, port = [_parse_endpoint(each) for each in endpoints.split(",")][0]  # noqa: RUF015 - checks all
+    node = _Node(host, port, _token(environ))
+    if name == "get":
+        return _get(node, key)
+    if name == "ls":
+        return _list(node, key)
+    return _write(node, b"PUT" if value else b"DELETE", key, b"".join(value))
+
+
+def _split(arguments: Sequence[str], endpoints: str) -> tuple[list[str], str]:
+    """Return the positional arguments and the endpoints."""
+    words, rest, given = [], iter(arguments), []
+    for argument in rest:
+        if argument == "--endpoints":
+            given.append(next(rest, ""))
+        elif argument.startswith("--endpoints="):
+            given.append(argument.partition("=")[2])
+        elif argument.startswith("-"):
+            raise DeclinedError
+        else:
+            words.append(argument)
+    if len(given) > 1:
+        raise DeclinedError
+    return words, given[0] if given else endpoints
+
+
+def _parse_endpoint(endpoint: str) -> tuple[bytes, int]:
+    host, _, port = os.fsencode(endpoint).removeprefix(b"http://").partition(b":")
+    is_name = host[:1].isalnum() and not host.strip(_UNRESERVED)
+    if not (is_name and port.isdigit() and len(port) <= 5 and 0 < int(port) < 1 << 16):
+        raise DeclinedError
+    return host, int(port)
+
+
+def _token(environ: Mapping[str, str]) -> bytes:
+    """Return the token or b"", unless any setting could call for TLS or for a warning."""
+    configuration = environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")  # noqa: PTH111 - pathlib is slow to import
+    token = os.fsencode(environ.get("ANCHOR_TOKEN", ""))
+    is_plaintext = token.startswith(PLAINTEXT_PREFIX.encode())
+    if (
+        any(name.startswith("ANCHOR_") and name not in _VARIABLES for name in environ)
+        or os.path.lexists(f"{configuration}/anchor/secure")  # see anchor.security.names
+        or (token and not (is_plaintext and not token.strip(_UNRESERVED + b":@")))
+    ):
+        raise DeclinedError
+    return token
+
+
+def _get(node: _Node, key: bytes) -> int:
+    status, body = node.request(b"GET", b"/kv/" + _quote(key))
+    if status == 200:
+        if os.isatty(1):
+            _require_printable(body)
+            body += b"\n"
+        return _output(body)
+    if status != 404 or len(key) > _MAX_SHOWN_KEY_BYTES or "JOURNAL_STREAM" in os.environ:
+        raise DeclinedError
+    _require_printable(key)
+    try:  # noqa: SIM105 - contextlib is slow to import
+        os.write(2, b"anchor: get %b: not found\n" % key)
+    except OSError:
+        pass
+    return _NOT_FOUND
+
+
+def _list(node: _Node, prefix: bytes) -> int:
+    import json  # noqa: PLC0415 - slow to import
+
+    status, body = node.request(b"GET", b"/kv?limit=1000&prefix=" + _quote(prefix))
+    try:
+        page = json.loads(body)
+        keys = [each["key"].encode() for each in page["entries"] if each["key_encoding"] == "utf-8"]
+        is_complete = page["next"] is None and len(keys) == len(page["entries"])
+    except (AttributeError, KeyError, RecursionError, TypeError, ValueError):
+        raise DeclinedError from None
+    if status != 200 or not is_complete:
+        raise DeclinedError
+    if os.isatty(1):
+        _require_printable(b"".join(keys))
+    return _output(b"".join(key + b"\n" for key in keys))
+
+
+def _write(node: _Node, method: bytes, key: bytes, value: bytes) -> int:
+    # A node without a leader would hold the write, whose outcome would then be unknown.
+    if node.request(b"GET", _READY)[0] != 200:
+        raise DeclinedError
+    idempotency_key = os.urandom(16).hex()
+    headers = b"Idempotency-Key: %b\r\nContent-Length: %d\r\n" % (
+        idempotency_key.encode(),
+        len(value),
+    )
+    try:
+        status, _ = node.request(method, b"/kv/" + _quote(key), headers, value)
+    except DeclinedError:
+        raise DeclinedError(idempotency_key) from None
+    if status != 200:
+        has_no_effect = 400 <= status < 500 or status == 507
+        raise DeclinedError("" if has_no_effect else idempotency_key)
+    return _output(b"OK\n")
+
+
+def _quote(key: bytes) -> bytes:
+    kept = _UNRESERVED + b"/"
+    return b"".join(b"%c" % byte if byte in kept else b"%%%02X" % byte for byte in key)
+
+
+def _require_printable(text: bytes) -> None:
+    if not (text.isascii() and text.decode().isprintable()):
+        raise DeclinedError
+
+
+def _output(content: bytes) -> int:
+    try:
+        while content:
+            content = content[os.write(1, content) :]
+    except OSError:
+        from anchor.cli.run import finish_output  # noqa: PLC0415 - rare
+
+        return finish_output(content)
+    return 0
+
+
+class _Node:
+    """One HTTP/1.1 connection. Every failure raises DeclinedError."""
+
+    def __init__(self, host: bytes, port: int, token: bytes) -> None:
+        self._deadline = time.monotonic() + TIMEOUT_SECONDS
+        self._headers = b"Host: %b:%d\r\n" % (host, port)
+        self._headers += b"Authorization: Bearer %b\r\n" % token if token else b""
+        for family, kind, protocol, _, address in _resolve(host, port):
+            try:
+                self._connection = _socket.socket(family, kind, protocol)
+                self._timed().connect(address)
+            except OSError:
+                continue
+            return
+        raise DeclinedError
+
+    def request(
+        self, method: bytes, target: bytes, headers: bytes = b"", body: bytes = b""
+    ) -> tuple[int, bytes]:
+        """Return the status and body of the response. A result must be from anchor."""
+        head = b"%b %b HTTP/1.1\r\n%b%b\r\n" % (method, target, self._headers, headers)
+        received = bytearray()
+        try:
+            self._timed().sendall(head + body)
+            while (end := received.find(b"\r\n\r\n")) < 0:
+                self._receive(received)
+            status_line, *lines = bytes(received[:end]).lower().split(b"\r\n")
+            fields = dict(line.split(b":", 1) for line in lines)
+            size = end + 4 + int(fields[b"content-length"])
+            while len(received) < size:
+                self._receive(received)
+            status = int(status_line.removeprefix(b"http/1.1 ")[:3])
+        except (KeyError, OSError, ValueError):
+            raise DeclinedError from None
+        is_foreign = status in {200, 404} and b"x-applied-index" not in fields
+        if len(received) > size or (is_foreign and target != _READY):
+            raise DeclinedError
+        return status, bytes(received[end + 4 :])
+
+    def _receive(self, received: bytearray) -> None:
+        chunk = self._timed().recv(1 << 18)
+        if not chunk or len(received) > _MAX_RESPONSE_BYTES:
+            raise DeclinedError
+        received += chunk
+
+    def _timed(self) -> _socket.socket:
+        """Return the socket, with the remaining time as its timeout."""
+        seconds = self._deadline - time.monotonic()
+        if seconds <= 0:
+            raise DeclinedError
+        self._connection.settimeout(seconds)
+        return self._connection
+
+
+def _resolve(host: bytes, port: int) -> list[Any]:
+    """Return the addresses, or none. ``getaddrinfo`` has no timeout, so it runs in a thread."""
+    addresses: list[Any] = []
+    running = _thread.allocate_lock()
+
+    def resolve() -> None:
+        try:
+            addresses.extend(_socket.getaddrinfo(host, port, 0, _socket.SOCK_STREAM))
+        except OSError:
+            pass
+        finally:
+            running.release()
+
+    running.acquire()
+    try:
+        _thread.start_new_thread(resolve, ())
+    except RuntimeError:  # the limit on processes
+        return []
+    return addresses if running.acquire(timeout=TIMEOUT_SECONDS) else []

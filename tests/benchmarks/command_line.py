@@ -1,0 +1,40 @@
+"""``python -m tests.benchmarks.command_line FILE``: the time of a built file's subcommands.
+
+Each is compared with ``python3 -c pass``, in alternating runs against one node. A flag other than
+``--endpoints`` selects the full program instead of :mod:`anchor.cli.quick`.
+"""
+
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+from statistics import median
+
+from tests.cluster.processes import running_cluster
+
+RUNS = 30
+LINES = ("put k v", "get k", "ls", "del k", "put k v --timeout=10s", "get k --timeout=10s")
+
+
+def main():
+    (file,) = sys.argv[1:]
+    with tempfile.TemporaryDirectory() as name, running_cluster(Path(name), 1) as cluster:
+        variables = {"PATH": f"{sys.base_prefix}/bin", "HOME": name}
+        variables["ANCHOR_ENDPOINTS"] = cluster.leader().url
+        commands = {"python3 -c pass": ["python3", "-c", "pass"]}
+        commands |= {line: [os.path.realpath(file), *line.split()] for line in LINES}
+        seconds = {line: [] for line in commands}
+        for _ in range(RUNS):
+            for line, command in commands.items():
+                began = time.perf_counter()
+                subprocess.run(command, env=variables, stdout=subprocess.DEVNULL, check=True)
+                seconds[line].append(time.perf_counter() - began)
+    bare = median(seconds["python3 -c pass"])
+    for line, samples in seconds.items():
+        print(f"{line:24} {1000 * median(samples):4.0f} ms {median(samples) / bare:5.1f}")
+
+
+if __name__ == "__main__":
+    main()
