@@ -28,11 +28,14 @@ VERSION = "0.3.0"
 #    gives leases a limited grace period (anchor.fsm.apply.context), and the leader reports the
 #    result of renewals (anchor.node.requests.renewals). Users can have the compaction permission.
 #    The digest of the state uses SHA-256 (anchor.fsm.apply.batch).
+# 6. Directory format 3. Nodes without --secure obey ``auth enable`` (anchor.security.users), and
+#    all nodes obey activated alarms (anchor.node.diskspace.alarms).
 OLDEST_PROTOCOL = 1
 HISTORY_PROTOCOL = 4
 COMPACTION_PERMISSION_PROTOCOL = 5
 ARCHIVE_PROTOCOL = 5
-NEWEST_PROTOCOL = 5
+AUTH_AND_ALARMS_PROTOCOL = 6
+NEWEST_PROTOCOL = 6
 
 S3_SCHEME = "s3://"
 

@@ -162,7 +162,8 @@ class AuthMiddleware:
         need = getattr(req.context, "need", None)
         # ``UserAdmin`` audits the changes of users that come through the etcd API.
         is_change = req.method not in {"GET", "HEAD"} and not req.path.startswith("/v3")
-        if need in AUDITED_REQUIREMENTS or (need is Requirement.ACCOUNTS and is_change):
+        is_audited = need in AUDITED_REQUIREMENTS and not self._authorizer.access.is_open
+        if is_audited or (need is Requirement.ACCOUNTS and is_change):
             audit_detail = req.env.get(JSON_BODY, b"").decode(errors="replace")
             self._authorizer.audit.record_action(
                 f"{req.method} {req.path} {audit_detail}".rstrip(), resp.status_code

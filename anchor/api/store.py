@@ -1,4 +1,4 @@
-"""The store that the handlers get: that of the node, with or without authorization.
+"""The store that the handlers get: that of the node, wrapped in authorization.
 
 An authorizing store sits between all handlers and the node, so no handler can bypass it.
 """
@@ -28,16 +28,11 @@ if TYPE_CHECKING:
 
 @dataclass(eq=False)
 class ApiStore(Store):
-    """A store with the components of authorization, which are None without ``--secure``."""
+    """A store with the components of authorization, which only tests leave out."""
 
     authorizer: Authorizer | None = None
     user_admin: UserAdmin | None = None
     submit_as: SubmitAs | None = None
-
-
-def without_authorization(store: Store) -> ApiStore:
-    """Return a store that lets every caller do everything."""
-    return ApiStore(store.submit, store.reads, store.watches, store.admin, store.state)
 
 
 def with_authorization(

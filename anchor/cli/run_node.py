@@ -145,7 +145,6 @@ def _node_starter(
     _read_admin_hash(settings)  # report an invalid file before forking
 
     def start_node() -> ApiStore:
-        from anchor.api.store import without_authorization
         from anchor.diagnostics.topics import register_topics
         from anchor.node import open_node
         from anchor.storage import DiskFullError
@@ -158,8 +157,6 @@ def _node_starter(
             raise
         if manager.is_enabled:
             _report_to_systemd(node, manager)
-        if credentials is None:
-            return without_authorization(node.store)
         return _with_authorization(node.store, settings, credentials)
 
     return start_node
@@ -175,23 +172,25 @@ def _report_to_systemd(node: Node, manager: ServiceManager) -> None:
 
 
 def _with_authorization(
-    node_store: Store, settings: Settings, credentials: Credentials
+    node_store: Store, settings: Settings, credentials: Credentials | None
 ) -> ApiStore:
     """Wrap the store in authorization, and start the background tasks that it needs."""
     import gevent
 
     from anchor.api.auth.access_reconciler import AccessReconciler
-    from anchor.api.auth.certificate_monitor import CertificateMonitor
     from anchor.api.store import with_authorization
     from anchor.security.access_policy import Policy
 
-    policy = Policy(settings.is_permissive)
-    monitor = CertificateMonitor(credentials, node_store.admin.events)
+    policy, monitor = Policy(settings.is_permissive, is_secure=credentials is not None), None
+    if credentials is not None:
+        from anchor.api.auth.certificate_monitor import CertificateMonitor
+
+        monitor = CertificateMonitor(credentials, node_store.admin.events)
+        gevent.spawn(monitor.run)
     store = with_authorization(node_store, policy, settings.request_timeout_ms / 1000, monitor)
     assert store.authorizer is not None and store.user_admin is not None  # noqa: S101, PT018 - narrows the types
     reconciler = AccessReconciler(node_store, store.user_admin, lambda: _read_admin_hash(settings))
     store.authorizer.on_unknown_token = reconciler.register_if_admin
-    gevent.spawn(monitor.run)
     gevent.spawn(reconciler.run)
     return store
 

@@ -14,6 +14,7 @@ import gevent
 
 from anchor.node.monitoring.timeout_advice import ADVISED_ROUND_TRIPS
 from anchor.security.names import CA_KEY_FILE
+from anchor.security.users import AUTH_ENABLED
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.system import fsync
 
@@ -69,6 +70,8 @@ class Reporter:
             "is_pinned": settings.stay_at_protocol < NEWEST_PROTOCOL,
             "host": settings.host,
             "is_permissive": settings.is_permissive,
+            "is_auth_enabled": AUTH_ENABLED in node.state.access_records.access(),
+            "alarms": sorted({alarm.kind for alarm in node.space.alarms}),
             "certificate": self._certificate(),
             "backup": self._backup(),
             "is_witness_local": self._is_witness_local(),

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 _KEY_CALLS = {"range", "put", "delete_range", "txn"}
 _PARSERS = {method.name: method.parse for method in METHODS.values() if method.name in _KEY_CALLS}
 # These count for their client only. Monitoring and administration do not count.
-_OTHER_READS = {"watch", "lease_time_to_live", "lease_leases", "leader", "observe"}
+_OTHER_READS = {"range_stream", "watch", "lease_time_to_live", "lease_leases", "leader", "observe"}
 _OTHER_WRITES = {
     "lease_grant", "lease_revoke", "lease_keep_alive", "lock", "unlock", "campaign", "proclaim",
     "resign",

@@ -10,6 +10,7 @@ from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.replica.errors import (
     CommitUnknown,
     Compacted,
+    CorruptAlarm,
     DiskFull,
     Forbidden,
     FutureRevision,
@@ -36,6 +37,7 @@ _STATUS_BY_ERROR: dict[type[NodeError], tuple[Code, str]] = {
     PermissionsChanged: (Code.RESOURCE_EXHAUSTED, "too many requests"),
     DiskFull: (Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded"),
     QuotaExceeded: (Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded"),
+    CorruptAlarm: (Code.DATA_LOSS, "corrupt cluster"),
     Stalled: (Code.UNAVAILABLE, "this member cannot apply committed entries"),
     Stopping: (Code.UNAVAILABLE, "server stopped"),
     Removed: (Code.UNAVAILABLE, "server stopped"),

@@ -44,6 +44,7 @@ class Method(NamedTuple):
 
 METHODS = {
     "/etcdserverpb.KV/Range": Method(pb.RangeRequest, "range"),
+    "/etcdserverpb.KV/RangeStream": Method(pb.RangeRequest, "range_stream", is_streaming=True),
     "/etcdserverpb.KV/Put": Method(pb.PutRequest, "put"),
     "/etcdserverpb.KV/DeleteRange": Method(pb.DeleteRangeRequest, "delete_range"),
     "/etcdserverpb.KV/Txn": Method(pb.TxnRequest, "txn"),
@@ -119,9 +120,7 @@ AUTH_METHODS = {
         pb.AuthRoleRevokePermissionRequest, "role_revoke_permission"
     ),
 }
-
-
-"""The methods for users and roles, which a service has only if authorization is enabled."""
+"""The methods for users and roles, which the JSON gateway does not serve."""
 
 
 Service: TypeAlias = Any

@@ -30,7 +30,7 @@ _LOGIN_METHODS = [METHODS[f"/etcdserverpb.Auth/{name}"] for name in ("Authentica
 class EtcdService:
     """Has a function for each method of :mod:`anchor.etcd.methods`.
 
-    ``user_admin`` is passed if authorization is enabled, and adds the methods for users and roles.
+    ``user_admin`` adds the methods for logins, users and roles, and the activation of alarms.
     ``timeout_seconds`` applies to unary requests. Beyond ``max_sessions`` leases and sessions, the
     least recently used is evicted. ``max_value_bytes`` limits values, in addition to etcd's request
     size limit. ``progress_seconds`` is the interval of progress notifications for idle watches.
@@ -52,7 +52,7 @@ class EtcdService:
         kv = KvService(context, max_value_bytes)
         self.range, self.put = kv.range, kv.put
         self.delete_range, self.txn = kv.delete_range, kv.txn
-        self.compact = kv.compact
+        self.compact, self.range_stream = kv.compact, kv.range_stream
         watches = WatchService(context, progress_seconds)
         self.watch = watches.watch
         leases = LeaseService(context, max_sessions, random_bytes)
@@ -74,7 +74,7 @@ class EtcdService:
         self.member_update, self.member_promote = members.member_update, members.member_promote
         health = HealthService(context)
         self.health_check, self.health_watch = health.check, health.watch
-        cluster = ClusterService(context)
+        cluster = ClusterService(context, user_admin)
         self.status, self.alarm = cluster.status, cluster.alarm
         self.authenticate, self.auth_status = cluster.authenticate, cluster.auth_status
         if user_admin is not None:

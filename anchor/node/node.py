@@ -34,6 +34,7 @@ import gevent
 from anchor.backup.continuous.archiver import Archiver
 from anchor.backup.continuous.timeline import Peers
 from anchor.backup.scheduled.scheduler import BackupScheduler
+from anchor.node.diskspace.alarms import alarms_in
 from anchor.node.diskspace.manager import DiskSpaceManager
 from anchor.node.diskspace.monitor import DirectoryLoad
 from anchor.node.failure_detection import FollowerProbe, LeaderProbe
@@ -184,6 +185,8 @@ class Node:
             partial(gevent.spawn, loop.guard),
         )
         self.space = self._disk_space.space
+        self._load_alarms()
+        self.state.access_change_callbacks.append(self._load_alarms)
         deps.receptions.run_exclusive = self.snapshots.run_exclusive
         self._snapshot_sender = SnapshotSender(
             deps.transport, self.snapshots, self, deps.snapshot_rate
@@ -217,6 +220,7 @@ class Node:
             status=self.status,
             health=self.health,
             members_out_of_space=self.members_out_of_space,
+            activated_alarms=lambda: self.space.alarms,
             metrics=self.metrics,
             events=self.events,
             inspection=self.inspection,
@@ -399,6 +403,9 @@ class Node:
         self._fatal(reason, status)
 
     # ----------------------------------------------------------------- background tasks
+
+    def _load_alarms(self) -> None:
+        self.space.set_alarms(alarms_in(self._machine.access()))
 
     def _after_work(self) -> None:
         """Publish what was applied: first new permissions, then watch events."""

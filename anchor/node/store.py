@@ -20,13 +20,18 @@ from anchor.fsm import Compact, encode_command
 from anchor.node.consistency import Consistency
 from anchor.node.requests.request import BlockingCalls
 from anchor.replica.leader_clock import SESSIONS_PROTOCOL
-from anchor.settings import COMPACTION_PERMISSION_PROTOCOL, HISTORY_PROTOCOL
+from anchor.settings import (
+    AUTH_AND_ALARMS_PROTOCOL,
+    COMPACTION_PERMISSION_PROTOCOL,
+    HISTORY_PROTOCOL,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from anchor.fsm import Expiry
     from anchor.node.dependencies import NodeDependencies
+    from anchor.node.diskspace.alarms import Alarm
     from anchor.node.events import Events
     from anchor.node.inspection import Inspection
     from anchor.node.membership.membership import Membership
@@ -63,6 +68,7 @@ class Admin:
     status: Callable[[], Mapping[str, object]]
     health: Callable[[], Sequence[Check]]
     members_out_of_space: Callable[[], list[str]]
+    activated_alarms: Callable[[], Sequence[Alarm]]
     metrics: Callable[[], Sequence[Family]]
     events: Events
     inspection: Inspection
@@ -142,6 +148,11 @@ class NodeState:
     def supports_compaction_permission(self) -> bool:
         """Whether all members can read a user that has the compaction permission."""
         return self._raft.cluster_supports(COMPACTION_PERMISSION_PROTOCOL)
+
+    @property
+    def supports_auth_and_alarms(self) -> bool:
+        """Whether all members obey ``auth enable`` and activated alarms."""
+        return self._raft.cluster_supports(AUTH_AND_ALARMS_PROTOCOL)
 
     @property
     def revision(self) -> int:

@@ -83,6 +83,10 @@ class QuotaExceeded(NodeError):  # noqa: N818 - named after the condition
     status = 507
 
 
+class CorruptAlarm(QuotaExceeded):
+    """An etcd client has activated that alarm, which rejects all writes."""
+
+
 class Stopping(NodeError):  # noqa: N818 - named after the condition
     """The node is shutting down. The request had no effect."""
 

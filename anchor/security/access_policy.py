@@ -24,9 +24,13 @@ _MAX_CACHED_CALLERS = 1024
 
 
 class Policy(NamedTuple):
-    """A node's security settings. A permissive node also accepts clients without credentials."""
+    """A node's security settings. A permissive node also accepts clients without credentials.
+
+    A node that is not secure ignores credentials until ``auth enable``.
+    """
 
     is_permissive: bool = False
+    is_secure: bool = True
 
 
 class AccessRecords(Protocol):
@@ -57,6 +61,7 @@ AUDITED_REQUIREMENTS = frozenset({Requirement.COMPACTION, Requirement.ADMINISTRA
 
 CALL_REQUIREMENTS: Mapping[str, Requirement] = {
     "range": Requirement.AUTHENTICATED,
+    "range_stream": Requirement.AUTHENTICATED,
     "put": Requirement.AUTHENTICATED,
     "delete_range": Requirement.AUTHENTICATED,
     "txn": Requirement.AUTHENTICATED,
@@ -70,7 +75,7 @@ CALL_REQUIREMENTS: Mapping[str, Requirement] = {
     # Clients use these two for discovery.
     "member_list": Requirement.AUTHENTICATED,
     "status": Requirement.AUTHENTICATED,
-    "alarm": Requirement.AUTHENTICATED,  # part of ``etcdctl endpoint health``; it changes nothing
+    "alarm": Requirement.AUTHENTICATED,  # part of ``etcdctl endpoint health``; changes need more
     "member_add": Requirement.ADMINISTRATION,
     "member_remove": Requirement.ADMINISTRATION,
     "member_update": Requirement.ADMINISTRATION,
@@ -93,19 +98,20 @@ CALL_REQUIREMENTS: Mapping[str, Requirement] = {
     # Clients use these to log in.
     "authenticate": Requirement.NONE,
     "auth_status": Requirement.NONE,
+    # Only an administrator may read others than its own.
+    "user_get": Requirement.AUTHENTICATED,
+    "role_get": Requirement.AUTHENTICATED,
     **dict.fromkeys(
         (
             "auth_enable",
             "auth_disable",
             "user_add",
-            "user_get",
             "user_list",
             "user_delete",
             "user_change_password",
             "user_grant_role",
             "user_revoke_role",
             "role_add",
-            "role_get",
             "role_list",
             "role_delete",
             "role_grant_permission",
@@ -187,6 +193,7 @@ class AccessPolicy:
         self.policy = policy
         self._is_other_member = is_other_member  # whether an id belongs to another current member
         self._accounts = Accounts(-1)
+        self._open_version = -1  # the last version of the records that left this node open
         self._callers: dict[tuple[bytes | None, str], Caller] = {}
 
     @property
@@ -198,10 +205,23 @@ class AccessPolicy:
         return self._accounts
 
     @property
+    def is_open(self) -> bool:
+        """Whether every client may do everything: without ``--secure``, until ``auth enable``."""
+        if self._open_version == self.records.access_version:
+            return True
+        if self.policy.is_secure or self.accounts.is_auth_enabled:
+            return False
+        self._open_version = self.records.access_version
+        return True
+
+    @property
     def is_permissive_cluster(self) -> bool:
         """Whether anonymous clients have full access, as they do while any member is permissive."""
-        return self.policy.is_permissive or any(
-            map(self._is_other_member, self.accounts.permissive_nodes)
+        accounts = self.accounts
+        return not accounts.is_auth_enabled and (
+            not self.policy.is_secure
+            or self.policy.is_permissive
+            or any(map(self._is_other_member, accounts.permissive_nodes))
         )
 
     def caller(self, token: bytes | None, cert_user: str = "") -> Caller:
@@ -230,6 +250,10 @@ class AccessPolicy:
             return
         accounts = self.accounts
         caller.version = accounts.version
+        if self.is_open:
+            caller.name = ""
+            caller.set_permissions(ALL_PERMISSIONS)
+            return
         if caller.token_hash:
             token = accounts.tokens.get(caller.token_hash)
             caller.name = accounts.login_user(caller.token or b"") if token is None else token.user

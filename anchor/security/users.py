@@ -5,6 +5,7 @@
 - ``token/HASH``: the token's user; HASH is the token's SHA-256 in hexadecimal
 - ``entered/HASH``: this administrator token from a node's directory has been registered. It is
   registered only once, so that a revoked token does not return.
+- ``auth-enabled``: ``auth enable`` has closed the cluster to clients without credentials
 - ``~open/ID``: this member is permissive
 - ``~logins``: the keys that sign login tokens, and when the newest was created
 
@@ -26,7 +27,7 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.security.names import ACCOUNT_NAME
 from anchor.security.permissions import NO_PERMISSIONS, Permissions, combine_permissions
-from anchor.security.tokens import TOKEN_PREFIX
+from anchor.security.tokens import PLAINTEXT_PREFIX, TOKEN_PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
     from anchor.fsm import KeyRange
 
 USER, ROLE, TOKEN, ENTERED, OPEN = b"user/", b"role/", b"token/", b"entered/", b"~open/"
-LOGINS = b"~logins"
+LOGINS, AUTH_ENABLED = b"~logins", b"auth-enabled"
 
 ADMINISTRATOR = "admin"
 """The name of the first user, who owns the administrator token."""
@@ -112,6 +113,11 @@ class Accounts:
     logins: LoginKeys = field(default_factory=LoginKeys)
     records: Mapping[bytes, bytes] = field(default_factory=dict, repr=False, compare=False)
 
+    @property
+    def is_auth_enabled(self) -> bool:
+        """Whether ``auth enable`` is in effect."""
+        return bool(self.records.get(AUTH_ENABLED))
+
     def changed(self, changes: Mapping[bytes, bytes]) -> Accounts:
         """Return the accounts as they would be after these changes."""
         return Accounts.load(self.version, {**self.records, **changes})
@@ -160,6 +166,7 @@ class Accounts:
 
     def login_user(self, token: bytes) -> str:
         """Return the user of a valid login token, or ""."""
+        token = token.removeprefix(PLAINTEXT_PREFIX.encode())
         name = token.removeprefix(LOGIN_PREFIX).partition(b":")[0].decode(errors="replace")
         user = self.users.get(name)
         if user is None or not is_login_token(token, name, user.password, self.logins.keys):

@@ -38,10 +38,15 @@ def delete_user(store: NodeStore, key: bytes) -> None:
     set_access(store, (USER + key.removeprefix(b"expel-"), b""))
 
 
+def as_plain_node(store: NodeStore) -> ApiStore:
+    """Wrap the store as a node without ``--secure`` does."""
+    return with_authorization(store, Policy(is_secure=False), 1.0)
+
+
 def with_test_users(store: NodeStore) -> ApiStore:
-    """Wrap the store in authorization if ``TEST_USERS`` is set."""
+    """Wrap the store in authorization, which requires a token if ``TEST_USERS`` is set."""
     if "TEST_USERS" not in os.environ:
-        return store
+        return as_plain_node(store)
     for name in filter(None, os.environ["TEST_USERS"].split(",")):
         own = prefix_range(name.encode()), prefix_range(b"expel-")
         add_user(store, name, Permissions(own, own))

@@ -3,16 +3,35 @@
 from __future__ import annotations
 
 import json
+import subprocess
 
 from playwright.sync_api import expect
 
 from tests.cluster.harness.secure import new_token
+from tests.cluster.processes import running_cluster
 from tests.console.clusters import cluster_with_tokens
 from tests.console.tabs import log_in, origin
+from tests.etcd.servers import program
 
 
 def navigation(page):
     return page.get_by_role("navigation").get_by_role("link")
+
+
+def test_a_password_logs_in_after_auth_enable(tabs, tmp_path):
+    with running_cluster(tmp_path, 1) as cluster:
+        node = cluster.leader()
+        for line in ("user add root:pw", "user grant-role root root", "auth enable"):
+            command = [program("etcdctl"), f"--endpoints={node.url}", *line.split()]
+            subprocess.run(command, check=True)
+        page = tabs.blank(node)
+        page.goto(f"{origin(node)}/")
+        page.get_by_label("User", exact=True).fill("root")
+        page.get_by_label("Token").fill("wrong")
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("alert")).to_contain_text("password is wrong")
+        log_in(page, "pw")
+        expect(navigation(page)).to_contain_text(["Keys"])
 
 
 def test_the_token_stays_in_the_tab_until_the_user_logs_out(tabs, secure_cluster):

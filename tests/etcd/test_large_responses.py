@@ -85,6 +85,39 @@ def _fill(service: BufferingService) -> list[pb.KeyValue]:
 _PUT = pb.PutRequest(key=b"a", value=b"first")
 
 
+@pytest.mark.parametrize("is_suspended", [False, True])
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"limit": 3}, {"limit": 700}, {"keys_only": True}, {"count_only": True},
+     {"sort_order": pb.RangeRequest.DESCEND}, {"min_mod_revision": 5}],
+    ids=str,
+)  # fmt: skip
+def test_the_parts_of_a_range_stream_merge_into_the_range(service, options, is_suspended):
+    """Writes during the stream are not in it, and a client that stops reading holds no memory."""
+    _fill(service)
+    request = pb.RangeRequest(key=ALL, range_end=ALL, **options)
+    expected, parts = service.range(request), []
+
+    def send(message):
+        if isinstance(message, ChunkedMessage):
+            message = pb.RangeStreamResponse.FromString(b"".join(message.chunks))
+        parts.append(message.range_response)
+        service.put(pb.PutRequest(key=b"z%d" % len(parts)))
+        if is_suspended and SCAN_SLOTS.used:
+            with closing(context.ReadContext()) as other, monkeypatch.context() as patch:
+                patch.setattr(SCAN_SLOTS, "limit", 1)
+                other.take_scan_slot()
+
+    monkeypatch = pytest.MonkeyPatch()
+    service.range_stream(iter([request]), send)
+    merged = pb.RangeResponse()
+    for part in parts:
+        merged.MergeFrom(part)
+    assert merged == expected
+    assert not any(part.HasField("header") or part.count or part.more for part in parts[:-1])
+    assert max(part.ByteSize() for part in parts) < 200_000
+
+
 def _chunked(result: Message | LargeResponse) -> ChunkedMessage:
     message = serialize(result)
     assert isinstance(message, ChunkedMessage)

@@ -52,7 +52,7 @@ def test_every_form_of_command_reaches_the_node() -> None:
         "election-timeout": "1500ms",
         "quota-bytes": "4GiB",
         "snapshot-rate": "0",
-        "stay-at-protocol": "5",
+        "stay-at-protocol": "6",
         "backup-continuous": True,
     }
     own = pod("/witness/anchor.default")

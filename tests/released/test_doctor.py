@@ -31,4 +31,4 @@ def test_an_older_member_is_found_and_upgraded_by_the_command(tmp_path, sources)
         assert names >= {"status.json", "metrics.txt", "events.json"}
 
         apply(finding, cluster)
-        wait_for(new, "versions", "pass", "protocol 5")
+        wait_for(new, "versions", "pass", "protocol 6")

@@ -23,7 +23,11 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 # The protocol of each archived directory, and the digest of its state after the whole log.
-STORED = {1: (1, "742e070d4ac1587563c272c5d8a134af"), 2: (5, "0d7205b36b0e45b909b7255b1413e598")}
+STORED = {
+    1: (1, "742e070d4ac1587563c272c5d8a134af"),
+    2: (5, "0d7205b36b0e45b909b7255b1413e598"),
+    3: (6, "e8891aecb6546b68a2db9fcad0e9ecd3"),
+}
 
 
 @pytest.mark.parametrize("format_version", range(1, DIRECTORY_FORMAT + 1))

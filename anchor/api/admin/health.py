@@ -111,6 +111,7 @@ def get_version(_req: falcon.Request, resp: falcon.Response) -> None:
         "newest_protocol": NEWEST_PROTOCOL,
         "etcdserver": ETCD_VERSION,
         "etcdcluster": ETCD_CLUSTER_VERSION,
+        "storage": ETCD_CLUSTER_VERSION,
     }
     send(json_response(version), resp)
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, cast
 import gevent
 
 from anchor.etcd.errors import Code
+from anchor.etcd.services.cluster import ETCD_VERSION
 from anchor.node.monitoring.metrics import METRICS, PREFIX, Family, Metric, family
 from anchor.node.recorders.timing import Histogram
 from anchor.system.numeric_id import numeric_id
@@ -174,12 +175,38 @@ _HANDLED = Metric(
     (*_CALL_LABELS, "grpc_code"),
 )
 
-ETCD_METRICS = (*(metric for metric, _ in _ALIASES), _RECEIVED, _SENT, _STARTED, _HANDLED)
+_VERSION = Metric(
+    "etcd_server_version",
+    "gauge",
+    "1 for the etcd version that the node reports.",
+    ("server_version",),
+)
+_DURATION = Metric(
+    "etcd_server_request_duration_seconds",
+    "histogram",
+    "The latency of successful requests on all APIs: reads as Range, and writes as Put.",
+    ("type", "success"),
+)
+
+ETCD_METRICS = (
+    *(metric for metric, _ in _ALIASES),
+    _VERSION,
+    _DURATION,
+    _RECEIVED,
+    _SENT,
+    _STARTED,
+    _HANDLED,
+)
 
 
 def aliased_families(families: Iterable[Family]) -> Iterator[Family]:
     """Yield those of the node's metrics that etcd has too, with etcd's names and labels."""
     by_name = {each.metric.name: each.samples for each in families}
+    yield Family(_VERSION, {ETCD_VERSION: 1})
+    durations = by_name[f"{PREFIX}server_request_duration_seconds"]
+    yield Family(
+        _DURATION, {("Range", "true"): durations["read"], ("Put", "true"): durations["write"]}
+    )
     for metric, source in _ALIASES:
         samples = by_name.get(source)
         # With a quota of 0, etcd's alerts would report a full database.

@@ -11,7 +11,7 @@ import time
 from functools import reduce
 from typing import TYPE_CHECKING, cast
 
-from anchor.api.auth.user_admin import describe_permissions, removes_last_admin
+from anchor.api.auth.user_admin import describe_permissions
 from anchor.api.http.body import check_object, parse_object
 from anchor.api.http.key_json import bytes_field
 from anchor.api.http.request_headers import read_json_body
@@ -79,7 +79,7 @@ def change_user(
         grants = without_grants(with_grants(user.grants, granted), revoked)
         return {USER + name.encode(): User(grants, user.roles, user.password).encode()}
 
-    user_admin.change(_require_administrator(change))
+    user_admin.change(_require_administrator(user_admin, change))
     send(json_response(_describe_user(user_admin.access.accounts, name)), resp)
 
 
@@ -93,7 +93,7 @@ def delete_user(
         tokens = {token_record_name(token_hash): b"" for token_hash in accounts.tokens_of(name)}
         return {USER + name.encode(): b"", **tokens}
 
-    user_admin.change(_require_administrator(change))
+    user_admin.change(_require_administrator(user_admin, change))
     send(ok(), resp)
 
 
@@ -104,7 +104,7 @@ def create_token(
     body = read_json_body(req, limits.max_json_bytes)
     grants = parse_grants(parse_object(body, GRANT_FIELDS) if body else {}, "the body")
     _check_name(name)
-    token = new_token()
+    token = user_admin.token_prefix + new_token()
     token_hash = hash_token(token.encode())
 
     def change(accounts: Accounts) -> dict[bytes, bytes]:
@@ -139,7 +139,7 @@ def revoke_token(
             raise not_found(f"there is no token {token_id}")
         return {token_record_name(token_hash): b"" for token_hash in matches}
 
-    user_admin.change(_require_administrator(change))
+    user_admin.change(_require_administrator(user_admin, change))
     send(ok(), resp)
 
 
@@ -158,18 +158,21 @@ def _get_user(accounts: Accounts, name: str) -> User:
 
 
 def _require_administrator(
+    user_admin: UserAdmin,
     change: Callable[[Accounts], dict[bytes, bytes]],
 ) -> Callable[[Accounts], dict[bytes, bytes]]:
     """Wrap a change so that it is rejected if it leaves no administrator with a token."""
 
     def checked_change(accounts: Accounts) -> dict[bytes, bytes]:
         changes = change(accounts)
-        if removes_last_admin(accounts, changes):
+        if user_admin.removes_last_admin(accounts, changes):
             raise Problem(
                 409,
                 "last_administrator",
                 "this would remove the last administrator: create a token for another one first; "
-                "nothing was done",
+                "nothing was done"
+                if user_admin.is_secure
+                else "the user root is needed while authentication is enabled; nothing was done",
             )
         return changes
 
@@ -274,13 +277,10 @@ def _parse_key_range(parsed: object) -> KeyRange:
 def describe_caller(
     authorizer: Authorizer | None, _req: falcon.Request, resp: falcon.Response
 ) -> None:
-    """Describe the caller. Invalid credentials get 401, but missing ones do not.
-
-    ``authorizer`` is None on a node without ``--secure``.
-    """
+    """Describe the caller. Invalid credentials get 401, but missing ones do not."""
     name, grants = ("", ALL_PERMISSIONS) if authorizer is None else _identify(authorizer)
     content = {
-        "secure": authorizer is not None,
+        "secure": authorizer is not None and authorizer.access.policy.is_secure,
         "login_required": authorizer is not None and not authorizer.access.is_permissive_cluster,
         "user": name or None,
         "permissions": None if grants is None else describe_permissions(grants),

@@ -71,7 +71,7 @@ class AccessReconciler:
     def poll(self) -> None:
         """Write any missing records. After a NodeError, the next poll tries again."""
         access = self._user_admin.access
-        if self._store.state.leader_id is None:
+        if self._store.state.leader_id is None or access.is_open:
             return
         if self._was_permissive is None:  # if this was the last permissive node, log it below
             self._was_permissive = access.accounts.permissive_nodes == {self._store.state.member_id}
@@ -79,10 +79,13 @@ class AccessReconciler:
         try:
             if self._missing_records(access.accounts):
                 self._user_admin.change_as_node(self._missing_records)
+            if not self._policy.is_secure:
+                return
             self._warn_if_no_admin()
         except NodeError:
             return  # retried by the next poll
-        self._log_enforcement(sorted(access.accounts.permissive_nodes))
+        accounts = access.accounts
+        self._log_enforcement([] if accounts.is_auth_enabled else sorted(accounts.permissive_nodes))
 
     def _warn_if_no_admin(self) -> None:
         """Warn once if there is still no administrator after several polls."""

@@ -64,6 +64,7 @@ def authorized_admin(
         membership=admin.membership,
         change_witness=admin.change_witness,
         members_out_of_space=admin.members_out_of_space,
+        activated_alarms=admin.activated_alarms,
         events=admin.events,
         inspection=admin.inspection,
         load_meter=admin.load_meter,

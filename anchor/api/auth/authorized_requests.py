@@ -102,7 +102,7 @@ class AuthorizedRequests:
 
         The full check may have to wait for the leader, so it runs on a greenlet of its own.
         """
-        if self._is_known_allowed(_get_caller(), request):
+        if self._access.is_open or self._is_known_allowed(_get_caller(), request):
             self._forward(copy_context(), request, on_done)
         else:
             _spawn(partial(self._authorize_and_submit, request, on_done))
@@ -121,6 +121,12 @@ class AuthorizedRequests:
         Returns False and submits nothing unless local state knows the user, because deciding that
         may block. The user becomes the author of a write.
         """
+        if self._access.is_open:
+            version = self._records.access_version
+            self._store.submit(
+                request, partial(self._complete_open, token, host, request, on_done, version)
+            )
+            return True
         caller = self._access.caller(token, cert_user)
         if not caller.name or caller.permissions is None:
             return False
@@ -134,6 +140,22 @@ class AuthorizedRequests:
         else:
             context.run(_spawn, partial(self._authorize_and_submit, request, on_done))
         return True
+
+    def _complete_open(  # noqa: PLR0913, PLR0917 - as above
+        self,
+        token: bytes | None,
+        host: str,
+        request: Request,
+        on_done: OnDone,
+        version: int,
+        outcome: object,
+    ) -> None:
+        """Complete a request to an open node. Its caller matters only if permissions changed."""
+        if version == self._records.access_version and type(outcome) is not PermissionsChanged:
+            on_done(outcome)
+        else:
+            context = _context_template(self._access.caller(token), host).copy()
+            context.run(self._recheck, request, on_done, version, outcome)
 
     def _is_known_allowed(self, caller: Caller, request: Request) -> bool:
         """Whether the caller's cached prefixes allow a read or write of one key, or a Txn."""

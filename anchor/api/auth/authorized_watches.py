@@ -41,8 +41,6 @@ def delegate(target: str) -> Any:  # noqa: ANN401 - the type of the wrapped attr
 class AuthorizedWatches(WatchHub):
     """The part ``watches`` of a store that enforces the current caller's permissions."""
 
-    checks_permissions = True
-
     revision = delegate("_watches")
     delivered_revision = delegate("_watches")
     call_when_delivered = delegate("_watches")
@@ -61,14 +59,19 @@ class AuthorizedWatches(WatchHub):
         self._callers: dict[Subscriber, tuple[Caller, WatchScope, WatchFormat]] = {}
         store.state.access_change_callbacks.append(self._reauthorize)
 
+    @property
+    def checks_permissions(self) -> bool:
+        return not self._authorizer.access.is_open
+
     def subscribe(
         self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, revision: int
     ) -> bool:
         """Subscribe if the caller may read the whole watched range; else raise NodeError."""
         caller = current_caller.get()
-        if caller is NO_CALLER:  # on the event loop: the watcher retries on its own greenlet
-            return False
-        self._authorizer.check_reads(watched_range(scope, encoder))
+        if self.checks_permissions:
+            if caller is NO_CALLER:  # on the event loop: the watcher retries on its own greenlet
+                return False
+            self._authorizer.check_reads(watched_range(scope, encoder))
         is_synced = self._watches.subscribe(watcher, scope, encoder, revision)
         if is_synced:
             self._callers[watcher] = caller, scope, encoder
@@ -85,6 +88,8 @@ class AuthorizedWatches(WatchHub):
     def _reauthorize(self) -> None:
         """Cancel the watches whose callers have lost read permission."""
         access = self._authorizer.access
+        if access.is_open:
+            return
         for watcher, (caller, scope, encoder) in list(self._callers.items()):
             access.refresh(caller)
             error: NodeError | None = None
@@ -100,7 +105,7 @@ class AuthorizedWatches(WatchHub):
         self, revision: int, scope: WatchScope
     ) -> tuple[list[Change] | RevokedChanges, int]:
         """Read history for a caller that ``subscribe`` has just authorized."""
-        if current_caller.get() is NO_CALLER:
+        if current_caller.get() is NO_CALLER and self.checks_permissions:
             raise Unauthenticated("the caller is not authenticated")
         return self._watches.changes_after(revision, scope)
 

@@ -23,7 +23,13 @@ from anchor.security.access_policy import (
     current_caller,
     meets_requirement,
 )
-from anchor.security.permissions import Permissions, contains_key, is_single_key, prefix_range
+from anchor.security.permissions import (
+    ALL_PERMISSIONS,
+    Permissions,
+    contains_key,
+    is_single_key,
+    prefix_range,
+)
 from anchor.system.request_trace import client_address
 
 if TYPE_CHECKING:
@@ -52,7 +58,7 @@ def authorize_grpc_call(
         authorizer.authorize(token, grpc_socket.user, requirement, f"etcd's call {call}")
     except NodeError as error:
         raise denial_to_etcd_error(error, token) from None
-    if requirement in AUDITED_REQUIREMENTS:
+    if requirement in AUDITED_REQUIREMENTS and not authorizer.access.is_open:
         authorizer.audit.record_action(f"etcd's call {call}")
 
 
@@ -109,6 +115,8 @@ class Authorizer:
         ):  # usually the caller is the same as in this connection's previous request
             caller = self.access.caller(token, cert_user)
             current_caller.set(caller)
+        if self.access.is_open:
+            return
         if (
             not caller.name
             and caller.permissions is not None
@@ -128,6 +136,8 @@ class Authorizer:
 
     def permissions(self) -> Permissions | None:
         """Return the current caller's permissions according to local state."""
+        if self.access.is_open:
+            return ALL_PERMISSIONS
         caller = current_caller.get()
         if caller.version != self.access.records.access_version:
             self.access.refresh(caller)
@@ -188,6 +198,8 @@ class Authorizer:
                 ) from None
             raise
         self.access.refresh(caller)
+        if self.access.is_open:
+            return
         if caller.permissions is None and caller.token_hash:
             self.on_unknown_token(caller.token_hash)
             self.access.refresh(caller)

@@ -11,12 +11,14 @@ from typing import TYPE_CHECKING
 
 from anchor.api.http.key_json import bytes_field
 from anchor.api.http.revision_header import require_revisions
+from anchor.etcd.permissions import ROOT
 from anchor.fsm import SetAccess, Status, encode_command
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Forbidden, PermissionsChanged, Unauthenticated, UpgradeInProgress
 from anchor.security.access_policy import Requirement, current_caller, meets_requirement
 from anchor.security.permissions import is_single_key
-from anchor.security.users import ROLE, USER, User
+from anchor.security.tokens import PLAINTEXT_PREFIX
+from anchor.security.users import AUTH_ENABLED, ROLE, USER, User
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -43,7 +45,37 @@ class UserAdmin:
     @property
     def requires_tls(self) -> bool:
         """Whether this node, and any node with the same flags, requires clients to use TLS."""
-        return not self.access.policy.is_permissive
+        return self.is_secure and not self.access.policy.is_permissive
+
+    @property
+    def is_secure(self) -> bool:
+        """Whether this node runs with ``--secure``."""
+        return self.access.policy.is_secure
+
+    @property
+    def token_prefix(self) -> str:
+        """What precedes the tokens that this node issues."""
+        return "" if self.is_secure else PLAINTEXT_PREFIX
+
+    def accounts_for(self, *, user: str | None = None, role: str | None = None) -> Accounts:
+        """Like ``latest_accounts``, for an administrator, this user or a user with this role."""
+        accounts, caller = self.latest_accounts(), current_caller.get()
+        self.access.refresh(caller)
+        own = accounts.users.get(caller.name)
+        if own is None or not (caller.name == user or role in own.roles):
+            self._require_admin("the user has no permission to read other users and roles")
+        return accounts
+
+    def _require_admin(self, reason: str) -> None:
+        caller = current_caller.get()
+        self.access.refresh(caller)
+        if not (
+            self.access.is_open
+            or meets_requirement(caller.permissions, Requirement.ACCOUNTS, caller.name)
+        ):
+            error_type = Unauthenticated if caller.permissions is None else Forbidden
+            self._audit.record_denial(error_type.code, Requirement.ACCOUNTS.value)
+            raise error_type(f"{reason}; nothing was done")
 
     def latest_accounts(self) -> Accounts:
         """Return the accounts after a linearizable read; raises NodeError."""
@@ -56,14 +88,11 @@ class UserAdmin:
         The caller is authorized against the same records that the change is computed from, because
         a concurrent change may have revoked its permission.
         """
-        caller = current_caller.get()
 
         def authorized_change(accounts: Accounts) -> dict[bytes, bytes]:
-            self.access.refresh(caller)
-            if not meets_requirement(caller.permissions, Requirement.ACCOUNTS, caller.name):
-                error_type = Unauthenticated if caller.permissions is None else Forbidden
-                self._audit.record_denial(error_type.code, Requirement.ACCOUNTS.value)
-                raise error_type("administrator permission was revoked; nothing was done")
+            self._require_admin("administrator permission was revoked")
+            if not (self.is_secure or self._store.state.supports_auth_and_alarms):
+                raise UpgradeInProgress  # an older member would let everyone in
             return compute(accounts)
 
         self.change_as_node(authorized_change)
@@ -94,7 +123,7 @@ class UserAdmin:
         def checked_change(accounts: Accounts) -> dict[bytes, bytes]:
             nonlocal rejected, description
             changes = compute(accounts)
-            rejected = removes_last_admin(accounts, changes)
+            rejected = self.removes_last_admin(accounts, changes)
             description = _describe_changes(accounts, changes)
             return {} if rejected else changes
 
@@ -103,6 +132,16 @@ class UserAdmin:
             self._audit.record_action(description)
         return not rejected
 
+    def removes_last_admin(self, accounts: Accounts, changes: dict[bytes, bytes]) -> bool:
+        """Return whether these changes would leave nobody to administer the cluster.
+
+        That takes an administrator with a token, or after ``auth enable`` the user root.
+        """
+        after = accounts.changed(changes)
+        if self.is_secure:
+            return has_admin(accounts) and not has_admin(after)
+        return after.is_auth_enabled and not _root_can_log_in(after)
+
     def audit_failed_login(self, name: str) -> None:
         """Audit a login with a wrong password."""
         self._audit.record_denial("wrong_password", f"for the user {name}")
@@ -110,6 +149,8 @@ class UserAdmin:
 
 def _describe_changes(before: Accounts, changes: dict[bytes, bytes]) -> str:
     """Describe changes to users and roles. A changed password is shown only as "new"."""
+    if AUTH_ENABLED in changes:
+        return f"{'enabled' if changes[AUTH_ENABLED] else 'disabled'} authentication"
     after = before.changed(changes)
     return "; ".join(
         _describe_change(name, before, after) for name in changes if name.startswith((USER, ROLE))
@@ -131,9 +172,11 @@ def _describe_change(name: bytes, before: Accounts, after: Accounts) -> str:
     return f"{action} the {kind} {subject} {details}"
 
 
-def removes_last_admin(accounts: Accounts, changes: dict[bytes, bytes]) -> bool:
-    """Return whether these changes would leave no administrator with a token."""
-    return has_admin(accounts) and not has_admin(accounts.changed(changes))
+def _root_can_log_in(accounts: Accounts) -> bool:
+    root = accounts.users.get(ROOT)
+    return (
+        root is not None and ROOT in root.roles and bool(root.password or accounts.tokens_of(ROOT))
+    )
 
 
 def has_admin(accounts: Accounts) -> bool:

@@ -38,7 +38,7 @@ _AREAS = {
     "bench": (bench, "A short load test."),
     "membership": (membership, "Members, the leader and backups."),
     "witness": (witness, "The tiebreaker for an even number of voters."),
-    "users": (users, "Users, tokens and permissions, for a node that runs with `--secure`."),
+    "users": (users, "Users, tokens and permissions."),
 }
 _INTRODUCTION = """\
 anchor is a strongly consistent key-value store. Any node serves any request.
@@ -57,7 +57,7 @@ etcd's API below `/v3/` and the web console below `/ui/` are not described here.
 _BEARER = {
     "type": "http",
     "scheme": "bearer",
-    "description": "A token, for a node that runs with `--secure`. A client certificate that names "
+    "description": "A token, for a node with authorization. A client certificate that names "
     "a user works too. Other nodes need no credentials.",
 }
 _RESPONSES = {
@@ -118,7 +118,7 @@ def _completed(operation: Json, tag: str, requirement: Requirement) -> Json:
     description = operation.get("description", "")
     if requirement is not Requirement.NONE:
         shared |= {"401": "Unauthenticated", "403": "Forbidden"}
-        description += f"\n\nWith `--secure`, this needs {requirement.value}."
+        description += f"\n\nWith authorization, this needs {requirement.value}."
     references = {code: {"$ref": f"#/components/responses/{name}"} for code, name in shared.items()}
     return {
         "tags": [tag],

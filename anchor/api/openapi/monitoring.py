@@ -51,6 +51,7 @@ _VERSION = {
     "newest_protocol": count(),
     "etcdserver": text("The etcd version that the node reports to etcd's clients."),
     "etcdcluster": text(),
+    "storage": text(),
 }
 
 PATHS = {

@@ -159,7 +159,7 @@ def _warnings(summary: Summary, keys: state.KeyStatistics, settings: Settings) -
         leases = "its lease" if keys.without_lease == 1 else "their leases"
         yield f"{count} permanent, because the snapshot lacks {leases}"
     if summary.is_auth_enabled:
-        yield "etcd required authentication; anchor requires it only on nodes with --secure"
+        yield "etcd required authentication; use --secure, or run `etcdctl auth enable` again"
     if keys.max_value_bytes > settings.max_value_bytes:
         yield (
             f"a value has {keys.max_value_bytes} bytes, but --max-value-bytes is "

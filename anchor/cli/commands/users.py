@@ -200,7 +200,7 @@ def _format_date(seconds: float) -> str:
 
 _subcommand = partial(
     Subcommand,
-    no_route_reason="a node has users and tokens only with --secure (see 'help security')",
+    no_route_reason="this node has users only with --secure; upgrade it (see 'help security')",
 )
 
 SUBCOMMANDS = {

@@ -9,7 +9,8 @@ user last created with ``secure new``. The endpoint decides whether TLS is used:
   directory, a loopback endpoint may fall back to plaintext, so that local test clusters need no
   configuration.
 
-A token is sent only over TLS. The default directory's token is used only with that directory's CA.
+A token is sent only over TLS, unless a node without ``--secure`` has issued it. Such a token does
+not by itself select TLS. The default directory's token is used only with that directory's CA.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from anchor.client.connections import NotSent, connecting
 from anchor.client.errors import BadCredentials
 from anchor.security import names
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
+from anchor.security.tokens import PLAINTEXT_PREFIX
 from anchor.settings import split_address
 
 if TYPE_CHECKING:
@@ -70,13 +72,16 @@ class Credentials:
             if uses_default_ca and (directory / ADMIN_TOKEN_FILE).exists():
                 self._token_file = str(directory / ADMIN_TOKEN_FILE)
         self._files = tuple(filter(None, (self._ca_file, *self._cert_and_key)))
+        self._is_plaintext = (
+            bool(settings) and settings.keys() <= _TOKEN_SETTINGS and bool(self.plaintext_headers())
+        )
         self._cached: tuple[list[int], ssl.SSLContext] | None = None
 
     def resolve(self, endpoint: str) -> str:
         """Add ``https://`` to a bare endpoint, unless it may fall back to plaintext."""
         if "://" in endpoint or (self.uses_only_defaults and _is_loopback(endpoint)):
             return endpoint
-        return f"https://{endpoint}"
+        return f"{'http' if self._is_plaintext else 'https'}://{endpoint}"
 
     def context(self) -> ssl.SSLContext:
         """Return the TLS context. Raises BadCredentials."""
@@ -125,6 +130,15 @@ class Credentials:
         if not (token and token.isascii() and token.isprintable() and " " not in token):
             raise BadCredentials(f"{self._token_file or 'the token'}: is not a valid token")
         return {"Authorization": f"Bearer {token}"}
+
+    def plaintext_headers(self) -> dict[str, str]:
+        """Return the Authorization header if the token may be sent without TLS."""
+        try:
+            headers = self.auth_headers()
+        except BadCredentials:
+            return {}
+        is_plaintext = headers.get("Authorization", "").startswith(f"Bearer {PLAINTEXT_PREFIX}")
+        return headers if is_plaintext else {}
 
     def describe_tls_error(self, error: ssl.SSLError, endpoint: str) -> str:
         """Return a one-line explanation of a failed TLS handshake."""
@@ -182,7 +196,8 @@ async def open_connection(
     """
     with connecting(endpoint):
         if credentials is None or endpoint.startswith("http://"):
-            return await open_transport(None), {}
+            headers = {} if credentials is None else credentials.plaintext_headers()
+            return await open_transport(None), headers
         context, headers = credentials.context(), credentials.auth_headers()
         try:
             return await open_transport(context), headers

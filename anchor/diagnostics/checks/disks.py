@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.diagnostics.deployments import deployment_of
-from anchor.diagnostics.findings import Finding, Fix, Result, passed
+from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
 from anchor.storage.disk_space import UNLIMITED_BYTES
 from anchor.system.units import format_duration, format_size
 
@@ -68,7 +68,11 @@ def _move_to(member_id: str, quality: str) -> str:
 
 
 def check_quota(cluster: Cluster) -> list[Finding]:
-    """Fail if a member is over its quota; warn if it is close."""
+    """Fail if an alarm is activated or a member is over its quota; warn if it is close."""
+    if alarms := {kind for each in cluster.documents.values() for kind in each.get("alarms", ())}:
+        message = f"a client has activated the {listed(sorted(alarms))} alarm, which stops writes"
+        fix = Fix("Find out why, and then run this with your endpoints", "etcdctl alarm disarm")
+        return [Finding(Result.FAIL, message, list(cluster.documents), fix)]
     disks = {i: cluster.documents[i]["status"]["disk"] for i in cluster.leader_last()}
     shares = {i: d["used_bytes"] / d["quota_bytes"] for i, d in disks.items() if d["quota_bytes"]}
     if not shares:

@@ -29,6 +29,11 @@ def check_tls(cluster: Cluster) -> list[Finding]:
     is_local = all(is_loopback(cluster.documents[i]["host"]) for i in members)
     clients = "any user of the host" if is_local else "anyone on the network"
     message = f"{clients} can read and change all data without TLS, through {listed(members)}"
+    if all(cluster.documents[i].get("is_auth_enabled") for i in members):
+        message = (
+            "authentication is enabled, but passwords, tokens and peer traffic are unprotected: "
+            f"{clients} can intercept them or act as a member, through {listed(members)}"
+        )
     deployment = deployment_of(cluster, members[0])
     if not plain:
         advice = f"Switch all clients to TLS and tokens. {deployment.restart_advice} in strict mode"

@@ -13,6 +13,7 @@ from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias, TypeVar
 
+from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.key_values import encode_key_values, encode_keys, with_tag
@@ -35,6 +36,7 @@ _M = TypeVar("_M", bound="Message")
 
 MAX_RESPONSE_BYTES = 2**31 - 1  # protobuf's limit for one message
 _MAX_RECORDS_PER_STEP = 1000
+_RANGE_RESPONSE_TAG, _LENGTH_BYTES = b"\x0a", 4
 
 Position: TypeAlias = tuple[int, bytes]
 """How many records have been sent, and the key of the last one."""
@@ -240,6 +242,38 @@ def serialize(result: Message | LargeResponse) -> bytes | ChunkedMessage:
             raise EtcdError(Code.RESOURCE_EXHAUSTED, text)
     stream = ResponseStream(context, sections)
     return ChunkedMessage(length, _iter_chunks(stream), stream.close)
+
+
+def split_range(result: LargeResponse) -> Iterator[ChunkedMessage]:
+    """Yield a ``RangeStreamResponse`` for each block of a range, and one for its other fields.
+
+    Send each before taking the next. They are cut from one stream, so that a slow client is
+    suspended like that of any other response.
+    """
+    message, field, records = result.root
+    assert isinstance(records, Records)  # noqa: S101 - narrows the type
+    tag = _tag_of(message, field)
+
+    def with_length(response: bytes) -> bytes:
+        head = _RANGE_RESPONSE_TAG + varint(len(response))
+        return (len(head) + len(response)).to_bytes(_LENGTH_BYTES) + head + response
+
+    blocks = partial(records.blocks, lambda block: with_length(with_tag(tag, block)), b"")
+    stream = ResponseStream(result.context, [blocks, with_length(message.SerializeToString())])
+    rest = b""
+
+    def take(size: int) -> Iterator[bytes]:
+        nonlocal rest
+        try:
+            while size and (rest := rest or next(stream, b"")):
+                piece, rest = rest[:size], rest[size:]
+                size -= len(piece)
+                yield piece
+        except NodeError as error:
+            raise to_etcd_error(error) from None
+
+    while length := int.from_bytes(b"".join(take(_LENGTH_BYTES))):
+        yield ChunkedMessage(length, take(length))
 
 
 def _iter_chunks(stream: ResponseStream) -> Iterator[bytes]:

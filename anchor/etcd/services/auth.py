@@ -1,8 +1,8 @@
 """etcd's Auth service, which uses the same user and role records as anchor's own API.
 
 A permission covers one key or one prefix. Any other range is rejected, never widened. The role
-``root`` has all permissions and need not be created first. Authorization is enabled by starting
-nodes with ``--secure``, not by AuthEnable.
+``root`` has all permissions and need not be created first. AuthEnable and AuthDisable
+apply to nodes without ``--secure``; that flag enforces authorization whatever they do.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from anchor.security.permissions import (
     Permissions,
 )
 from anchor.security.users import (
+    AUTH_ENABLED,
     ROLE,
     USER,
     User,
@@ -58,6 +59,20 @@ class UserAdmin(Protocol):
     def requires_tls(self) -> bool:
         """Whether nodes with this node's settings require TLS from clients."""
 
+    @property
+    def is_secure(self) -> bool:
+        """Whether this node runs with ``--secure``."""
+
+    @property
+    def token_prefix(self) -> str:
+        """What precedes the tokens that this node issues."""
+
+    def accounts_for(self, *, user: str | None = None, role: str | None = None) -> Accounts:
+        """Like ``latest_accounts``, for an administrator, this user or a user with this role."""
+
+    def change(self, compute: Callable[[Accounts], dict[bytes, bytes]]) -> None:
+        """Write the records that the function returns, as an administrator. Raises a NodeError."""
+
     def latest_accounts(self) -> Accounts:
         """Return all accounts, with a linearizable read. Raises a NodeError."""
 
@@ -90,9 +105,12 @@ class AuthService:
         One of the user's API tokens also works as a password.
         """
         name, password = request.name, request.password
+        accounts = self._read_accounts()
+        if not (self._user_admin.is_secure or accounts.is_auth_enabled):
+            # After this error, etcd's clients continue without a token.
+            raise server_error(Code.FAILED_PRECONDITION, "authentication is not enabled")
         if not name:
             raise server_error(Code.INVALID_ARGUMENT, "user name is empty")
-        accounts = self._read_accounts()
         api_token = accounts.tokens.get(hash_token(password.encode()))
         if api_token is not None and api_token.user == name:
             return pb.AuthenticateResponse(header=self._context.header(), token=password)
@@ -104,28 +122,42 @@ class AuthService:
             )
         if not accounts.logins.keys:
             accounts = self._ensure_login_key()
-        token = login_token(name, user.password, accounts.logins.keys[0])
-        return pb.AuthenticateResponse(header=self._context.header(), token=token.decode())
+        token = login_token(name, user.password, accounts.logins.keys[0]).decode()
+        prefix = self._user_admin.token_prefix
+        return pb.AuthenticateResponse(header=self._context.header(), token=prefix + token)
 
     def auth_status(self, _request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
-        """Report that auth is enabled. Only authenticated callers get the header and revision."""
-        if current_caller.get().permissions is None:
+        """Report whether auth is enabled. If so, only known callers get the header and revision."""
+        is_enabled = self._user_admin.is_secure or self._read_accounts().is_auth_enabled
+        if is_enabled and current_caller.get().permissions is None:
             return pb.AuthStatusResponse(header=pb.ResponseHeader(), enabled=True)
-        header = self._context.header()
+        revision = self._read_accounts().version + 1
         return pb.AuthStatusResponse(
-            header=header, enabled=True, authRevision=self._read_accounts().version + 1
+            header=self._context.header(), enabled=is_enabled, authRevision=revision
         )
 
     def auth_enable(self, _request: pb.AuthEnableRequest) -> pb.AuthResponse:
-        """Succeed without a change, because auth is already enabled."""
-        return self._ok_response()
+        """Require credentials on all nodes. With ``--secure``, this changes nothing."""
+
+        def change(accounts: Accounts) -> dict[bytes, bytes]:
+            root = accounts.users.get(ROOT)
+            if root is None:
+                raise server_error(Code.FAILED_PRECONDITION, "root user does not exist")
+            if ROOT not in root.roles:
+                raise server_error(Code.FAILED_PRECONDITION, "root user does not have root role")
+            return {} if accounts.is_auth_enabled else {AUTH_ENABLED: b"{}"}
+
+        return self._ok_response() if self._user_admin.is_secure else self._change(change)
 
     def auth_disable(self, _request: pb.AuthDisableRequest) -> pb.AuthResponse:
-        """Fail, because only the nodes' flags can disable auth."""
-        message = (
-            "auth is enforced while nodes run with --secure, except with --secure-mode permissive"
-        )
-        raise EtcdError(Code.FAILED_PRECONDITION, message)
+        """Open the nodes without ``--secure``. On any other node, this fails."""
+        if self._user_admin.is_secure:
+            raise EtcdError(
+                Code.FAILED_PRECONDITION,
+                "auth is enforced while nodes run with --secure, except with --secure-mode "
+                "permissive",
+            )
+        return self._change(lambda each: {AUTH_ENABLED: b""} if each.is_auth_enabled else {})
 
     # --- Users ---
 
@@ -144,7 +176,7 @@ class AuthService:
 
     def user_get(self, request: pb.AuthUserGetRequest) -> pb.AuthUserGetResponse:
         """Return a user's roles."""
-        user = _get_user(self._read_accounts(), request.name)
+        user = _get_user(self._read_accounts(user=request.name), request.name)
         return pb.AuthUserGetResponse(header=self._context.header(), roles=user.roles)
 
     def user_list(self, _request: pb.AuthUserListRequest) -> pb.AuthUserListResponse:
@@ -215,7 +247,7 @@ class AuthService:
 
     def role_get(self, request: pb.AuthRoleGetRequest) -> pb.AuthRoleGetResponse:
         """Return a role's permissions."""
-        granted = _get_role(self._read_accounts(), request.role)
+        granted = _get_role(self._read_accounts(role=request.role), request.role)
         return pb.AuthRoleGetResponse(header=self._context.header(), perm=to_permissions(granted))
 
     def role_list(self, _request: pb.AuthRoleListRequest) -> pb.AuthRoleListResponse:
@@ -270,9 +302,11 @@ class AuthService:
 
     # --- Helpers ---
 
-    def _read_accounts(self) -> Accounts:
+    def _read_accounts(self, **subject: str) -> Accounts:
+        """Return the latest accounts, if the caller may read the given ``user`` or ``role``."""
+        admin = self._user_admin
         try:
-            return self._user_admin.latest_accounts()
+            return admin.accounts_for(**subject) if subject else admin.latest_accounts()
         except NodeError as error:
             raise to_etcd_error(error) from None
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, cast
 
 import gevent
@@ -12,7 +13,8 @@ from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from anchor.node.consistency import Consistency
-from anchor.replica.errors import NodeError
+from anchor.node.diskspace.alarms import CORRUPT, NOSPACE, Alarm
+from anchor.replica.errors import NodeError, UpgradeInProgress
 from anchor.system import aligned_timers
 from anchor.system.numeric_id import numeric_id
 
@@ -20,35 +22,41 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping
 
     from anchor.etcd.context import ServiceContext
+    from anchor.etcd.services.auth import UserAdmin
     from anchor.node.store import Store
 
-ETCD_VERSION = "3.5.24"
-"""The etcd version that anchor reports.
+ETCD_VERSION = "3.6.5"
+"""The etcd version that anchor reports. Clients of etcd 3.7 may reject one below 3.6."""
 
-kube-apiserver uses watch progress requests from 3.5.13 on, and kubeadm requires 3.5.24.
-"""
+ETCD_CLUSTER_VERSION = "3.6.0"
+"""The cluster and storage version, in which etcd always reports a patch level of 0."""
 
-ETCD_CLUSTER_VERSION = "3.5.0"
-"""The cluster version, in which etcd always reports a patch level of 0."""
+MIN_SIZE_BYTES = 4096
+"""The size is an estimate, which can be 0 for a small store, and etcdctl divides by it."""
 
 DISARM_SECONDS = 4.0  # etcdctl gives up after 5 s
-POLL_SECONDS = 0.1
+CATCH_UP_SECONDS, POLL_SECONDS = 0.5, 0.1
+MAX_ALARMS = 100
 
 
 class ClusterService:
-    """Status, Alarm, and the Auth methods for a node without ``--secure``."""
+    """Status, Alarm, and the logins of a store without authorization."""
 
-    def __init__(self, context: ServiceContext) -> None:
+    def __init__(self, context: ServiceContext, user_admin: UserAdmin | None = None) -> None:
         self._context = context
+        self._user_admin = user_admin
 
     def status(self, _request: pb.StatusRequest) -> pb.StatusResponse:
         """Return this node's status."""
         context = self._context
         status = cast("Mapping[str, Any]", context.store.admin.status())
         leader_id = status["leader_id"]
-        size_bytes = status["disk"]["used_bytes"]
+        size_bytes = max(MIN_SIZE_BYTES, status["disk"]["used_bytes"])
         errors = [] if leader_id else ["etcdserver: no leader"]
-        errors += [f"memberID:{each.memberID} alarm:NOSPACE " for each in self._alarms()]
+        errors += [
+            f"memberID:{each.memberID} alarm:{pb.AlarmType.Name(each.alarm)} "
+            for each in self._alarms()
+        ]
         return pb.StatusResponse(
             header=context.header(),
             version=ETCD_VERSION,
@@ -60,28 +68,59 @@ class ClusterService:
             raftAppliedIndex=status["applied_index"],
             errors=errors,
             isLearner=status["role"] == "learner",
+            storageVersion=ETCD_CLUSTER_VERSION,
+            dbSizeQuota=status["disk"]["quota_bytes"],
+            downgradeInfo=pb.DowngradeInfo(),
         )
 
     def alarm(self, request: pb.AlarmRequest) -> pb.AlarmResponse:
-        """List the alarms, or confirm that one has ended.
+        """List, activate or disarm alarms.
 
-        An alarm lasts exactly as long as its cause, so no request changes anything.
+        An alarm that a node raises by itself lasts exactly as long as its cause.
         """
-        if request.action == pb.AlarmRequest.GET:
-            alarms = self._alarms()
-        elif request.action == pb.AlarmRequest.DEACTIVATE:
-            alarms = self._wait_for_end(
-                pb.AlarmMember(memberID=request.memberID, alarm=request.alarm)
-            )
-        else:
-            raise EtcdError(
-                Code.UNIMPLEMENTED, "activating alarms is not supported; see `anchor.pyz help etcd`"
-            )
+        named = pb.AlarmMember(memberID=request.memberID, alarm=request.alarm)
+        try:
+            if request.action == pb.AlarmRequest.GET:
+                self._catch_up()
+                alarms = [each for each in self._alarms() if request.alarm in {pb.NONE, each.alarm}]
+            elif request.alarm not in {pb.NOSPACE, pb.CORRUPT}:
+                alarms = []
+            elif request.action == pb.AlarmRequest.ACTIVATE:
+                alarms = self._store_alarm(named, b"{}")
+            else:
+                self._catch_up()
+                is_activated = named in self._activated()
+                alarms = (
+                    self._store_alarm(named, b"") if is_activated else self._wait_for_end(named)
+                )
+        except NodeError as error:
+            raise to_etcd_error(error) from None
         return pb.AlarmResponse(header=self._context.header(), alarms=alarms)
 
+    def _catch_up(self) -> None:
+        """Apply the changes of alarms through other members. Without a leader, use what is here."""
+        store = self._context.store
+        if store.state.leader_id is not None:
+            with suppress(NodeError):
+                store.read(b"", Consistency.LINEARIZABLE, CATCH_UP_SECONDS)
+
+    def _store_alarm(self, alarm: pb.AlarmMember, record: bytes) -> list[pb.AlarmMember]:
+        if self._user_admin is None or not self._context.store.state.supports_auth_and_alarms:
+            raise UpgradeInProgress
+        name = Alarm(pb.AlarmType.Name(alarm.alarm), alarm.memberID).record_name
+        if record and len(self._activated()) >= MAX_ALARMS and alarm not in self._activated():
+            raise server_error(Code.RESOURCE_EXHAUSTED, "too many requests")
+        self._user_admin.change(lambda _accounts: {name: record})
+        return [alarm]
+
+    def _activated(self) -> list[pb.AlarmMember]:
+        alarms = self._context.store.admin.activated_alarms()
+        return [pb.AlarmMember(memberID=each.member_id, alarm=each.kind) for each in alarms]
+
     def _alarms(self) -> list[pb.AlarmMember]:
-        names = self._context.store.admin.members_out_of_space()
-        return [pb.AlarmMember(memberID=numeric_id(name), alarm=pb.NOSPACE) for name in names]
+        names, activated = self._context.store.admin.members_out_of_space(), self._activated()
+        raised = [pb.AlarmMember(memberID=numeric_id(name), alarm=pb.NOSPACE) for name in names]
+        return activated + [each for each in raised if each not in activated]
 
     def _wait_for_end(self, alarm: pb.AlarmMember) -> list[pb.AlarmMember]:
         """Return the alarm if it was active. Space that was just freed takes a moment to count."""
@@ -121,6 +160,9 @@ def health_failure(
     A ``serializable`` check needs no leader. ``excluded`` names the alarms to ignore. The reason
     names no member, because probes are not authenticated.
     """
+    for alarm in store.admin.activated_alarms():
+        if alarm.kind not in excluded:
+            return f"ALARM {alarm.kind}"
     if "NOSPACE" not in excluded and store.admin.members_out_of_space():
         return "ALARM NOSPACE"
     if not serializable and store.state.leader_id is None:
@@ -160,6 +202,6 @@ class HealthService:
         if request.service:
             return HealthCheckResponse(status=HealthCheckResponse.SERVICE_UNKNOWN)
         store, timeout_seconds = self._context.store, self._context.timeout_seconds
-        if health_failure(store, timeout_seconds, serializable=True, excluded={"NOSPACE"}):
+        if health_failure(store, timeout_seconds, serializable=True, excluded={NOSPACE, CORRUPT}):
             return HealthCheckResponse(status=HealthCheckResponse.NOT_SERVING)
         return HealthCheckResponse(status=HealthCheckResponse.SERVING)

@@ -149,16 +149,17 @@ class FastPathService:
         keys = written_keys(transaction)
         if keys is not None and not keys:
             return False  # It is evaluated as a read.
-        if self._submit_as is not None and next(writes_with_prev_kv(request), None) is not None:
+        if (
+            self._store.watches.checks_permissions
+            and next(writes_with_prev_kv(request), None) is not None
+        ):
             return False  # Authorizing that may block.
         on_done = partial(self._on_transacted, call, message, request)
         txn = Txn(encode_command(transaction), keys, self._timeout, self._author_of(call))
         return self._submit(txn, call, on_done)
 
     def _author_of(self, call: UnaryCall) -> bytes:
-        """Return the author of a call's write, unless that is left to ``submit_as``."""
-        if self._submit_as is not None:
-            return b""
+        """Return the author of a call's write, which ``submit_as`` replaces with a user."""
         _, _, host, message = call.origin()
         return author_tag(host, message)
 

@@ -5,6 +5,7 @@ A read of many keys is consistent even if it yields, because it reads at one rev
 
 from __future__ import annotations
 
+from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
@@ -12,7 +13,14 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, server_error
 from anchor.etcd.responses.key_values import to_key_value
-from anchor.etcd.responses.large import PreviousValues, finish_response, replaced_at, with_records
+from anchor.etcd.responses.large import (
+    LargeResponse,
+    PreviousValues,
+    finish_response,
+    replaced_at,
+    split_range,
+    with_records,
+)
 from anchor.etcd.services.lease import lease_expiry
 from anchor.etcd.services.range import build_range_response, check_range
 from anchor.etcd.services.range_source import RangeSource, RevisionAdvancedError
@@ -51,11 +59,14 @@ from anchor.system.request_trace import note_keys
 from anchor.system.yielding import yield_fairly
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
     from google.protobuf.message import Message
 
     from anchor.etcd.context import ServiceContext
     from anchor.etcd.errors import EtcdError
-    from anchor.etcd.responses.large import ChangeSlice, LargeResponse, PartialMessage
+    from anchor.etcd.responses.chunked import ChunkedMessage
+    from anchor.etcd.responses.large import ChangeSlice, PartialMessage
     from anchor.fsm import SessionResult
 
 MAX_REQUEST_BYTES = 3 << 19
@@ -118,6 +129,18 @@ class KvService:
                     revision = self._store.state.revision
         except NodeError as error:
             raise to_etcd_error(error) from None
+
+    def range_stream(
+        self, requests: Iterator[pb.RangeRequest], send: Callable[[Message | ChunkedMessage], None]
+    ) -> None:
+        """Send the response of ``range`` in parts. The last has its fields other than keys."""
+        result = self.range(next(requests, pb.RangeRequest()))
+        if not isinstance(result, LargeResponse):
+            send(pb.RangeStreamResponse(range_response=result))
+            return
+        with closing(result.context):
+            for message in split_range(result):
+                send(message)
 
     def _get(self, key: bytes, consistency: Consistency) -> pb.RangeResponse | None:
         """Read one key, or return None if its value is large."""

@@ -37,6 +37,7 @@ from anchor.fsm import (
     session_id,
 )
 from anchor.node.consistency import Consistency
+from anchor.node.diskspace.alarms import NOSPACE
 from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import NodeError
 from anchor.system.request_trace import Trace, current_trace, spawn_with_context, stream_reporter
@@ -96,6 +97,9 @@ class LeaseService:
         """Create a lease. Its TTL is raised if necessary, so that it survives a failover."""
         if request.TTL > MAX_TTL_SECONDS:
             raise server_error(Code.OUT_OF_RANGE, "too large lease TTL")
+        if {alarm.kind for alarm in self._context.store.admin.activated_alarms()} == {NOSPACE}:
+            # The node still opens sessions, in which anchor's own client deletes keys.
+            raise server_error(Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
         ttl_seconds = max(request.TTL, self._min_ttl_seconds)
         lease = request.ID or GENERATED_ID_BIT | self._random_id() % GENERATED_ID_BIT
         token = self._random_id() or 1  # never revealed, because leases do not deduplicate writes

@@ -14,6 +14,7 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.responses.key_values import record_lease
+from anchor.etcd.services.cluster import ETCD_CLUSTER_VERSION
 from anchor.fsm.encoding.records import header_bytes, unpack_header
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
@@ -66,7 +67,13 @@ class MaintenanceService:
                         remaining = max(0, remaining - len(blob))
                         timed_out = RequestTimeout("the client has stopped reading")
                         with gevent.Timeout(SEND_SECONDS, timed_out):
-                            send(pb.SnapshotResponse(remaining_bytes=remaining, blob=blob))
+                            send(
+                                pb.SnapshotResponse(
+                                    remaining_bytes=remaining,
+                                    blob=blob,
+                                    version=ETCD_CLUSTER_VERSION,
+                                )
+                            )
         except NodeError as error:
             raise to_etcd_error(error) from None
 

@@ -29,12 +29,13 @@ import gevent
 from gevent.event import Event
 
 from anchor.fsm import takes_space
+from anchor.node.diskspace.alarms import Alarm, alarm_rejection
 from anchor.raft import FreeSpace
 from anchor.replica.errors import DiskFull, NodeError, QuotaExceeded
 from anchor.system.units import format_size
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Sequence
 
     from anchor.node.events import Events
     from anchor.storage import DataDirectory
@@ -70,7 +71,8 @@ class DiskSpaceMonitor:
         self.directory_bytes: int | None = None  # set by ``manager.py``
         self.level = FreeSpace.PLENTY
         self.is_over_quota = False
-        self.rejects_writes = False  # whether any writes are rejected; read for every write
+        self.alarms: Sequence[Alarm] = ()
+        self.rejects_writes = False  # whether it lacks space for any writes; read for every write
         self.needs_cleanup = False  # writes that add data wait while this is set
         self._cleanup_since: float | None = None
         self._cleanup_done = Event()
@@ -130,7 +132,16 @@ class DiskSpaceMonitor:
                 f"the data uses {format_size(self.used_bytes)}, and the quota is "
                 f"{format_size(self.quota_bytes)}; delete some keys; nothing was done"
             )
-        return None
+        return alarm_rejection(self.alarms, command) if self.alarms else None
+
+    def set_alarms(self, alarms: Sequence[Alarm]) -> None:
+        """Obey these activated alarms, and log a change."""
+        if kinds := {alarm.kind for alarm in alarms} - {alarm.kind for alarm in self.alarms}:
+            message = f"a client has activated the {' and '.join(sorted(kinds))} alarm"
+            self._record_event(f"{message}; rejecting writes until it is disarmed", logging.WARNING)
+        elif self.alarms and not alarms:
+            self._record_event("all alarms are disarmed")
+        self.alarms = alarms
 
     def _disk_full(self) -> DiskFull:
         hint = "delete keys or free disk space" if self.accepts_deletions else "free disk space"

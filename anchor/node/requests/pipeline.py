@@ -134,7 +134,7 @@ class RequestPipeline:
         self._loop.check_serving()
         if self._cluster_check.reason:
             raise WrongCluster(self._cluster_check.reason)
-        if self._space.rejects_writes:
+        if self._space.rejects_writes or self._space.alarms:
             for command in _commands_of(request):
                 self._space.check(command)
         if self._apply_stall.reason:

@@ -138,7 +138,10 @@ class _Delivery:
 class WatchHub:
     """The synced watchers of one node."""
 
-    checks_permissions = False  # whether subscriptions are subject to permission checks
+    @property
+    def checks_permissions(self) -> bool:
+        """Whether subscriptions are subject to permission checks."""
+        return False
 
     def __init__(self, machine: StateMachine, clock: Callable[[], float] = time.monotonic) -> None:
         self._machine = machine

@@ -86,7 +86,7 @@ def test_version_reports_a_numeric_etcd_version(client: TestClient) -> None:
     document = client.simulate_get("/version").json
     for name in ("etcdserver", "etcdcluster"):
         major, minor, _ = map(int, document[name].split("."))
-        assert (major, minor) == (3, 5)
+        assert (major, minor) == (3, 6)
 
 
 def test_health_matches_etcd_byte_for_byte(client: TestClient, store: NodeStore) -> None:

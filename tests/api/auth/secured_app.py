@@ -13,7 +13,7 @@ from anchor.api.store import with_authorization
 from anchor.fsm import encode_put
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.permissions import Permissions, prefix_range, single_key_range
-from anchor.security.users import USER, User, hash_token, token_id
+from anchor.security.users import AUTH_ENABLED, USER, User, hash_token, token_id
 from tests.api.users import add_user, set_access, user_records
 
 if TYPE_CHECKING:
@@ -33,6 +33,11 @@ USERS = {
 }
 
 
+AFTER_AUTH_ENABLE = Policy(is_secure=False)
+IN_BOTH_MODES = {"params": [Policy(), AFTER_AUTH_ENABLE], "ids": ["secure", "auth-enable"]}
+"""The arguments of a fixture whose ``request.param`` is the policy of a ``SecuredApp``."""
+
+
 class SecuredApp:
     """An application with authorization and a test client. Each user's token is its name."""
 
@@ -40,6 +45,9 @@ class SecuredApp:
         self.store = store
         store.commit(encode_put(b"app/k", b"v"))
         set_access(store, *(each for user in USERS.items() for each in user_records(*user)))
+        if policy is AFTER_AUTH_ENABLE:
+            root = User(roles=("root",), password="none$matches")  # noqa: S106 - no password
+            set_access(store, (USER + b"root", root.encode()), (AUTH_ENABLED, b"{}"))
         self.authorized_store = with_authorization(self.store, policy or Policy(), 1.0)
         self.client = TestClient(create_app(self.authorized_store, Limits(request_timeout=1.0)))
         self.authorizer, self.user_admin = (

@@ -32,7 +32,7 @@ from anchor.node.store import Admin, NodeState, Store
 from anchor.replica.errors import Forbidden, PermissionsChanged
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import NO_PERMISSIONS
-from tests.api.auth.secured_app import USERS, SecuredApp
+from tests.api.auth.secured_app import IN_BOTH_MODES, USERS, SecuredApp
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -87,6 +87,7 @@ AUTHORIZED_ELSEWHERE = {
     "health",
     "membership",
     "members_out_of_space",
+    "activated_alarms",
     "pin_state",
     "status",
 }
@@ -106,6 +107,7 @@ UNRESTRICTED_STATE = {
     "session",
     "supports_compaction_permission",
     "supports_history",
+    "supports_auth_and_alarms",
     "supports_sessions",
     "term",
     "would_compact",
@@ -113,9 +115,9 @@ UNRESTRICTED_STATE = {
 ONLY_FOR_THE_NODE = {"close"}
 
 
-@pytest.fixture
-def app(store: NodeStore) -> Iterator[SecuredApp]:
-    yield SecuredApp(store)
+@pytest.fixture(**IN_BOTH_MODES)
+def app(store: NodeStore, request) -> Iterator[SecuredApp]:
+    yield SecuredApp(store, request.param)
     current_caller.set(NO_CALLER)
 
 

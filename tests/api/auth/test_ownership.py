@@ -16,7 +16,7 @@ from anchor.fsm import CloseSession, KeepAlive, OpenSession, SessionResult, enco
 from anchor.node.requests.request import Read, Request
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.permissions import Permissions, prefix_range
-from tests.api.auth.secured_app import NDJSON_HEADERS, SecuredApp
+from tests.api.auth.secured_app import IN_BOTH_MODES, NDJSON_HEADERS, SecuredApp
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -65,9 +65,9 @@ class TwoApiApp(SecuredApp):
         return str(self.request(user, "POST", "/sessions").json["session"])
 
 
-@pytest.fixture
-def app(store: NodeStore) -> Iterator[TwoApiApp]:
-    yield TwoApiApp(store)
+@pytest.fixture(**IN_BOTH_MODES)
+def app(store: NodeStore, request) -> Iterator[TwoApiApp]:
+    yield TwoApiApp(store, request.param)
     current_caller.set(NO_CALLER)
 
 
@@ -268,6 +268,7 @@ def test_attaching_to_an_unowned_lease_does_not_read_all_its_keys(
     assert 2 <= seek.call_count <= 4
 
 
+@pytest.mark.parametrize("app", [Policy()], indirect=True)
 def test_an_unowned_http_session_cannot_be_used_by_number(app: TwoApiApp) -> None:
     """The rest of its id is a secret. An owner may use the number."""
     current_caller.set(NO_CALLER)

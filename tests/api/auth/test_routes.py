@@ -35,6 +35,7 @@ from anchor.security.permissions import ALL_KEYS, Permissions, prefix_range
 from anchor.security.users import OPEN, hash_token, token_record_name
 from tests.api.auth.secured_app import (
     EVERYBODY,
+    IN_BOTH_MODES,
     NDJSON_HEADERS,
     TABLE,
     USERS,
@@ -49,10 +50,10 @@ if TYPE_CHECKING:
     from tests.api.stores import NodeStore
 
 
-@pytest.fixture
-def app(store: NodeStore) -> Iterator[SecuredApp]:
+@pytest.fixture(**IN_BOTH_MODES)
+def app(store: NodeStore, request: pytest.FixtureRequest) -> Iterator[SecuredApp]:
     """Return an application that requires a token."""
-    yield SecuredApp(store)
+    yield SecuredApp(store, request.param)
     current_caller.set(NO_CALLER)
 
 

@@ -24,7 +24,7 @@ VARIABLES = {
 # What a service's file would have.
 _INSTALLED = {"ANCHOR_ID": "installed", "ANCHOR_SECURE": "/secure", "ANCHOR_BACKUP_TO": "/backups"}
 _OWN_PROGRAM = re.compile(rf"{re.escape(sys.executable)} (-m anchor|\S+)|(?<!\S)/\S+\.pyz")
-_PROGRAMS = ("anchor.pyz", "sudo", "ls", "mv", "mkdir", "helm", "kubectl")
+_PROGRAMS = ("anchor.pyz", "sudo", "ls", "mv", "mkdir", "helm", "kubectl", "etcdctl")
 
 
 def commands_in(line, programs=_PROGRAMS, cwd=None, **variables):

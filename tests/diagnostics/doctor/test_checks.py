@@ -67,6 +67,7 @@ PROBLEMS = [
     ("tls", "WARN", {"*.certificate": None}),
     ("tls", "WARN", {"node2.certificate": None}),
     ("tls", "WARN", {"node2.is_permissive": True}),
+    ("quota", "FAIL", {"node2.alarms": ["NOSPACE"]}),
     ("certificates", "WARN", {"node2.certificate.days_left": 30, "node2.certificate.is_ca": True}),
     ("certificates", "FAIL", {"node2.certificate.days_left": -1}),
     ("backups", "WARN", {"*.backup": None}),

@@ -191,7 +191,7 @@ def test_an_exceeded_quota_and_a_pinned_protocol(tmp_path):
         assert node.request("PUT", "/kv/last", b"fits")[0] == 200
 
         apply(wait_for(node, "versions", "warn", "at protocol 4"), cluster)
-        wait_for(node, "versions", "pass", "protocol 5")
+        wait_for(node, "versions", "pass", "protocol 6")
 
 
 @contextmanager

@@ -96,7 +96,7 @@ def test_each_method_is_served_at_its_path(client: TestClient, service: Recordin
     """Under both prefixes, and at the legacy lease paths."""
     service.responses = [pb.PutResponse(header=HEADER)]
     without_path = set(METHODS.values()) - set(PATHS.values())
-    assert {call.name for call in without_path} == {"health_check", "health_watch"}
+    assert {call.name for call in without_path} == {"health_check", "health_watch", "range_stream"}
     assert {"kv/lease/revoke", "kv/lease/timetolive", "kv/lease/leases"} <= PATHS.keys()
     for path, call in PATHS.items():
         for prefix in () if call.is_streaming else ("/v3/", "/v3beta/"):

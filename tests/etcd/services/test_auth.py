@@ -26,9 +26,10 @@ from anchor.security.access_policy import CALL_REQUIREMENTS, NO_CALLER, current_
 from anchor.security.permissions import Permissions
 from anchor.security.users import USER, hash_password, verify_password
 from anchor.system.request_trace import spawn_with_context
-from tests.api.auth.secured_app import SecuredApp
+from tests.api.auth.secured_app import AFTER_AUTH_ENABLE, IN_BOTH_MODES, SecuredApp
 from tests.api.serving import serving
 from tests.api.stores import NodeStore, running_store
+from tests.api.users import as_plain_node
 from tests.etcd.servers import program
 
 if TYPE_CHECKING:
@@ -46,8 +47,8 @@ SECRET = "secret"  # noqa: S105 - a test password
 class Etcd:
     """An etcd service with authorization enabled."""
 
-    def __init__(self, store: NodeStore) -> None:
-        self.api = SecuredApp(store)
+    def __init__(self, store: NodeStore, policy=None) -> None:
+        self.api = SecuredApp(store, policy)
         self.service = etcd_service(self.api.authorized_store, Limits(request_timeout=1.0))
 
     def call(self, user: str, name: str, request: object) -> object:
@@ -66,11 +67,11 @@ class Etcd:
         return response.token
 
 
-@pytest.fixture
-def etcd() -> Iterator[Etcd]:
+@pytest.fixture(**IN_BOTH_MODES)
+def etcd(request) -> Iterator[Etcd]:
     """Yield a service with the standard test users."""
     with running_store() as store:
-        yield Etcd(store)
+        yield Etcd(store, request.param)
     current_caller.set(NO_CALLER)
 
 
@@ -202,6 +203,59 @@ def test_role_get_returns_permissions_as_granted(etcd: Etcd) -> None:
         etcd.administer("role_revoke_permission", revoked)
 
 
+def test_a_user_reads_only_its_own_user_and_roles(etcd: Etcd) -> None:
+    for role in ("own", "other"):
+        etcd.administer("role_add", pb.AuthRoleAddRequest(name=role))
+    etcd.administer("user_grant_role", pb.AuthUserGrantRoleRequest(user="reader", role="own"))
+    assert etcd.call("reader", "user_get", pb.AuthUserGetRequest(name="reader")).roles == ["own"]
+    assert not etcd.call("reader", "role_get", pb.AuthRoleGetRequest(role="own")).perm
+    for name, request in (
+        ("user_get", pb.AuthUserGetRequest(name="writer")),
+        ("user_get", pb.AuthUserGetRequest(name="missing")),
+        ("role_get", pb.AuthRoleGetRequest(role="other")),
+    ):
+        with pytest.raises(EtcdError, match="permission denied"):
+            etcd.call("reader", name, request)
+
+
+def test_only_an_administrator_activates_or_disarms_an_alarm(etcd: Etcd) -> None:
+    for action in (pb.AlarmRequest.ACTIVATE, pb.AlarmRequest.DEACTIVATE):
+        request = pb.AlarmRequest(action=action, alarm=pb.NOSPACE)
+        with pytest.raises(EtcdError, match="permission denied"):
+            etcd.call("writer", "alarm", request)
+        assert len(etcd.administer("alarm", request).alarms) == 1
+
+
+def test_a_range_stream_needs_read_permission(etcd: Etcd) -> None:
+    etcd.api.authorizer.authorize(b"outsider", "")
+    with pytest.raises(EtcdError, match="permission denied"):
+        etcd.service.range_stream(iter([pb.RangeRequest(key=b"app/", range_end=b"app0")]), print)
+
+
+def test_auth_disable_never_opens_a_secure_node() -> None:
+    with running_store() as store:
+        secure = Etcd(store)
+        with pytest.raises(EtcdError, match="--secure"):
+            secure.administer("auth_disable", pb.AuthDisableRequest())
+        Etcd(store, AFTER_AUTH_ENABLE).administer("auth_disable", pb.AuthDisableRequest())
+        assert secure.api.request(None, "GET", "/kv/app/k").status_code == 401
+    current_caller.set(NO_CALLER)
+
+
+@pytest.mark.parametrize(
+    ("name", "message"),
+    [
+        ("auth_enable", pb.AuthEnableRequest()),
+        ("alarm", pb.AlarmRequest(action="ACTIVATE", alarm="NOSPACE")),
+    ],
+)
+def test_what_an_older_member_would_ignore_needs_protocol_6(name, message) -> None:
+    with running_store(stay_at_protocol=5) as store:
+        service = etcd_service(as_plain_node(store), Limits())
+        with pytest.raises(EtcdError, match="a version without this feature"):
+            getattr(service, name)(message)
+
+
 def test_password_hashes_are_salted_and_verifiable() -> None:
     password_hash = hash_password("secret")
     assert verify_password("secret", password_hash)
@@ -223,6 +277,7 @@ CALLERS: dict[str, tuple[object, set[str]]] = {
     "compact": (pb.CompactionRequest(revision=1), {"admin", "compactor"}),
     "watch": (pb.WatchRequest(), KNOWN),  # each watch of a stream is authorized separately
     "lease_keep_alive": (pb.LeaseKeepAliveRequest(ID=1), KNOWN),
+    "range_stream": (pb.RangeRequest(), KNOWN),  # the stream then needs read permission
     "lease_grant": (pb.LeaseGrantRequest(TTL=60), KNOWN),
     "lease_revoke": (pb.LeaseRevokeRequest(ID=1), KNOWN),
     "lease_time_to_live": (pb.LeaseTimeToLiveRequest(ID=1), KNOWN),
@@ -275,7 +330,7 @@ def test_each_method_is_allowed_for_exactly_its_callers(etcd: Etcd) -> None:
         for user in sorted(EVERYBODY):
             try:
                 authorize_grpc_call(etcd.api.authorizer, user.encode(), CLIENT_SOCKET, name)
-                if name not in streams:
+                if name not in {*streams, "auth_disable"}:
                     getattr(etcd.service, name)(request)
                 code = None
             except EtcdError as error:

@@ -28,7 +28,7 @@ def test_status_has_the_leader_id_and_a_parsable_version(service: EtcdService) -
     status = service.status(pb.StatusRequest())
     assert status.leader == status.header.member_id != 0
     assert [part.isdigit() for part in status.version.split(".")] == [True] * 3
-    assert status.version == "3.5.24"
+    assert status.version == "3.6.5"
     assert not status.errors
 
 
@@ -54,10 +54,13 @@ def test_disarming_fails_while_the_node_is_out_of_space(service, node, monkeypat
     assert list(service.alarm(disarm).alarms) == [alarm]
 
 
-def test_alarms_cannot_be_activated(service):
-    with pytest.raises(EtcdError) as raised:
-        service.alarm(pb.AlarmRequest(action="ACTIVATE", alarm="NOSPACE"))
-    assert raised.value.code is Code.UNIMPLEMENTED
+def test_status_has_the_fields_of_etcd_3_6_and_never_a_size_of_0(node, service, monkeypatch):
+    monkeypatch.setattr(node.space, "used_bytes", 0)
+    monkeypatch.setattr(node.space, "quota_bytes", 1 << 30)
+    status = service.status(pb.StatusRequest())
+    assert 0 < status.dbSizeInUse <= status.dbSize
+    assert (status.storageVersion, status.dbSizeQuota) == ("3.6.0", 1 << 30)
+    assert status.HasField("downgradeInfo")
 
 
 def test_planned_move_is_listed_until_the_current_url_cancels_it(service, node):

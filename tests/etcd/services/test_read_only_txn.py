@@ -7,7 +7,6 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.store import without_authorization
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.service import EtcdService
@@ -18,6 +17,7 @@ from anchor.node.read_only_txn import evaluate_read_only
 from anchor.replica.errors import Compacted
 from anchor.security.access_policy import NO_CALLER, current_caller
 from tests.api.auth.secured_app import SecuredApp
+from tests.api.users import as_plain_node
 from tests.etcd.compatibility.random_requests import KEYS, VALUES, RequestGenerator
 from tests.etcd.watch.memory_node import running_memory_node
 
@@ -38,7 +38,7 @@ def test_no_api_appends_a_log_entry(node, service):
     service.put(pb.PutRequest(key=b"a", value=b"1"))
     index, http = (
         node.state.applied_index,
-        TestClient(create_app(without_authorization(node.store))),
+        TestClient(create_app(as_plain_node(node.store))),
     )
     nested = pb.RequestOp(request_txn=pb.TxnRequest(success=[get()]))
     response = service.txn(pb.TxnRequest(compare=[pb.Compare(key=b"a")], failure=[nested]))
@@ -56,7 +56,7 @@ def test_no_api_appends_a_log_entry(node, service):
 
 
 def test_a_transaction_with_an_idempotency_key_is_still_replayed(node, service):
-    http = TestClient(create_app(without_authorization(node.store)))
+    http = TestClient(create_app(as_plain_node(node.store)))
     for value in (b"first", b"second"):
         service.put(pb.PutRequest(key=b"a", value=value))
         response = http.simulate_post(

@@ -1,4 +1,4 @@
-// The form that asks for a token.
+// The form that asks for a token, or for a user and a password.
 
 import { button, field, input } from "../components/controls.js";
 import { command, notice } from "../components/display.js";
@@ -14,6 +14,7 @@ export function tokenInput() {
 
 /** Return the message for an ApiError of `Session.logIn`. */
 export function loginFailure(error) {
+  if (error.status === 400) return "The user or the password is wrong.";
   if (error.status !== 401) return sentence(error.message);
   return "This token is not valid. Check that it is complete and has not been revoked.";
 }
@@ -21,12 +22,14 @@ export function loginFailure(error) {
 /** Return the login page. */
 export function loginPage(session) {
   const token = tokenInput();
+  const user = input({ autocomplete: "username" });
   const message = h(".login-message", session.logoutReason && notice("warn", session.logoutReason));
 
   async function onsubmit(event) {
     event.preventDefault();
     try {
-      await session.logIn(token.value.trim());
+      const name = user.value.trim();
+      await (name ? session.logInAs(name, token.value) : session.logIn(token.value.trim()));
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       patch(message, notice("bad", loginFailure(error)));
@@ -37,9 +40,10 @@ export function loginPage(session) {
   const form = h(
     "form.card.stack",
     { onsubmit },
-    h("div", h("h1", "Log in"), h("p.muted.wrap", `${location.host} requires a token.`)),
+    h("div", h("h1", "Log in"), h("p.muted.wrap", `${location.host} requires a login.`)),
     message,
-    field("Token", token, "It is kept only in this tab."),
+    field("User", user, "Only for a login with a password."),
+    field("Token", token, "Or the user's password. The login is kept only in this tab."),
     button("Log in", { type: "submit", kind: "primary" }),
   );
   const help = h(

@@ -2,7 +2,7 @@
 //
 // The token is kept in sessionStorage, so it survives a reload but belongs to this tab only.
 
-import { ApiError, apiEvents, getJson, setToken } from "../lib/api.js";
+import { ApiError, apiEvents, getJson, requestJson, setToken } from "../lib/api.js";
 import { poll } from "../lib/schedule.js";
 import { userFrom } from "../lib/user.js";
 import { readItem, writeItem } from "./storage.js";
@@ -45,6 +45,12 @@ export class Session {
     if (!/^[!-~]+$/.test(token)) throw new ApiError(401, { code: "unauthenticated" });
     const identity = await getJson("/whoami", { headers: { Authorization: `Bearer ${token}` } });
     this.#switchUser(token, userFrom(identity), "");
+  }
+
+  /** Exchange a password for a token, and log in with it. Throws an ApiError. */
+  async logInAs(name, password) {
+    const login = await requestJson("POST", "/v3/auth/authenticate", { json: { name, password } });
+    await this.logIn(login.token);
   }
 
   /** Forget the token, and everything that it gave access to. */
