@@ -96,12 +96,12 @@ def exit_with_error(archive_path: str, skipped: list[str]) -> None:
 
 def settings(archive_path: str) -> tuple[str, str]:
     """Return the unpack directory's name and the entry point."""
-    import json
     import zipimport
 
-    environment_json = json.loads(zipimport.zipimporter(archive_path).get_data("environment.json"))
-    name = f"{os.path.basename(os.path.realpath(archive_path))}_{environment_json['build_id']}"
-    return f"{name}_{TARGET}", environment_json["entry_point"]
+    # This JSON has no escapes. Importing ``json`` would take a seventh of the time of a ``get``.
+    strings = zipimport.zipimporter(archive_path).get_data("environment.json").decode().split('"')
+    build_id, entry_point = (strings[strings.index(key) + 2] for key in ("build_id", "entry_point"))
+    return f"{os.path.basename(os.path.realpath(archive_path))}_{build_id}_{TARGET}", entry_point
 
 
 def candidates(environment: Mapping[str, str]) -> Iterator[tuple[str, bool]]:

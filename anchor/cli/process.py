@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
-import signal
 import sys
 
-TYPE_CHECKING = False  # ``typing`` is slow to import
+TYPE_CHECKING = False  # ``typing`` and ``signal`` are slow to import
 if TYPE_CHECKING:
+    import signal
     from typing import NoReturn
+else:
+    import _signal as signal
 
 # --------------------------------------------------------------------- sanitize
 # Resets inherited process state that could keep a node from starting or stopping.

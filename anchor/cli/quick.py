@@ -117,20 +117,35 @@ def _get(node: _Node, key: bytes) -> int:
 
 
 def _list(node: _Node, prefix: bytes) -> int:
-    import json  # noqa: PLC0415 - slow to import
-
     status, body = node.request(b"GET", b"/kv?limit=1000&prefix=" + _quote(prefix))
     try:
-        page = json.loads(body)
+        page = _parse_json(body)
         keys = [each["key"].encode() for each in page["entries"] if each["key_encoding"] == "utf-8"]
         is_complete = page["next"] is None and len(keys) == len(page["entries"])
-    except (AttributeError, KeyError, RecursionError, TypeError, ValueError):
+    except (
+        AttributeError,
+        KeyError,
+        RecursionError,
+        StopIteration,
+        SystemError,
+        TypeError,
+        ValueError,
+    ):
         raise DeclinedError from None
     if status != 200 or not is_complete:
         raise DeclinedError
     if os.isatty(1):
         _require_printable(b"".join(keys))
     return _output(b"".join(key + b"\n" for key in keys))
+
+
+def _parse_json(text: bytes) -> Any:  # noqa: ANN401 - any JSON value
+    """Use the scanner of ``json`` directly. That package imports ``re``, which is slow."""
+    from _json import make_scanner  # noqa: PLC0415 - only for ``ls``
+
+    hooks = dict.fromkeys(("object_hook", "object_pairs_hook", "parse_constant"))
+    decoder = type("Decoder", (), {"strict": True, "parse_int": int, "parse_float": float, **hooks})
+    return make_scanner(decoder())(text.decode(), 0)[0]
 
 
 def _write(node: _Node, method: bytes, key: bytes, value: bytes) -> int:

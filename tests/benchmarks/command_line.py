@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import venv
 from pathlib import Path
 from statistics import median
 
@@ -21,7 +22,8 @@ LINES = ("put k v", "get k", "ls", "del k", "put k v --timeout=10s", "get k --ti
 def main():
     (file,) = sys.argv[1:]
     with tempfile.TemporaryDirectory() as name, running_cluster(Path(name), 1) as cluster:
-        variables = {"PATH": f"{sys.base_prefix}/bin", "HOME": name}
+        venv.create(f"{name}/bare", symlinks=True)  # without the packages of this machine
+        variables = {"PATH": f"{name}/bare/bin", "HOME": name}
         variables["ANCHOR_ENDPOINTS"] = cluster.leader().url
         commands = {"python3 -c pass": ["python3", "-c", "pass"]}
         commands |= {line: [os.path.realpath(file), *line.split()] for line in LINES}

@@ -14,7 +14,7 @@ from tests.cluster.processes import running_cluster
 pytestmark = pytest.mark.system
 
 FULL = "--timeout=10s"  # the fast path declines any flag but --endpoints
-SLOW_IMPORTS = {"anchor.client", "anchor.cli.parse", "dataclasses", "socket", "ssl", "typing"}
+SLOW_IMPORTS = {"anchor.client", "anchor.cli.parse", "dataclasses", "re", "socket", "ssl", "typing"}
 
 
 @pytest.fixture(scope="module")
