@@ -47,7 +47,7 @@ from anchor.fsm import Command as AnyCommand
 from anchor.fsm.commands import ANY_TOKEN, MAX_SESSIONS, write_from_fields
 from anchor.fsm.encoding import batches, fast_path
 from anchor.fsm.encoding.batches import MAX_CLOCK_MS, decode_batch
-from anchor.fsm.encoding.fast_path import read_writes
+from anchor.fsm.encoding.fast_path import read_varint, read_writes
 from anchor.fsm.fsm_pb2 import Batch, Command
 from tests.fsm.entries import entry_of, payload
 from tests.fsm.mvcc.support import transactions
@@ -480,3 +480,9 @@ def test_a_transaction_with_unknown_parts_is_rejected(unusual: dict[str, object]
     command = Command(transaction=unusual)
     with pytest.raises(MalformedPayloadError, match="this version does not know"):
         decode_batch(encode_batch(1, 1, [command.SerializeToString()]))
+
+
+def test_a_varint_has_at_most_ten_bytes() -> None:
+    assert read_varint(b"\xff" * 9 + b"\x01") == (2**64 - 1, 10)
+    with pytest.raises(ValueError, match="more than 10 bytes"):
+        read_varint(b"\xff" * 10 + b"\x01")
