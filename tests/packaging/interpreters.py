@@ -22,6 +22,8 @@ def find_python(version: str) -> Path:
         listed = ["pyenv", "whence", "--path", name]
         found += subprocess.run(listed, capture_output=True, text=True, check=False).stdout.split()
     for python in filter(None, found):
-        if subprocess.run([python, "-c", ""], capture_output=True, check=False).returncode == 0:
-            return Path(python)
+        command = [python, "-c", "import sys; print(sys.executable)"]  # it may be a shim
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        if done.returncode == 0:
+            return Path(done.stdout.strip())
     return require_package(f"python={version}") / name

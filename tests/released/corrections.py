@@ -35,6 +35,7 @@ _PLANS = {
     "snapshot restore f --id n1 --port 9001 --http-port 8001 --dir /d": ["settings"],
 }
 _WITH_ALL_FLAGS = {name: ["settings"] for name in ("all flags", "all variables", "a file")}
+_UNPINNED = "An unpinned node's plan states the newest protocol."
 
 INTERFACE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "ada5cf3": tuple(
@@ -49,11 +50,19 @@ INTERFACE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "48be48a": tuple(
         Correction(request, reason, f"/plan/{path}/{setting}")
         for setting, reason in (
-            ("stay_at_protocol", "An unpinned node's plan states the newest protocol."),
+            ("stay_at_protocol", _UNPINNED),
             ("history_ms", "The default history is 24 hours instead of 10 minutes."),
         )
         for request, paths in (_PLANS | _WITH_ALL_FLAGS).items()
         for path in paths
+    ),
+    "bc17e58": (
+        Correction("a file", "The file has a temporary name.", "/plan/options/config"),
+        *(
+            Correction(request, _UNPINNED, f"/plan/{path}/stay_at_protocol")
+            for request, paths in (_PLANS | _WITH_ALL_FLAGS).items()
+            for path in paths
+        ),
     ),
 }
 """Corrections of ``anchor.client`` signatures and command-line parsing, by release."""
@@ -71,6 +80,11 @@ _IMPORT_AND_EXPORT = (
     Correction(f"get partial {_ENDPOINTS}", "An invalid import file was applied in part."),
 )
 _SESSION_LIST = Correction("node2: PUT /sessions", "The route now has a GET.", "/headers/Allow")
+_ETCD_VERSION = tuple(
+    Correction(f"{node}: GET /version", "Newer clients of etcd reject 3.5.", "/body/etcd")
+    for node in ("node1", "node2")
+)
+_USERS = Correction("client.administer", "A node without --secure now has the routes for users.")
 RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "ada5cf3": (
         Correction(
@@ -85,18 +99,13 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     ),
     "48be48a": (
         Correction("node2: GET /", "The human-readable index was reworded.", "/body"),
-        *(
-            Correction(
-                f"{node}: GET /version",
-                "The reported etcd version made Kubernetes disable watch progress requests.",
-                "/body/etcdserver",
-            )
-            for node in ("node1", "node2")
-        ),
+        *_ETCD_VERSION,
+        _USERS,
         *_REWORDED,
         *_IMPORT_AND_EXPORT,
         _SESSION_LIST,
     ),
+    "bc17e58": (*_ETCD_VERSION, _USERS),
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""
 
@@ -115,7 +124,8 @@ _ON_A_NEWER_BACKUP = tuple(
 )
 OLD_CLI_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "ada5cf3": _ON_A_NEWER_BACKUP,
-    "48be48a": _ON_A_NEWER_BACKUP,
+    "48be48a": (*_ON_A_NEWER_BACKUP, _USERS),
+    "bc17e58": (*_ON_A_NEWER_BACKUP, _USERS),
 }
 """Corrections of what a release's own subcommands do against a current cluster."""
 

@@ -104,6 +104,11 @@ def describe_class(value: type) -> dict[str, object]:
 
 
 HUMAN_READABLE_FIELDS = {"text", "lines", "hint", "warnings"}
+# Where bc17e58 keeps the options of subcommands that no command line here gives.
+IGNORED_FIELDS = {
+    "allow_empty_values", "archive", "grace_ms", "is_confirmed", "is_dry_run", "is_exact",
+    "is_forced", "limit", "message", "points", "prefix", "revisions", "timezone", "with_values",
+}  # fmt: skip
 
 
 def released_fields(plan: Any) -> dict[str, object]:
@@ -120,7 +125,8 @@ def released_fields(plan: Any) -> dict[str, object]:
 def to_json(value: object) -> object:
     """Convert a plan, or a value inside one, to a JSON type."""
     if is_dataclass(value):
-        names = (each.name for each in fields(value) if each.name not in HUMAN_READABLE_FIELDS)
+        ignored = HUMAN_READABLE_FIELDS | (IGNORED_FIELDS if hasattr(value, "operands") else set())
+        names = (each.name for each in fields(value) if each.name not in ignored)
         described = {RELEASED_NAMES.get(name, name): getattr(value, name) for name in names}
         return described | (released_fields(value) if "switches" in described else {})
     return dict(value) if isinstance(value, Mapping) else str(value)

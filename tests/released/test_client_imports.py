@@ -29,7 +29,8 @@ def public_names(source):
         elif isinstance(statement, ast.Assign | ast.AnnAssign):
             targets = {
                 node.id
-                for node in ast.walk(statement)
+                for target in getattr(statement, "targets", None) or [statement.target]
+                for node in ast.walk(target)
                 if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)
             }
             names |= set(ast.literal_eval(statement.value)) if "__all__" in targets else targets

@@ -27,11 +27,8 @@ def test_items_work_with_every_release_that_has_revisions(tmp_path, released, so
         with Client(f"127.0.0.1:{node.http_port}") as client:
             client.put("app/a", "1", ttl=600 if released.protocol > 3 else None)
             index = client.put(b"app/\xff", b"\xfe")
-            for read in (
-                client.log,
-                partial(client.diff, from_=1),
-                partial(client.get, "a", at="1s"),
-            ):
+            newer = client.log, partial(client.diff, from_=1), partial(client.get, "a", at="1s")
+            for read in newer if released.protocol < 5 else ():
                 with pytest.raises(Refused, match="older version without this feature; upgrade"):
                     read()
             if released.protocol == 3:

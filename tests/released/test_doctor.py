@@ -3,10 +3,14 @@
 import json
 import tarfile
 
+import pytest
+
 from tests.cluster.processes import running_cluster
 from tests.diagnostics.doctor.fixing import EXPECTED, apply, doctor, problems_in, wait_for
+from tests.released.versions import RELEASED
 
 
+@pytest.mark.parametrize("released", RELEASED[:2], ids=str)  # the later ones have doctor
 def test_an_older_member_is_found_and_upgraded_by_the_command(tmp_path, sources):
     with running_cluster(tmp_path, 2, sources=sources) as cluster:
         old, new = cluster.nodes

@@ -37,7 +37,7 @@ def test_a_release_refuses_an_upgraded_directory_and_its_backup(
         for words, expected in (
             ((*identity, "--dir", node.directory), advice),
             (("recover", "--show", "--dir", node.directory), advice),
-            (("snapshot", "restore", backup, *identity, "--dir", tmp_path / "d"), "a newer one"),
+            (("snapshot", "restore", backup, *identity, "--dir", tmp_path / "d"), "with a newer"),
         ):
             done = run_subcommand(sources, *words)
             output = (done.stdout + done.stderr).decode()

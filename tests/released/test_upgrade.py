@@ -54,7 +54,8 @@ def test_rolling_upgrade_and_downgrade_under_load(
                 action(node, version)
                 cluster.wait_until_healthy()
                 assert protocols(cluster) == {released.protocol}
-                assert_reports_name_old_members(cluster)
+                if released.protocol < 5:
+                    assert_reports_name_old_members(cluster)
                 write_through_each(cluster, "mixed")
                 clients.wait_for_progress()
             restart(three, new)
@@ -64,9 +65,11 @@ def test_rolling_upgrade_and_downgrade_under_load(
         assert clients.violations() == []
         write_through_each(cluster, "upgraded")
         has_old_revisions = released.protocol >= HISTORY_PROTOCOL
+        stamp = True, "127.0.0.1", "a reason"
+        old_stamp = stamp if released.protocol >= 5 else (False, None, None)
         for node in cluster.nodes:
-            assert stamps_of(node, "mixed") == [(False, None, None)] * 30 * has_old_revisions
-            assert stamps_of(node, "upgraded") == [(True, "127.0.0.1", "a reason")] * 3
+            assert stamps_of(node, "mixed") == [old_stamp] * 30 * has_old_revisions
+            assert stamps_of(node, "upgraded") == [stamp] * 3
 
 
 @only_oldest  # later releases support TLS

@@ -38,7 +38,7 @@ function openLogin() {
   document.title = "Log in · anchor";
   document.getElementById("toasts").replaceChildren();
   app.replaceChildren(loginPage(session));
-  app.querySelector("input").focus();
+  app.querySelector("input[autofocus]").focus();
   return () => {};
 }
 

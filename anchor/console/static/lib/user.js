@@ -5,7 +5,7 @@ import { toBytes } from "./bytes.js";
 /**
  * @typedef {object} User
  * @property {string|null} name
- * @property {boolean} isSecure Whether the node runs with --secure.
+ * @property {boolean} isSecure Whether the node has authorization: --secure or `auth enable`.
  * @property {object} permissions As in the response of /whoami.
  * @property {boolean} seesState
  * @property {boolean} managesUsers
@@ -17,16 +17,17 @@ import { toBytes } from "./bytes.js";
  */
 
 /** Return the `User` for a response of /whoami, or null if a login is needed. */
-export function userFrom({ user: name, secure, permissions }) {
+export function userFrom({ user: name, secure, login_required: needsLogin, permissions }) {
   if (!permissions) return null;
+  const isSecure = Boolean(secure || needsLogin);
   const ranges = (grants) => (permissions.admin ? [{ prefix: "" }] : grants).map(toRange);
   const [readable, writable] = [ranges(permissions.read), ranges(permissions.write)];
   return {
     name,
-    isSecure: secure,
+    isSecure,
     permissions,
     seesState: permissions.state || permissions.admin,
-    managesUsers: secure && permissions.admin && Boolean(name),
+    managesUsers: isSecure && permissions.admin && Boolean(name),
     readable,
     mayRead: (key) => covers(readable, toBytes(key), false),
     mayWrite: (key) => covers(writable, toBytes(key), false),
