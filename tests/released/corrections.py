@@ -85,6 +85,11 @@ _ETCD_VERSION = tuple(
     for node in ("node1", "node2")
 )
 _USERS = Correction("client.administer", "A node without --secure now has the routes for users.")
+_RESTORED_USER = Correction(
+    "snapshot restore <files>/backup --id one --port 9001 --dir <files>/restored",
+    "The backup has the user from that call, which the message mentions.",
+    "/words",
+)
 RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "ada5cf3": (
         Correction(
@@ -101,11 +106,12 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         Correction("node2: GET /", "The human-readable index was reworded.", "/body"),
         *_ETCD_VERSION,
         _USERS,
+        _RESTORED_USER,
         *_REWORDED,
         *_IMPORT_AND_EXPORT,
         _SESSION_LIST,
     ),
-    "bc17e58": (*_ETCD_VERSION, _USERS),
+    "bc17e58": (*_ETCD_VERSION, _USERS, _RESTORED_USER),
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""
 

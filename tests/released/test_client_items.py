@@ -46,10 +46,8 @@ def test_items_work_with_every_release_that_has_revisions(tmp_path, released, so
             assert client.get(b"app/\xff", at=index) == b"\xfe"
             with DashboardClient(client.endpoints) as dashboard:
                 page = read_latest_versions(dashboard, b"app/\xff", None, None)
-            assert [(each.size_bytes, each.change) for each in page.versions] == [
-                (0, None),
-                (1, None),
-            ]
+            assert [each.size_bytes for each in page.versions] == [0, 1]
+            assert {each.change is None for each in page.versions} == {released.protocol < 5}
             client.put("app/b", "1")
             with client.config("app/") as config:
                 config.wait_for(client.put("app/c", "2"))

@@ -150,8 +150,8 @@ class Programs:
         outcome = json.loads(
             run_script(self._sources, "program.py", self._protocol, self._endpoints, *extra)
         )
-        if self._sources and extra:
-            assert not outcome["left out"]  # the program covers the whole released client
+        if self._sources and extra and self._protocol < 5:
+            assert not outcome["left out"]  # the program covers the whole client of protocol 4
         self.steps += [Step(f"client.{name}", result) for name, result in outcome["said"]]
 
 

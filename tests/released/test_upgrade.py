@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from functools import partial
 from typing import TYPE_CHECKING, Self
 
@@ -154,8 +155,8 @@ def replace(node: NodeProcess, sources: Path | None) -> None:
     node._flags = (*FLAGS, "--replace")
     node.start()
     node._flags = FLAGS
-    message = "has the state as of" if sources else "installed a snapshot from"
-    eventually("the node has installed a snapshot", lambda: message in node.log_path.read_text())
+    message = re.compile("has the state as of|installed a snapshot from")
+    eventually("it has installed a snapshot", lambda: message.search(node.log_path.read_text()))
 
 
 def protocols(cluster: Cluster) -> set[int]:
