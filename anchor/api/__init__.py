@@ -30,7 +30,7 @@ lead to it, and the request decides which (``server/dispatch.py``):
 The conditions of a write (compare-and-swap, idempotency) are parsed here, strictly, and evaluated
 by the state machine when it applies the write. Only the conditions of a read are evaluated here.
 
-With ``--secure`` every handler gets a store that authorizes each key, range and operation for the
+Every handler gets a store that authorizes each key, range and operation for the
 current caller (``store.py``). A route's own requirement is declared in ``routes.py``; a request
 without one is denied.
 

@@ -28,7 +28,7 @@ class Route(NamedTuple):
     """A path with its methods, which are separated by spaces. GET implies HEAD.
 
     In the path, ``{name}`` matches a segment, which is percent-decoded, and ``{name:path}`` matches
-    the rest. With ``--secure``, only a caller that meets the requirement reaches the handler.
+    the rest. Only a caller that meets the requirement reaches the handler.
     """
 
     methods: str

@@ -158,11 +158,11 @@ def _write(node: _Node, method: bytes, key: bytes, value: bytes) -> int:
         len(value),
     )
     try:
-        status, _ = node.request(method, b"/kv/" + _quote(key), headers, value)
+        status, body = node.request(method, b"/kv/" + _quote(key), headers, value)
     except DeclinedError:
         raise DeclinedError(idempotency_key) from None
     if status != 200:
-        has_no_effect = 400 <= status < 500 or status == 507
+        has_no_effect = 400 <= status < 500 or b"nothing was done" in body
         raise DeclinedError("" if has_no_effect else idempotency_key)
     return _output(b"OK\n")
 

@@ -8,7 +8,7 @@
 ``state``    the node's identity and its position in the log
 ===========  ======================================================================================
 
-With ``--secure``, the APIs get a store whose first four parts authorize the current caller.
+The APIs get a store whose first four parts authorize the current caller.
 """
 
 from __future__ import annotations

@@ -7,6 +7,7 @@ version. After a conflict it is computed again, so that it never overwrites a co
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from anchor.api.http.key_json import bytes_field
@@ -14,7 +15,14 @@ from anchor.api.http.revision_header import require_revisions
 from anchor.etcd.permissions import ROOT
 from anchor.fsm import SetAccess, Status, encode_command
 from anchor.node.consistency import Consistency
-from anchor.replica.errors import Forbidden, PermissionsChanged, Unauthenticated, UpgradeInProgress
+from anchor.node.diskspace.alarms import alarms_in
+from anchor.replica.errors import (
+    Forbidden,
+    NodeError,
+    PermissionsChanged,
+    Unauthenticated,
+    UpgradeInProgress,
+)
 from anchor.security.access_policy import Requirement, current_caller, meets_requirement
 from anchor.security.permissions import is_single_key
 from anchor.security.tokens import PLAINTEXT_PREFIX
@@ -56,6 +64,13 @@ class UserAdmin:
     def token_prefix(self) -> str:
         """What precedes the tokens that this node issues."""
         return "" if self.is_secure else PLAINTEXT_PREFIX
+
+    def is_auth_enabled(self) -> bool:
+        """Return whether clients need to log in. Without a quorum, local state decides."""
+        if not self.is_secure and self._store.state.leader_id is not None:
+            with suppress(NodeError):
+                self.latest_accounts()
+        return not self.access.is_open
 
     def accounts_for(self, *, user: str | None = None, role: str | None = None) -> Accounts:
         """Like ``latest_accounts``, for an administrator, this user or a user with this role."""
@@ -151,6 +166,9 @@ def _describe_changes(before: Accounts, changes: dict[bytes, bytes]) -> str:
     """Describe changes to users and roles. A changed password is shown only as "new"."""
     if AUTH_ENABLED in changes:
         return f"{'enabled' if changes[AUTH_ENABLED] else 'disabled'} authentication"
+    for name in changes:
+        for alarm in alarms_in({name: b""}):
+            return f"{'activated' if changes[name] else 'disarmed'} the {alarm.kind} alarm"
     after = before.changed(changes)
     return "; ".join(
         _describe_change(name, before, after) for name in changes if name.startswith((USER, ROLE))

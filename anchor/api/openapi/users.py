@@ -38,8 +38,7 @@ _APP = {"read": [{"prefix": "app/"}], "write": [{"key": "app/flag"}]}
 _GRANTED = {**_APP, "state": False, "compact": False, "admin": False}
 _TOKEN = {"id": "3f2a41c5a1d0", "created": 1772357400}
 _USER = content(ref("User"), {"name": "ann", **_GRANTED, "roles": [], "tokens": [_TOKEN]})
-_NOT_SECURE = {404: problem("`not_found`: the node runs without `--secure`.")}
-_UNKNOWN = {404: problem("`not_found`: it does not exist, or the node runs without `--secure`.")}
+_UNKNOWN = {404: problem("`not_found`: it does not exist.")}
 _LAST = {409: problem("`last_administrator`: no administrator would remain.")}
 _LINKS = {
     "revokeToken": {"operationId": "revokeToken", "parameters": {"token_id": "$response.body#/id"}},
@@ -73,7 +72,6 @@ PATHS = {
                 200: response(
                     "All users, by name.", content(record({"users": array(ref("User"))}))
                 ),
-                **_NOT_SECURE,
                 **common.CLUSTER_ERRORS,
             },
         )
@@ -89,7 +87,7 @@ PATHS = {
             "changeUser",
             "Grant and revoke permissions. This creates the user if necessary. A grant must be "
             "revoked exactly as it was given.",
-            {200: response("The changed user.", _USER), **_NOT_SECURE, **_LAST}
+            {200: response("The changed user.", _USER), **_LAST}
             | common.BODY_ERRORS
             | common.WRITE_ERRORS,
             (_NAME,),
@@ -120,7 +118,6 @@ PATHS = {
                 )
                 | {"links": _LINKS},
                 409: problem("`user_exists`: the user has other permissions than those given."),
-                **_NOT_SECURE,
                 **common.BODY_ERRORS,
                 **common.WRITE_ERRORS,
             },

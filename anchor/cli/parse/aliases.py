@@ -40,7 +40,7 @@ COMMAND_HINTS = {
     "user passwd": "users authenticate with tokens; use 'token new NAME'",
     "user grant-role": "use 'user grant NAME --read PREFIX --write PREFIX'",
     "user revoke-role": "use 'user revoke NAME --read PREFIX --write PREFIX'",
-    "auth": "--secure enables authentication (see 'help security')",
+    "auth": "use --secure, or etcdctl auth enable (see 'help security')",
     "compaction": "nodes compact their history automatically (see --history in 'help flags')",
     "compact": "nodes compact their history automatically (see --history in 'help flags')",
     "defrag": "nodes reclaim disk space automatically",

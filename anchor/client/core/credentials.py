@@ -72,9 +72,8 @@ class Credentials:
             if uses_default_ca and (directory / ADMIN_TOKEN_FILE).exists():
                 self._token_file = str(directory / ADMIN_TOKEN_FILE)
         self._files = tuple(filter(None, (self._ca_file, *self._cert_and_key)))
-        self._is_plaintext = (
-            bool(settings) and settings.keys() <= _TOKEN_SETTINGS and bool(self.plaintext_headers())
-        )
+        has_only_token = directory is None and settings.keys() <= _TOKEN_SETTINGS
+        self._is_plaintext = has_only_token and bool(self.plaintext_headers())
         self._cached: tuple[list[int], ssl.SSLContext] | None = None
 
     def resolve(self, endpoint: str) -> str:

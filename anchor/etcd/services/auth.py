@@ -70,8 +70,8 @@ class UserAdmin(Protocol):
     def accounts_for(self, *, user: str | None = None, role: str | None = None) -> Accounts:
         """Like ``latest_accounts``, for an administrator, this user or a user with this role."""
 
-    def change(self, compute: Callable[[Accounts], dict[bytes, bytes]]) -> None:
-        """Write the records that the function returns, as an administrator. Raises a NodeError."""
+    def is_auth_enabled(self) -> bool:
+        """Return whether clients need to log in."""
 
     def latest_accounts(self) -> Accounts:
         """Return all accounts, with a linearizable read. Raises a NodeError."""
@@ -105,12 +105,12 @@ class AuthService:
         One of the user's API tokens also works as a password.
         """
         name, password = request.name, request.password
-        accounts = self._read_accounts()
-        if not (self._user_admin.is_secure or accounts.is_auth_enabled):
+        if not self._user_admin.is_auth_enabled():
             # After this error, etcd's clients continue without a token.
             raise server_error(Code.FAILED_PRECONDITION, "authentication is not enabled")
         if not name:
             raise server_error(Code.INVALID_ARGUMENT, "user name is empty")
+        accounts = self._read_accounts()
         api_token = accounts.tokens.get(hash_token(password.encode()))
         if api_token is not None and api_token.user == name:
             return pb.AuthenticateResponse(header=self._context.header(), token=password)
@@ -128,12 +128,13 @@ class AuthService:
 
     def auth_status(self, _request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
         """Report whether auth is enabled. If so, only known callers get the header and revision."""
-        is_enabled = self._user_admin.is_secure or self._read_accounts().is_auth_enabled
-        if is_enabled and current_caller.get().permissions is None:
+        if not self._user_admin.is_auth_enabled():
+            return pb.AuthStatusResponse(header=self._context.header())
+        if current_caller.get().permissions is None:
             return pb.AuthStatusResponse(header=pb.ResponseHeader(), enabled=True)
         revision = self._read_accounts().version + 1
         return pb.AuthStatusResponse(
-            header=self._context.header(), enabled=is_enabled, authRevision=revision
+            header=self._context.header(), enabled=True, authRevision=revision
         )
 
     def auth_enable(self, _request: pb.AuthEnableRequest) -> pb.AuthResponse:
@@ -150,14 +151,20 @@ class AuthService:
         return self._ok_response() if self._user_admin.is_secure else self._change(change)
 
     def auth_disable(self, _request: pb.AuthDisableRequest) -> pb.AuthResponse:
-        """Open the nodes without ``--secure``. On any other node, this fails."""
+        """Open the cluster, unless a member runs with ``--secure``."""
+        message = (
+            "auth is enforced while nodes run with --secure, except with --secure-mode permissive"
+        )
         if self._user_admin.is_secure:
-            raise EtcdError(
-                Code.FAILED_PRECONDITION,
-                "auth is enforced while nodes run with --secure, except with --secure-mode "
-                "permissive",
-            )
-        return self._change(lambda each: {AUTH_ENABLED: b""} if each.is_auth_enabled else {})
+            raise EtcdError(Code.FAILED_PRECONDITION, message)
+
+        def change(accounts: Accounts) -> dict[bytes, bytes]:
+            if accounts.is_auth_enabled and accounts.permissive_nodes:
+                nodes = ", ".join(sorted(accounts.permissive_nodes))
+                raise EtcdError(Code.FAILED_PRECONDITION, f"members run with --secure: {nodes}")
+            return {AUTH_ENABLED: b""} if accounts.is_auth_enabled else {}
+
+        return self._change(change)
 
     # --- Users ---
 

@@ -110,7 +110,7 @@ class ClusterService:
         name = Alarm(pb.AlarmType.Name(alarm.alarm), alarm.memberID).record_name
         if record and len(self._activated()) >= MAX_ALARMS and alarm not in self._activated():
             raise server_error(Code.RESOURCE_EXHAUSTED, "too many requests")
-        self._user_admin.change(lambda _accounts: {name: record})
+        self._user_admin.change_keeping_admin(lambda _accounts: {name: record})
         return [alarm]
 
     def _activated(self) -> list[pb.AlarmMember]:

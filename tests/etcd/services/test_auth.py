@@ -224,6 +224,17 @@ def test_only_an_administrator_activates_or_disarms_an_alarm(etcd: Etcd) -> None
         with pytest.raises(EtcdError, match="permission denied"):
             etcd.call("writer", "alarm", request)
         assert len(etcd.administer("alarm", request).alarms) == 1
+    logged = " ".join(event.message for event in etcd.api.store.admin.events.after(0))
+    assert "disarmed the NOSPACE alarm" in logged
+
+
+def test_an_open_node_says_so_without_a_leader() -> None:
+    with running_store() as store:
+        store.error = NoLeader("none")
+        service = etcd_service(as_plain_node(store), Limits())
+        assert not service.auth_status(pb.AuthStatusRequest()).enabled
+        with pytest.raises(EtcdError, match="authentication is not enabled"):
+            service.authenticate(pb.AuthenticateRequest(name="root"))
 
 
 def test_a_range_stream_needs_read_permission(etcd: Etcd) -> None:
@@ -237,7 +248,12 @@ def test_auth_disable_never_opens_a_secure_node() -> None:
         secure = Etcd(store)
         with pytest.raises(EtcdError, match="--secure"):
             secure.administer("auth_disable", pb.AuthDisableRequest())
-        Etcd(store, AFTER_AUTH_ENABLE).administer("auth_disable", pb.AuthDisableRequest())
+        plain = Etcd(store, AFTER_AUTH_ENABLE)
+        plain.api.set_access(b"~open/node2", b"{}")
+        with pytest.raises(EtcdError, match="members run with --secure: node2"):
+            plain.administer("auth_disable", pb.AuthDisableRequest())
+        plain.api.set_access(b"~open/node2", b"")
+        plain.administer("auth_disable", pb.AuthDisableRequest())
         assert secure.api.request(None, "GET", "/kv/app/k").status_code == 401
     current_caller.set(NO_CALLER)
 

@@ -48,7 +48,7 @@ export function loginPage(session) {
   );
   const help = h(
     ".login-help",
-    h("p.muted", "Use the one in ", h("code", "admin.token"), ", or create one:"),
+    h("p.muted", "With --secure, ", h("code", "admin.token"), " has a token. To create another:"),
     command("anchor.pyz token new NAME --state --read app/"),
   );
   return h("main.login", brand(), form, help);
