@@ -36,6 +36,11 @@ def load_launcher() -> ModuleType:
 launcher: Any = load_launcher()
 
 
+@pytest.fixture(autouse=True)
+def _its_other_modules(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(ROOT / ".build")
+
+
 @pytest.fixture(name="archive")
 def small_archive(tmp_path: Path) -> Path:
     """An archive with one module, one native library and one file that stays packed."""

@@ -176,7 +176,8 @@ def test_another_interpreter_or_platform_gets_a_one_line_error(
     pyz: Path, bare_environment: Environment, pretence: str, has: str
 ) -> None:
     """The error names the required and the actual platform, and nothing is unpacked."""
-    program = f"import glob, os, sys, zipimport; del sys.argv[0]; {pretence}\n"
+    program = f"import glob, os, subprocess, sys, zipimport; del sys.argv[0]; {pretence}\n"
+    program += "sys.path.append(sys.argv[0])\n"
     program += "exec(zipimport.zipimporter(sys.argv[0]).get_source('__main__'))"
     command = [sys.executable, "-c", program, pyz, "--version"]
     result = subprocess.run(

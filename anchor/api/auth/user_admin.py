@@ -166,9 +166,8 @@ def _describe_changes(before: Accounts, changes: dict[bytes, bytes]) -> str:
     """Describe changes to users and roles. A changed password is shown only as "new"."""
     if AUTH_ENABLED in changes:
         return f"{'enabled' if changes[AUTH_ENABLED] else 'disabled'} authentication"
-    for name in changes:
-        for alarm in alarms_in({name: b""}):
-            return f"{'activated' if changes[name] else 'disarmed'} the {alarm.kind} alarm"
+    for alarm in alarms_in(changes):
+        return f"{'activated' if changes[alarm.record_name] else 'disarmed'} the {alarm.kind} alarm"
     after = before.changed(changes)
     return "; ".join(
         _describe_change(name, before, after) for name in changes if name.startswith((USER, ROLE))

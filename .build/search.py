@@ -1,0 +1,94 @@
+"""Looks for a Python that can run anchor.pyz, or explains why this host cannot.
+
+This file must parse in Python 2.7 and later.
+"""
+
+import glob
+import os
+import select
+import subprocess
+import sys
+
+from __main__ import BUILT_FOR, is_supported_host
+
+# Run by another interpreter with the archive as its argument. Prints the interpreter's own path,
+# without any shim or wrapper, if the file runs on it.
+PROBE = """
+import os, sys, zipimport
+names = {"__name__": "probe"}
+exec(zipimport.zipimporter(sys.argv[1]).get_source("__main__"), names)
+if names["is_supported"](names["current_platform"]()):
+    os.write(1, os.fsencode(sys.executable))
+"""
+PROBE_SECONDS = 20
+# An -X option that marks the second interpreter, so that it never starts a third.
+SWITCHED = "anchor_switched"
+
+
+def complaint(current):
+    """Return one line with what the file needs, what this host has, and what to do."""
+    pythons, machines = BUILT_FOR["pythons"], BUILT_FOR["machines"]
+    versions = " to ".join(sorted({pythons[0], pythons[-1]}))
+    needs = "CPython %s on %s %s" % (versions, BUILT_FOR["system"], " or ".join(machines))
+    has = "%(name)s %(python)s on %(system)s %(machine)s" % current
+    if BUILT_FOR["system"] == "linux":
+        needs += " with glibc %d.%d or later" % BUILT_FOR["glibc"]
+    if current["glibc"]:
+        has += " with glibc %d.%d" % current["glibc"]
+    elif current["system"] == "linux":
+        has += " with musl or another C library"
+    if is_supported_host(current):
+        advice = "found no such Python: install one, such as python" + pythons[-1]
+    elif current["system"] == "linux" and is_supported_host(dict(current, machine=machines[0])):
+        advice = "build_zipapp.py --arch builds it for x86_64, aarch64 or all"
+    else:
+        advice = "use another host, or the container image"
+    return "%s needs %s; this is %s; %s" % (os.path.basename(sys.argv[0]), needs, has, advice)
+
+
+def candidates():
+    """Yield the programs that may be a supported Python: on the PATH, then pyenv's and uv's."""
+    names = ["python" + version for version in reversed(BUILT_FOR["pythons"])]
+    for directory in os.environ.get("PATH", os.defpath).split(os.pathsep):
+        if os.path.isabs(directory):
+            for name in names:
+                yield os.path.join(directory, name)
+    setting, home = os.environ.get, os.environ.get("HOME", "")
+    pyenv = setting("PYENV_ROOT") or os.path.join(home, ".pyenv")
+    data = setting("XDG_DATA_HOME") or os.path.join(home, ".local", "share")
+    uv = setting("UV_PYTHON_INSTALL_DIR") or os.path.join(data, "uv", "python")
+    for directory in filter(os.path.isabs, [os.path.join(pyenv, "versions"), uv]):
+        for name in names:
+            found = glob.glob(os.path.join(directory, "*", "bin", name))
+            for path in sorted(filter(os.path.exists, found), key=os.path.getmtime, reverse=True):
+                if os.stat(path).st_uid in (0, os.geteuid()):  # sudo may keep another user's HOME
+                    yield path
+
+
+def probe(program):
+    """Return the interpreter that a program starts if the file runs on it, or else None.
+
+    The name proves nothing: pyenv has a shim for each version, but only the selected ones work.
+    """
+    command = [program, "-I", "-S", "-c", PROBE, sys.argv[0]]
+    with open(os.devnull, "r+b") as null:
+        try:
+            process = subprocess.Popen(command, stdin=null, stdout=subprocess.PIPE, stderr=null)
+        except OSError:
+            return None
+    with process.stdout as pipe:
+        has_answered = select.select([pipe], [], [], PROBE_SECONDS)[0]
+        python = os.read(pipe.fileno(), 4096) if has_answered else b""
+    process.kill()
+    process.wait()
+    return python if os.path.isfile(python) and os.access(python, os.X_OK) else None
+
+
+def switch_interpreter(current):
+    """Re-execute under a supported interpreter, or exit with one line."""
+    if is_supported_host(current) and SWITCHED not in getattr(sys, "_xoptions", {}):
+        for program in filter(os.path.isfile, candidates()):
+            python = probe(program)
+            if python:
+                os.execv(python, [python, "-I", "-S", "-X", SWITCHED] + sys.argv)
+    sys.exit(complaint(current))
