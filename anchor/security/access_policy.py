@@ -193,7 +193,7 @@ class AccessPolicy:
         self.policy = policy
         self._is_other_member = is_other_member  # whether an id belongs to another current member
         self._accounts = Accounts(-1)
-        self._open_version = -1  # the last version of the records that left this node open
+        self.open_version = -1  # the last version of the records that left this node open
         self._callers: dict[tuple[bytes | None, str], Caller] = {}
 
     @property
@@ -207,11 +207,11 @@ class AccessPolicy:
     @property
     def is_open(self) -> bool:
         """Whether every client may do everything: without ``--secure``, until ``auth enable``."""
-        if self._open_version == self.records.access_version:
+        if self.open_version == self.records.access_version:
             return True
         if self.policy.is_secure or self.accounts.is_auth_enabled:
             return False
-        self._open_version = self.records.access_version
+        self.open_version = self.records.access_version
         return True
 
     @property

@@ -121,8 +121,8 @@ class AuthorizedRequests:
         Returns False and submits nothing unless local state knows the user, because deciding that
         may block. The user becomes the author of a write.
         """
-        if self._access.is_open:
-            version = self._records.access_version
+        version = self._records.access_version
+        if version == self._access.open_version or self._access.is_open:  # the first is faster
             self._store.submit(
                 request, partial(self._complete_open, token, host, request, on_done, version)
             )
