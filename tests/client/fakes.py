@@ -235,7 +235,7 @@ def _as_script(script: Script | Sequence[Reply | Act] | Reply | Act | None) -> S
 
 
 def _is_background(seen: ReceivedRequest) -> bool:
-    return seen.target == "/status" or seen.target.startswith("/sessions")
+    return seen.target in {"/status", "/readyz"} or seen.target.startswith("/sessions")
 
 
 class RecordedSleep:

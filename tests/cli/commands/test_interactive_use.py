@@ -233,6 +233,6 @@ def test_the_output_file_may_be_a_pipe_without_a_name(anchor):
     assert (code, "hostile/lines" in text) == (0, True)
 
 
-def test_a_node_without_users_names_the_missing_flag(anchor):
-    code, errors = anchor("token", "new", "x", "--read", "app/")
-    assert (code, "only with --secure" in errors) == (3, True)
+def test_a_node_without_tls_issues_a_token_for_plaintext(anchor, tmp_path):
+    assert anchor("token", "new", "x", "--read", "app/", output=tmp_path / "token")[0] == 0
+    assert (tmp_path / "token").read_text().startswith("plain_anchor_")

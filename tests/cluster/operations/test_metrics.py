@@ -40,6 +40,7 @@ NOT_EXERCISED = {
     "anchor_server_quota_backend_bytes",
     "anchor_server_quota_exceeded",
     "anchor_server_version",
+    "etcd_server_version",
     "process_max_fds",
     "process_start_time_seconds",
 }
@@ -119,6 +120,7 @@ def serve_clients(tracker: MetricTracker, leader: NodeProcess) -> None:
     with tracker.rising(
         leader,
         "anchor_server_proposals_committed",
+        "etcd_server_request_duration_seconds",
         "etcd_server_proposals_committed",
         "anchor_server_proposals_applied",
         "etcd_server_proposals_applied",

@@ -166,7 +166,7 @@ def test_members_and_status(etcd: etcd3.Etcd3Client, cluster: Cluster) -> None:
     }
     status = etcd.status()
     assert status.leader.name == cluster.leader().node_id
-    assert status.version.startswith("3.5.")
+    assert status.version.startswith("3.6.")
     assert list(etcd.list_alarms()) == []
 
 

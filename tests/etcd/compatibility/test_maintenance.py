@@ -51,7 +51,7 @@ def snapshot_over_json(stubs):
     content = b"".join(blobs)
     return (
         int(parts[0]["remaining_bytes"]) == len(content) - len(blobs[0]),
-        [sorted(part) for part in (parts[0], parts[-1], last)],
+        [part.keys() - {"version"} for part in (parts[0], parts[-1], last)],  # it is new in 3.6
         base64.b64decode(last["blob"]) == hashlib.sha256(content).digest(),
         len(content) % 512,
     )

@@ -76,7 +76,13 @@ def test_series_match_etcds(tmp_path):
             {(each.name, *sorted(each.labels)) for each in scrape(stubs) if "peer" not in each.name}
             for stubs in (anchor, etcd)
         )
-        assert actual <= expected
+        newer = {name for name, *_ in actual - expected}  # etcd 3.5 lacks this histogram
+        name = "etcd_server_request_duration_seconds"
+        assert newer <= {f"{name}_{part}" for part in ("bucket", "count", "sum")}
+        assert {
+            (f"{name}_count", "success", "type"),
+            ("etcd_server_version", "server_version"),
+        } <= actual
         for stubs in (etcd, anchor):
             values = {each.name: each.value for each in scrape(stubs)}
             assert values["etcd_server_quota_backend_bytes"] == QUOTA_BYTES

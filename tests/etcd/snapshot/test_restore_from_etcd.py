@@ -206,7 +206,7 @@ def test_users_keep_their_passwords_and_permissions(source, tmp_path):
         "Omitted the role 'system:odd' of the user 'billing'",
         "Warning",
     ]
-    assert "only on nodes with --secure" in report
+    assert "use --secure, or run `etcdctl auth enable` again" in report
 
 
 def test_info_describes_the_snapshot(source):

@@ -119,7 +119,8 @@ class NodeStore:
     def __init__(self, node: Node, on_crash: Callable[[object], None]) -> None:
         self._node = node
         self._on_crash = on_crash
-        self.reads = self.state = self
+        self.reads = self.state = self.admin = self
+        self.activated_alarms = tuple
         machine = self._machine = node.replica.machine
         self._caches = ReadCaches(machine, ReclaimingBudget(1 << 20))
         self.member_id = node.id
