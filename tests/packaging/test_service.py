@@ -138,6 +138,7 @@ def test_credentials_for_s3_are_protected_and_reach_the_sandboxed_node(
     assert run(machine, "stat", "--format=%U %a", "/etc/anchor/aws.env") == "root 600\n"
     holders = run(machine, "grep", "-rl", "writer-secret", "/etc/anchor", "/etc/systemd/system")
     assert holders == "/etc/anchor/aws.env\n"
+    assert "/python3 " in unit_value(machine, "ExecStart")  # a name that survives upgrades
     assert "nothing to do" in run(machine, "anchor.pyz", "install")
     reason = "s3://bucket/anchor: the server refuses connections (http://127.0.0.1:9000)"
     eventually("it is logged", lambda: reason in run(machine, "journalctl", "--unit=anchor"), 300)

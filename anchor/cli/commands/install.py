@@ -342,7 +342,7 @@ def _remove_old_builds(program: Path) -> None:
     with zipfile.ZipFile(program) as archive:
         build = json.loads(archive.read("environment.json"))["build_id"]
     for path in CACHE.glob(f"{PROGRAM.name}_*"):
-        if path.name != f"{PROGRAM.name}_{build}":
+        if not path.name.startswith(f"{PROGRAM.name}_{build}"):  # then comes the Python version
             shutil.rmtree(path, ignore_errors=True)
 
 

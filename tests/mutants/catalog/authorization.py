@@ -129,7 +129,7 @@ AUTHORIZATION = (
         "permissions()\n        return self._reads.last_deletion",
         Tested(
             "tests/api/auth/test_authorized_store.py"
-            "::test_every_key_operation_is_denied_without_permission[last_deletion]",
+            "::test_every_key_operation_is_denied_without_permission[secure-last_deletion]",
             "DID NOT RAISE",
         ),
     ),
