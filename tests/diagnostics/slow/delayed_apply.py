@@ -1,6 +1,6 @@
 """``python -m tests.diagnostics.slow.delayed_apply``: anchor, whose state machine can be slow.
 
-While the file named by ``APPLY_DELAY`` exists, each apply blocks for the seconds in it.
+Each apply blocks for the seconds in the file named by ``APPLY_DELAY``.
 
 The node never overlaps rounds. On a busy machine, slow pings could otherwise make its peers look
 distant, and a write that a test expects in the queue would be sent at once.
@@ -20,9 +20,7 @@ _apply, _sleep = StateMachine.apply, time.sleep  # gevent's replacement would no
 
 
 def _delayed_apply(machine, entries):
-    file = Path(os.environ["APPLY_DELAY"])
-    if file.exists():
-        _sleep(float(file.read_text() or 0))
+    _sleep(float(Path(os.environ["APPLY_DELAY"]).read_text() or 0))
     return _apply(machine, entries)
 
 

@@ -14,6 +14,8 @@ from tests.waiting import eventually
 THRESHOLD_MS = 50
 DELAY_MS = 150
 STAGES = ["queueing", "replication", "disk", "apply", "sending"]
+# Syncs are skipped: a real one can outlast an injected delay, and is then rightly blamed instead.
+NO_FAULT = {"disk": "lie", "apply": "0"}
 
 
 def control_file(node, kind):
@@ -21,6 +23,8 @@ def control_file(node, kind):
 
 
 def start(node, **environment):
+    for kind, content in NO_FAULT.items():
+        control_file(node, kind).write_text(content)
     command = [sys.executable, "-m", delayed_apply.__name__]
     with mock.patch.object(processes, "command", return_value=command):
         node.start(APPLY_DELAY=str(control_file(node, "apply")), **environment)
@@ -32,7 +36,7 @@ def _fault(node, kind, content):
     try:
         yield
     finally:
-        control_file(node, kind).unlink()
+        control_file(node, kind).write_text(NO_FAULT[kind])
 
 
 def slow_apply(node):
