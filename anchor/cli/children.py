@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
 
 _PR_SET_PDEATHSIG = 1
+_POLL_SECONDS = 0.02  # between checks whether a process group has ended
 
 MAX_BUFFERED_LINES = 10_000
 """Lines to buffer for a stalled terminal.
@@ -105,6 +106,19 @@ def signal_group(group: int, number: int) -> bool:
     except (ProcessLookupError, PermissionError):
         return False
     return True
+
+
+def terminate_leftovers(process: subprocess.Popen[bytes], seconds: float) -> None:
+    """Terminate the processes that the command left behind, and kill them after ``seconds``."""
+    deadline = time.monotonic() + seconds
+    signal_group(process.pid, signal.SIGTERM)
+    while signal_group(process.pid, 0):
+        if time.monotonic() >= deadline:
+            signal_group(process.pid, signal.SIGKILL)
+            return
+        time.sleep(_POLL_SECONDS)
+        with contextlib.suppress(ChildProcessError):  # as PID 1, we must reap them
+            os.waitpid(-process.pid, os.WNOHANG)
 
 
 def describe_exit(code: int) -> str:

@@ -1,6 +1,7 @@
 """The ``cron`` subcommand, which runs a command at the scheduled times that this process claims.
 
-- This process claims nothing while its command runs, so its own runs never overlap.
+- This process claims nothing while its command runs, so its own runs never overlap. It warns if a
+  run passes the next scheduled time, and ends a run that exceeds ``--time-limit``.
 - A failed run is reported and not repeated. The schedule continues.
 - The command has its own process group and no standard input. A termination signal is forwarded to
   it; after it exits, this process terminates with the same signal.
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import math
 import os
 import shutil
 import signal
@@ -18,17 +20,27 @@ import sys
 from typing import TYPE_CHECKING
 
 from anchor.cli import journal
-from anchor.cli.children import EventQueue, Reaper, describe_exit, signal_group
+from anchor.cli.children import (
+    EXITED,
+    EventQueue,
+    Reaper,
+    describe_exit,
+    signal_group,
+    terminate_leftovers,
+)
 from anchor.cli.commands.lock import check_name
 from anchor.cli.errors import fail, print_error
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, TICK_PREVIOUS, TICK_TIME, Option
 from anchor.cli.output import ERROR, USAGE
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.client.ticks.protocol import GRACE_SECONDS, LOGGER
+from anchor.client.clock import clock
+from anchor.client.ticks.protocol import GRACE_SECONDS, LOGGER, REPEAT_WARNING_SECONDS
 from anchor.system.text import printable
 
 if TYPE_CHECKING:
+    import subprocess
+
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client, Tick, Ticks
 
@@ -38,7 +50,12 @@ CRON_OPTIONS: tuple[Option, ...] = (
            "the host's zone is)"),
     Option("grace", "TIME", value_types.milliseconds(1000, 31_622_400_000, default_unit_ms=1000),
            OWN, "how late a run may still start, such as 12h (default 5m)"),
+    Option("time-limit", "TIME", value_types.milliseconds(1, 31_622_400_000, default_unit_ms=1000),
+           OWN, "terminate a run that takes longer, such as 10m (default: no limit)"),
 )  # fmt: skip
+
+KILL_SECONDS = 5.0  # from SIGTERM to SIGKILL, after the time limit
+_POLL_SECONDS = 1.0  # as for the schedule, which follows the wall clock
 
 
 class _Stopped(BaseException):
@@ -90,7 +107,7 @@ class _CronRunner:
                     tick = next(ticks)
                 finally:
                     self._is_waiting = False
-                self._run_command(tick)
+                self._run_command(tick, ticks)
         return self._signals[0]
 
     def _on_signal(self, number: signal.Signals) -> None:
@@ -100,7 +117,7 @@ class _CronRunner:
             raise _Stopped
         self._events.put(number)
 
-    def _run_command(self, tick: Tick) -> None:
+    def _run_command(self, tick: Tick, ticks: Ticks) -> None:
         time = tick.time.isoformat()
         previous = "" if tick.previous is None else tick.previous.isoformat()
         variables = {TICK_TIME: time.encode(), TICK_PREVIOUS: previous.encode()}
@@ -112,12 +129,33 @@ class _CronRunner:
             reason = f"{self._plan.command[0]}: {error.strerror or error}"
             _log(logging.WARNING, f"{subject} could not start: {reason}")
             return
-        while isinstance(event := self._events.get(None), signal.Signals):
-            signal_group(process.pid, event)
+        self._supervise(process, subject, ticks)
         code = process.wait()
         self._reaper.unregister()
         _reap_orphans()
         _log(logging.WARNING if code else logging.INFO, f"{subject} {describe_exit(code)}")
+
+    def _supervise(self, process: subprocess.Popen[bytes], subject: str, ticks: Ticks) -> None:
+        """Wait for the command to exit, and forward signals to it."""
+        limit = self._plan.seconds("time-limit") or math.inf
+        stop_at, warn_at, next_time = clock() + limit, 0.0, ticks.next_time
+        stop_signal = signal.SIGTERM
+        while (event := self._events.get(min(_POLL_SECONDS, stop_at - clock()))) != EXITED:
+            if isinstance(event, signal.Signals):
+                signal_group(process.pid, event)
+            if clock() >= stop_at:
+                _log(logging.WARNING, f"{subject} exceeds --time-limit; sending {stop_signal.name}")
+                signal_group(process.pid, stop_signal)
+                stop_at, stop_signal = clock() + KILL_SECONDS, signal.SIGKILL
+            elif ticks.next_time > next_time and clock() >= warn_at:
+                warn_at = clock() + REPEAT_WARNING_SECONDS
+                _log(
+                    logging.WARNING,
+                    f"{subject} is still running past the next time, {next_time.isoformat()}; this "
+                    "process starts no other run until it ends (see --time-limit)",
+                )
+        if stop_signal is signal.SIGKILL:
+            terminate_leftovers(process, stop_at - clock())
 
 
 def _reap_orphans() -> None:

@@ -16,12 +16,14 @@ import shlex
 import sys
 from binascii import a2b_base64
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from anchor.cli.archive.selection import open_source
-from anchor.cli.errors import fail, print_error
+from anchor.cli.coordination import COORDINATION_SWITCH, ImportGuard
+from anchor.cli.errors import fail, print_error, print_note
 from anchor.cli.history import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
 from anchor.cli.importers import ImportFormatError, ImportSource, read_source
 from anchor.cli.options.options import MESSAGE_OPTION, OWN, Option, switch
@@ -81,14 +83,20 @@ def import_lines(client: Client, plan: RunSubcommand) -> None:
     name = plan.operands[0]
     with open_seekable(name) as file:
         content = _validated_source(client, plan, file)
+        guard = ImportGuard(client, content.findings.lock_keys)
+        if "--include-coordination" not in plan.switches:
+            content = replace(content, chunks=map(guard.filter, content.chunks))
         with Progress("importing", content.total_bytes or file_size(file)) as progress:
             applied = _send_blocks(client, plan, content, progress)
     summary, findings = _done(applied, content.unit), content.findings
-    if findings.leased == 1:
+    leased = findings.leased - (len(findings.lock_keys) if guard.skipped.count else 0)
+    if leased == 1:
         summary += "; 1 of them had a lease and was imported without a TTL"
-    elif findings.leased:
-        summary += f"; {findings.leased} of them had leases and were imported without a TTL"
+    elif leased:
+        summary += f"; {leased} of them had leases and were imported without a TTL"
     print(summary, flush=True)
+    if guard.skipped.count:
+        print_note(guard.skipped.describe())
     for warning in findings.warnings:
         print_error(f"warning: {warning}")
     if findings.is_etcd:
@@ -284,7 +292,8 @@ SUBCOMMANDS = {
         "files, and CSV files with the columns key and value (see 'help importing'). The whole "
         "file is checked first, and nothing is written if it is invalid or incomplete. If the "
         "cluster fails during the import, it reports how many lines were applied.",
-        options=(MESSAGE_OPTION,), switches=(EMPTY_VALUES_SWITCH,), what_to_check="those keys",
+        options=(MESSAGE_OPTION,), switches=(EMPTY_VALUES_SWITCH, COORDINATION_SWITCH),
+        what_to_check="those keys",
     ),
     "export": Subcommand(
         transfer, (0, 1),

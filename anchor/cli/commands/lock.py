@@ -19,7 +19,7 @@ import sys
 import time
 from typing import TYPE_CHECKING
 
-from anchor.cli.children import EXITED, EventQueue, Reaper, signal_group
+from anchor.cli.children import EXITED, EventQueue, Reaper, signal_group, terminate_leftovers
 from anchor.cli.errors import fail, print_error
 from anchor.cli.options import value_types
 from anchor.cli.options.options import LOCK_TOKEN_VARIABLE, OWN, Option
@@ -53,7 +53,6 @@ LOST = "lost"
 
 _RETRY_SECONDS = 1.0  # between campaigns while the cluster is unavailable
 _LEFTOVER_GRACE_SECONDS = 5.0  # grace period for processes that the command left behind
-_POLL_SECONDS = 0.02  # between checks whether they have exited
 
 
 class Stopped(BaseException):
@@ -193,7 +192,7 @@ class _LockRunner:
                 signal_group(process.pid, signal.SIGTERM)
             if seconds is not None:
                 seconds = held.grace_seconds if self._was_lost else held.seconds_left
-        _terminate_leftovers(process, min(_LEFTOVER_GRACE_SECONDS, held.grace_seconds))
+        terminate_leftovers(process, min(_LEFTOVER_GRACE_SECONDS, held.grace_seconds))
         self._reaper.unregister()
         self._is_running = False
         return process.wait()
@@ -203,19 +202,6 @@ class _LockRunner:
             self._events.put(number)
         elif not self.is_finished:
             raise Stopped(number)
-
-
-def _terminate_leftovers(process: subprocess.Popen[bytes], seconds: float) -> None:
-    """Terminate the processes that the command left behind, and kill them after ``seconds``."""
-    deadline = time.monotonic() + seconds
-    signal_group(process.pid, signal.SIGTERM)
-    while signal_group(process.pid, 0):
-        if time.monotonic() >= deadline:
-            signal_group(process.pid, signal.SIGKILL)
-            return
-        time.sleep(_POLL_SECONDS)
-        with contextlib.suppress(ChildProcessError):  # as PID 1, we must reap them
-            os.waitpid(-process.pid, os.WNOHANG)
 
 
 def check_name(line: CommandLine) -> Iterator[str]:

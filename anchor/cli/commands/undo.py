@@ -6,6 +6,7 @@ import os
 import re
 from typing import TYPE_CHECKING
 
+from anchor.cli.coordination import COORDINATION_SWITCH
 from anchor.cli.errors import fail
 from anchor.cli.history import (
     ARCHIVE_OPTIONS,
@@ -84,10 +85,10 @@ def undo(client: Client, request: RunSubcommand) -> int:
         conflict_advice=f"to overwrite them, use 'revert PREFIX --to {before}'",
         resume_advice="run the same command again to finish",
     )
-    with Plan() as plan:
+    with Plan(includes_schedules="--include-coordination" in request.switches) as plan:
         if problem := _fill(plan, changed):
             return fail(subject, problem, ERROR)
-        if changed.restricted and not (plan or plan.skipped):
+        if changed.restricted and not (plan or plan.skipped or plan.skipped_schedules.count):
             return fail(subject, "found no change to a key that you may read", ERROR)
         checker = UndoChecker(client, plan, last, wording.message)
         with Progress("checking") as progress:
@@ -128,7 +129,7 @@ def revert_to(client: Client, request: RunSubcommand, target: Target | None) -> 
         conflict_advice=f"run it again with --to {revision} for a new preview",
         resume_advice=f"run it again with --to {revision} to finish",
     )
-    with Plan() as plan:
+    with Plan(includes_schedules="--include-coordination" in request.switches) as plan:
         if problem := _fill(plan, changed):
             return fail(subject, problem, ERROR)
         checker = RevertChecker(client, plan, current, prefix)
@@ -198,19 +199,21 @@ SUBCOMMANDS = {
         undo, (1, _MAX_WORDS),
         "Shows a preview, asks, and writes the earlier values as a new change. If one of the keys "
         "was changed again since, undo names it, changes nothing and exits with 4. Keys with a TTL "
-        "or lease are skipped. Up to 128 keys and 3 MiB are written atomically; after an "
-        "interruption of a larger undo, run it again (see 'help undo').",
-        options=UNDO_OPTIONS, switches=(DRY_RUN_SWITCH, YES_SWITCH),
+        "or lease, which include locks, and schedules are skipped. Up to 128 keys and 3 MiB are "
+        "written atomically; after an interruption of a larger undo, run it again (see "
+        "'help undo').",
+        options=UNDO_OPTIONS, switches=(COORDINATION_SWITCH, DRY_RUN_SWITCH, YES_SWITCH),
         check=_check_undo, what_to_check="with --dry-run",
     ),
     "revert": Subcommand(
         revert, (0, 1),
         "Shows a preview, asks, restores the keys that were changed or deleted since POINT, and "
         "deletes those that were created. If the prefix changes after the preview, revert changes "
-        "nothing and exits with 4. Keys with a TTL or lease are skipped. Up to 128 keys and 3 MiB "
-        "are written atomically; after an interruption of a larger revert, run it again (see "
-        "'help undo').",
-        options=REVERT_OPTIONS, switches=(ALL_SWITCH, DRY_RUN_SWITCH, YES_SWITCH),
+        "nothing and exits with 4. Keys with a TTL or lease, which include locks, and schedules "
+        "are skipped. Up to 128 keys and 3 MiB are written atomically; after an interruption of a "
+        "larger revert, run it again (see 'help undo').",
+        options=REVERT_OPTIONS,
+        switches=(ALL_SWITCH, COORDINATION_SWITCH, DRY_RUN_SWITCH, YES_SWITCH),
         check=_check_revert, has_prefix=True, what_to_check="with --dry-run",
     ),
 }  # fmt: skip

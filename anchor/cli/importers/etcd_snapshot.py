@@ -52,7 +52,8 @@ class Snapshot:
                 record = self._reader.record_at(*divmod(location, 1 << _SIZE_BITS))
             except SnapshotError as error:  # the file has changed
                 raise ImportFormatError(str(error)) from None
-            findings.leased += record.lease != 0
+            if record.lease:
+                findings.add_leased(record.key, record.lease)
             yield _LINE % (_base64(record.key), _base64(record.value))
 
 

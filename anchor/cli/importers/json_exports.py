@@ -9,8 +9,10 @@ from __future__ import annotations
 import codecs
 import json
 import re
+from binascii import a2b_base64
 from collections import deque
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeAlias
 
@@ -108,7 +110,9 @@ class JsonConverter:
         if not isinstance(element, dict) or "key" not in element:
             self._has_values = True  # the validation reports the real problem
             return element
-        self._findings.leased += element.get("lease") not in (None, 0, "0")
+        if element.get("lease") not in (None, 0, "0"):
+            with suppress(ArithmeticError, TypeError, ValueError):  # the validation reports the key
+                self._findings.add_leased(a2b_base64(element["key"]), int(element["lease"]))
         self._has_values |= bool(element.get("value"))
         value = _base64_value(element.get("value"))
         return {"key": element["key"], "key_encoding": "base64", **value}

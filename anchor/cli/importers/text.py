@@ -108,8 +108,16 @@ class Findings:
 
     leased: int = 0
     """The number of etcd keys that had a lease."""
+    lock_keys: set[bytes] = field(default_factory=set)
+    """Those of them that are named after their lease, as the keys of locks and elections are."""
     is_etcd: bool = False
     warnings: list[str] = field(default_factory=list)
+
+    def add_leased(self, key: bytes, lease: int) -> None:
+        """Record a key of etcd that had a lease."""
+        self.leased += 1
+        if key.endswith((b"/%x" % lease, b"/%016x" % lease)):
+            self.lock_keys.add(key)
 
     def warn(self, warning: str) -> None:
         """Record a warning, unless it is a repetition or there are too many."""

@@ -169,7 +169,10 @@ class RevertChecker(Checker):
         prefix = self.guarded_prefix
         changes = self._client.log(prefix, since=self.revision, until=until, values=True)
         for change in changes:
-            if _alters_permanent_key(change) or self._plan.find(change.key) is not None:
+            is_spared = self._plan.spares(change.key, change.previous, change.entry)
+            if (_alters_permanent_key(change) and not is_spared) or self._plan.find(
+                change.key
+            ) is not None:
                 self._remember(change)
             on_progress(len(change.key))
         return changes.to_revision

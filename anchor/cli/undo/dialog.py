@@ -165,6 +165,8 @@ def print_preview(plan: Plan, *, is_complete: bool) -> Totals:
         print(f"Leaving {keys} that an interrupted run restored and a client has changed since.")
     if plan.skipped:
         print(f"Skipped {counted(plan.skipped, 'key')} with a TTL or lease.")
+    if plan.skipped_schedules.count:
+        print_note(plan.skipped_schedules.describe())
     return Totals(count, size_bytes)
 
 

@@ -16,6 +16,7 @@ from enum import IntEnum
 from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple, Self
 
+from anchor.cli.coordination import SkippedKeys, is_schedule
 from anchor.client.history.changes import Difference
 from anchor.system.text import printable
 from anchor.system.units import format_size
@@ -87,9 +88,14 @@ def is_skipped(difference: Difference) -> bool:
 
 
 class Plan:
-    """Steps in key order, with a ``State`` for each. ``skipped`` counts the keys left alone."""
+    """Steps in key order, with a ``State`` for each.
 
-    def __init__(self) -> None:
+    ``skipped`` counts the expiring keys that are left alone, which include those of locks.
+    """
+
+    def __init__(self, *, includes_schedules: bool = False) -> None:
+        self.includes_schedules = includes_schedules
+        self.skipped_schedules = SkippedKeys()
         self.states = bytearray()
         self.skipped = 0
         self._file = tempfile.SpooledTemporaryFile(MEMORY_BYTES)  # noqa: SIM115 - see __exit__
@@ -111,8 +117,14 @@ class Plan:
         for difference in differences:
             if is_skipped(difference):
                 self.skipped += 1
+            elif self.spares(difference.key, difference.old, difference.new):
+                self.skipped_schedules.add(difference.key)
             else:
                 self._append(_encode(difference))
+
+    def spares(self, key: bytes, *states: Entry | None) -> bool:
+        """Return whether a key with these states is left alone because it is a schedule's."""
+        return not self.includes_schedules and is_schedule(key, *states)
 
     def _append(self, record: bytes) -> None:
         try:

@@ -7,6 +7,8 @@
    transaction that requires the record to be unchanged.
 4. The record names the owner of the last claim, so a process whose transaction had an unknown
    outcome finds out from its next read. If another claim came first, nobody gets the earlier time.
+5. A restored record lacks the claims that followed the backup. A restore sets the revision to its
+   own time (:mod:`anchor.fsm.mvcc.revision_bump`), and no time before that one is claimed.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from anchor.client.clock import clock
 from anchor.client.connections import Request
 from anchor.client.core.arguments import to_bytes
-from anchor.client.core.responses import PARSE_ERRORS, is_transient
+from anchor.client.core.responses import PARSE_ERRORS, is_transient, revision_of
 from anchor.client.entries import entry_of, path_of
 from anchor.client.errors import ClientError, Refused
 from anchor.client.ticks.schedule import seconds_of
@@ -44,6 +46,8 @@ LOGGER = "anchor.client.ticks"
 
 KEY_SUFFIX = b".ticks"
 """The key is not below ``NAME/``, where it would count as a holder of the lock ``NAME``."""
+
+_REVISION_EPOCH_MS = 1_577_836_800_000  # a revision from the clock counts microseconds since 2020
 
 POLL_SECONDS = 1.0
 REPEAT_WARNING_SECONDS = 300.0
@@ -86,6 +90,15 @@ class _Reading(NamedTuple):
     record: Record
     mod_revision: int  # 0 if the key does not exist
     node_ms: int  # the clock of the node that responded
+    revision: int
+
+    def may_lack_claim(self, time_ms: int, now_ms: int) -> bool:
+        """Return whether the cluster was restored after a time, from a record that is older."""
+        written_ms, restored_ms = (
+            _REVISION_EPOCH_MS + each // 1000 for each in (self.mod_revision, self.revision)
+        )
+        # A restore whose clock was far ahead must not stop the schedule until then.
+        return written_ms < time_ms <= restored_ms <= max(now_ms, self.node_ms) + MAX_SKEW_MS
 
 
 class _Claim(NamedTuple):
@@ -163,7 +176,7 @@ class TickProtocol:
 
     async def _compete(self, due_ms: int) -> Tick | None:
         """Make one attempt to claim a time. It stays unsettled if the record changed meanwhile."""
-        record, mod_revision, node_ms = await self._read()
+        record, mod_revision, node_ms, _ = reading = await self._read()
         owner, pending, key = self._host.owner(), self._pending, Key(self._key)
         if pending and (record.time_ms, record.owner) == (pending.time_ms, owner):
             return self._deliver(pending)
@@ -177,6 +190,10 @@ class TickProtocol:
         is_before_first = not mod_revision and due_ms == self._before_start
         if blocked_until is not None or is_before_first or self._is_missed(due_ms):
             self._settled = due_ms
+        elif reading.may_lack_claim(due_ms, now_ms):
+            self._settled = due_ms
+            reason = "which may have run before the cluster was restored"
+            self._warn("restored", f"skipped the run at {self._show(due_ms)}, {reason}")
         elif not self.is_closed:
             claim = self._pending = _Claim(due_ms, record.previous(due_ms))
             put = key.put(record.with_claim(due_ms, owner, self._schedule, node_ms).encode())
@@ -211,11 +228,12 @@ class TickProtocol:
         if not sent_ms - MAX_SKEW_MS <= node_ms <= now_ms + MAX_SKEW_MS:
             clocks = f"{self._show(now_ms)}, but a node's shows {self._show(node_ms)}"
             self._warn("clock", f"this host's clock shows {clocks}; correct the wrong one")
+        revision = revision_of(response)
         if response.status == 404:
-            return _Reading(Record(), 0, node_ms)
+            return _Reading(Record(), 0, node_ms, revision)
         entry = entry_of(response)
         try:
-            return _Reading(Record.decode(entry.value), entry.mod_revision, node_ms)
+            return _Reading(Record.decode(entry.value), entry.mod_revision, node_ms, revision)
         except PARSE_ERRORS:
             detail = f"the key {self._key_text} holds other data; delete it, or choose another name"
             raise Refused("not_a_schedule", detail, 409) from None

@@ -137,3 +137,20 @@ def test_orphans_do_not_remain_as_zombies_when_cron_is_the_init_process(node):
         read_until(process, "exited")
         os.kill(pid, signal.SIGKILL)
         eventually("the orphan is reaped", lambda: not Path(f"/proc/{pid}").exists())
+
+
+def test_a_hanging_run_is_reported_and_ended_at_its_time_limit(node):
+    script = "sleep 600 & echo child $!; wait"
+    with cron(node, "hangs", "@every 200ms", "--time-limit=1500ms", script=script) as process:
+        child = int(read_until(process, "child ").split()[-1])
+        assert "warning" in read_until(process, "is still running past the next time")
+        read_until(process, "exceeds --time-limit; sending SIGTERM")
+        read_until(process, "was killed by SIGTERM")
+        assert not is_running(child)
+        read_until(process, "child ")
+
+
+def test_a_run_that_ignores_sigterm_is_killed(node):
+    script = "trap '' TERM; sleep 600"
+    with cron(node, "stubborn", "@every 200ms", "--time-limit=1s", script=script) as process:
+        read_until(process, "was killed by SIGKILL")

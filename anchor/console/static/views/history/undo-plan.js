@@ -18,11 +18,13 @@ const PARALLEL_REQUESTS = 3;
  */
 
 /**
- * Return the `steps`, the number of keys `skipped`, and whether the plan `isRestricted` to the
- * readable keys or `isTooLarge` for one transaction. `scope` has `key`, `prefix` or neither.
+ * Return the `steps`, the numbers of expiring keys `skipped` and of `schedules`, and whether the
+ * plan `isRestricted` to the readable keys or `isTooLarge` for one transaction. `scope` has `key`,
+ * `prefix` or neither.
  */
 export async function planUndo(revision, scope, signal) {
-  const plan = { revision, steps: [], skipped: 0, isRestricted: false, isTooLarge: false };
+  const counts = { skipped: 0, schedules: 0 };
+  const plan = { revision, steps: [], ...counts, isRestricted: false, isTooLarge: false };
   const query = { ...scope, from: revision - 1, to: revision, readable: true };
   let bytes = 0;
   for (let pages = 0; query.after !== null; pages++) {
@@ -35,6 +37,10 @@ export async function planUndo(revision, scope, signal) {
         continue;
       }
       const key = fromJson(name, key_encoding);
+      if (isSchedule(key, before) || isSchedule(key, after)) {
+        plan.schedules++;
+        continue;
+      }
       plan.steps.push({ key, before, after, state: "pending" });
       bytes += 2 * key.length + (valueOf(before)?.length ?? 0) + STEP_BYTES;
       if (plan.steps.length > MAX_KEYS || bytes > MAX_BYTES) return { ...plan, isTooLarge: true };
@@ -81,6 +87,16 @@ export function valueOf(entry) {
 function isSkipped(before, after) {
   if (before?.ends) return true;
   return Boolean(after?.ends) && before?.create_revision !== after.create_revision;
+}
+
+/** An earlier record of a schedule would let a scheduled time run again. */
+function isSchedule(key, entry) {
+  if (!key.endsWith(".ticks")) return false;
+  try {
+    return Array.isArray(JSON.parse(entry.value).claimed);
+  } catch {
+    return false;
+  }
 }
 
 function isRestored({ before }, change) {
