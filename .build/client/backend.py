@@ -21,10 +21,11 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 # A source distribution keeps the main project's files in a subdirectory.
 ROOT = HERE / "main" if (HERE / "PKG-INFO").exists() else HERE.parent.parent
-# The installed files, below anchor/. The last line is what the client shares with the server.
+# The installed files, below anchor/. The last lines are what the client shares with the server.
 PATTERNS = (
     *("__init__.py", "py.typed", "client/**/*.py", "testing/**/*.py"),
-    *("settings.py", "security/__init__.py", "security/names.py", "security/tokens.py"),
+    *("key_paths.py", "settings.py"),
+    *("security/__init__.py", "security/names.py", "security/tokens.py"),
 )
 
 PROJECT = tomllib.loads((HERE / "pyproject.toml").read_text("utf-8"))["project"]

@@ -22,8 +22,8 @@ Protocol adapters decode a request, pass it to ``store.submit`` and encode its o
 (:mod:`anchor.node.requests`). For ``/kv/{key}`` the adapter is ``kv/single_key.py``. Two parsers
 lead to it, and the request decides which (``server/dispatch.py``):
 
-- The **fast parser** (``http/fast_parser.py``) accepts HTTP/1.1 with a ``/kv/`` target, a
-  Content-Length body or none, and no header that changes the framing.
+- The **fast parser** (``http/fast_parser.py``) accepts HTTP/1.1 with a ``/kv/`` target or one of
+  a few frequent calls, a Content-Length body or none, and no header that changes the framing.
 - **Gunicorn and Falcon** get everything else: chunked bodies, Expect, HTTP/1.0, the other routes,
   and anything malformed or unusual.
 

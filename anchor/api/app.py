@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, TypeAlias, cast
 import falcon
 
 from anchor.api.auth.audit import AuditLog
-from anchor.api.console import BrowserRedirect
+from anchor.api.console import BrowserRedirect, rejection_page
 from anchor.api.etcd_gateway import GatewayError, auth_error_for
 from anchor.api.http.origin_policy import FOREIGN_PAGE, OriginPolicy
 from anchor.api.http.request_headers import CERT_USER, JSON_BODY
@@ -78,6 +78,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
             HostRequired(),
             origin_policy or OriginPolicy(),
             MessageHeader(),
+            UnbufferedStreams(),
             accounting,
             *([BrowserRedirect()] if has_console else []),
         ],
@@ -114,6 +115,16 @@ class HostRequired:
             raise bad_request("the Host header is missing")
         if host is not None and HOST.fullmatch(host.encode("latin-1")) is None:
             raise bad_request("the Host header is not a host")
+
+
+class UnbufferedStreams:
+    """Tells nginx to pass streams on as they arrive. By default it waits for a full buffer."""
+
+    def process_response(
+        self, _req: falcon.Request, resp: falcon.Response, _resource: object, _succeeded: object
+    ) -> None:
+        if resp.stream is not None:
+            resp.set_header("X-Accel-Buffering", "no")
 
 
 class AuthMiddleware:
@@ -204,10 +215,13 @@ class ErrorHandler:
         self._audit = audit
 
     def __call__(
-        self, _req: falcon.Request, resp: falcon.Response, error: Exception, _params: object
+        self, req: falcon.Request, resp: falcon.Response, error: Exception, _params: object
     ) -> None:
         if isinstance(error, Problem) and error.code == FOREIGN_PAGE:
             self._audit.record_denial(FOREIGN_PAGE, str(error), "a browser")
+            if req.path in {"/", "/ui", "/ui/"} and "text/html" in req.accept:  # the console
+                send(rejection_page(error), resp)
+                return
         send(self._key_values.error_response(error), resp)
 
 

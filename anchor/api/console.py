@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor import console
-from anchor.api.http.responses import Response, not_found, send
+from anchor.api.http.responses import Problem, Response, not_found, send
 
 if TYPE_CHECKING:
     import falcon
@@ -51,6 +51,12 @@ class BrowserRedirect:
         if wants_page and req.method in {"GET", "HEAD"}:
             send(_REDIRECT, resp)
             resp.complete = True
+
+
+def rejection_page(error: Problem) -> Response:
+    """Return the page that a browser shows instead of the console."""
+    text = f"anchor does not serve its console at this address: {error}.\n"
+    return Response(error.status, b"Content-Type: text/plain; charset=utf-8\r\n", text.encode())
 
 
 def redirect_to_console(_req: falcon.Request, resp: falcon.Response) -> None:

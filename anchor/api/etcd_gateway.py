@@ -4,18 +4,24 @@ A request gets one response, except for ``lease/keepalive``, whose body may hold
 the calls that stream their responses, such as ``watch``. Each such response is a separate HTTP
 chunk, because some clients parse chunk by chunk. The headers are sent with the first response, so
 that the status can report an immediate failure.
+
+Proxies close a stream that is silent for about a minute. An idle watch therefore gets a progress
+notification, which every client of etcd accepts, and an idle observer of an election gets a space.
 """
 
 from __future__ import annotations
 
 import logging
+import time
 from contextlib import closing
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING
 
+import gevent
 from gevent import GreenletExit
 from gevent.event import Event
+from gevent.lock import Semaphore
 
 from anchor.api.auth.authorizer import denial_to_etcd_error
 from anchor.api.http.request_headers import CONNECTION, read_request_body
@@ -61,6 +67,7 @@ _log = logging.getLogger("anchor.api")
 _JSON_LINES = b"Content-Type: application/json\r\n"
 _END = b"0\r\n\r\n"
 _FIRST_RESPONSE_SECONDS = 1.0  # a watch that has not failed by then gets status 200
+KEEP_ALIVE_SECONDS = 15.0
 
 
 class GatewayError(Problem):
@@ -165,7 +172,7 @@ class GatewayHandler:
             resp.stream = (
                 _respond_to_each(handler, requests)
                 if method.name == "lease_keep_alive"
-                else self._watch(handler, requests, req)
+                else self._watch(handler, requests, req, is_watch=method.name == "watch")
             )
         except EtcdError as error:
             raise GatewayError(error, encode_stream_error) from None
@@ -185,11 +192,18 @@ class GatewayHandler:
         return response
 
     def _watch(
-        self, handler: Callable[..., None], requests: Iterator[AnyMessage], req: falcon.Request
+        self,
+        handler: Callable[..., None],
+        requests: Iterator[AnyMessage],
+        req: falcon.Request,
+        *,
+        is_watch: bool,
     ) -> StreamHandoff:
         self._watch_limit.check()
         chunked = req.env["SERVER_PROTOCOL"] != "HTTP/1.0"
-        watcher = WatchStream(handler, requests, self._watch_limit, chunked=chunked)
+        watcher = WatchStream(
+            handler, requests, self._watch_limit, chunked=chunked, is_watch=is_watch
+        )
         watcher.begin()
         return StreamHandoff(watcher)
 
@@ -267,6 +281,7 @@ class WatchStream:
         watch_limit: WatchLimit,
         *,
         chunked: bool,
+        is_watch: bool,
     ) -> None:
         self.chunked = chunked
         # As in etcd. Python's ``http.client`` detaches the socket of a response that has
@@ -278,6 +293,11 @@ class WatchStream:
         self._connection: Connection | None = None
         self._error: EtcdError | None = None
         self._is_mid_response = False
+        self._sending = Semaphore()
+        self._sent_at = time.monotonic()
+        self._is_watch = is_watch
+        if is_watch:
+            requests = chain(requests, self._progress_requests())
         self._greenlet = spawn_with_context(self._call, handler, requests)
 
     def begin(self) -> None:
@@ -291,17 +311,34 @@ class WatchStream:
         self._connection = connection
         self._has_connection.set()
         self._watch_limit.taken += 1
+        timer = gevent.get_hub().loop.timer(KEEP_ALIVE_SECONDS, KEEP_ALIVE_SECONDS)
+        if not self._is_watch:
+            timer.start(connection.wake)
         try:
             while not self._greenlet.dead:
+                if self._is_idle and not self._is_watch:
+                    with self._sending:
+                        connection.send_stream(self._chunk(b" "))
                 if not connection.sleep():
                     return False
         finally:
+            timer.close()
             self._watch_limit.taken -= 1
         if self._is_mid_response:  # only closing the connection can report the failure
             return False
         last = b"" if self._error is None else self._chunk(encode_stream_error(self._error)[1])
         connection.send_stream(last + (_END if self.chunked else b""))
         return True
+
+    @property
+    def _is_idle(self) -> bool:
+        return not self._is_mid_response and time.monotonic() >= self._sent_at + KEEP_ALIVE_SECONDS
+
+    def _progress_requests(self) -> Iterator[pb.WatchRequest]:
+        while True:
+            gevent.sleep(KEEP_ALIVE_SECONDS)
+            if self._is_idle:
+                yield pb.WatchRequest(progress_request=pb.WatchProgressRequest())
 
     def close(self) -> None:
         """End the call if it is still running."""
@@ -329,6 +366,7 @@ class WatchStream:
         self._has_response.set()
         self._has_connection.wait()
         assert self._connection is not None  # noqa: S101 - narrows the type
+        self._sending.wait()  # for a keep-alive
         self._is_mid_response = True
         if not isinstance(response, ChunkedMessage):
             line = response if isinstance(response, bytes) else encode_stream_response(response)
@@ -338,7 +376,7 @@ class WatchStream:
             with closing(response):
                 for chunk in filter(None, chain((head,), response.chunks, (tail,))):
                     self._connection.send_stream(chunk)
-        self._is_mid_response = False
+        self._is_mid_response, self._sent_at = False, time.monotonic()
 
     def _chunk(self, line: bytes) -> bytes:
         return b"%x\r\n%b\r\n" % (len(line), line) if self.chunked else line

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from anchor.api.http.responses import method_not_allowed, not_found
-from anchor.api.http.target import KEY_PREFIX, KEY_ROUTE, origin_form
+from anchor.api.http.target import KEY_PREFIX, KEY_ROUTE, origin_form, path_form
 from anchor.api.net.body_limits import within_budget
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ class RawRouter:
     def match(self, target: bytes) -> tuple[Endpoint, dict[str, Any]] | None:
         """Return the endpoint of a target in origin form with the parameters of its handler."""
         if target.startswith(KEY_PREFIX):
-            return self.endpoints[KEY_ROUTE], {"target": target}
+            return self.endpoints[KEY_ROUTE], {"target": path_form(target)}
         path = target.partition(b"?")[0]
         if path in self._fixed:
             return self._fixed[path], {}

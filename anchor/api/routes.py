@@ -8,6 +8,7 @@ gets 403 ``forbidden``; below ``/v3/`` these errors have etcd's format. No respo
 client reveals the leader or the log index.
 
 The request target is not normalized: ``/kv/../x`` is the key ``../x``, and ``/%6bv/x`` is no route.
+Proxies do normalize paths, so ``/kv/?key=K`` is another spelling of ``/kv/K``.
 A literal ``?`` or ``#`` after ``/kv/`` is rejected with 400 unless it starts a known query, because
 ``PUT /kv/a?b`` would otherwise write ``a``. Conditions on time (``If-Unmodified-Since``) are
 ignored, because keys have no date (RFC 9110 §13.1.3, §13.1.4).
@@ -60,7 +61,7 @@ from anchor.api.console import get_file, redirect_to_console
 from anchor.api.etcd_gateway import GatewayHandler, UnaryGateway, reject_v2
 from anchor.api.kv.collection import BulkImporter, delete_keys, get_keys, import_keys
 from anchor.api.kv.history import compact, list_changes, list_differences, resolve_point
-from anchor.api.kv.locks import list_locks
+from anchor.api.kv.locks import get_holders, list_locks, wait_for_lock
 from anchor.api.kv.queries import KeyHandler, KeyQueries
 from anchor.api.kv.transactions import apply_transaction
 from anchor.api.kv.watch import WatchHandler
@@ -123,6 +124,8 @@ def create_routes(  # noqa: PLR0913, PLR0917 - components that the worker shares
         Route("DELETE", "/sessions/{session}", _USER, sessions.serve_close),
         Route("POST", "/sessions/{session}/keepalive", _USER, sessions.serve_keep_alive),
         Route("GET", "/locks", _USER, partial(list_locks, store, limits)),
+        Route("GET", "/locks/holders", _USER, partial(get_holders, store, limits)),
+        Route("GET", "/locks/wait", _USER, partial(wait_for_lock, store, limits, watch_limit)),
         # Membership. Clients use the first two for discovery.
         Route("GET", "/members", _USER, partial(list_members, store)),
         Route("GET", "/leader", _USER, partial(get_leader, store)),

@@ -13,6 +13,7 @@ import _thread
 import os
 import time
 
+from anchor.key_paths import escape, key_target
 from anchor.security.tokens import PLAINTEXT_PREFIX
 
 TYPE_CHECKING = False
@@ -100,13 +101,18 @@ def _token(environ: Mapping[str, str]) -> bytes:
 
 
 def _get(node: _Node, key: bytes) -> int:
-    status, body = node.request(b"GET", b"/kv/" + _quote(key))
+    status, body = node.request(b"GET", key_target(key).encode())
     if status == 200:
         if os.isatty(1):
             _require_printable(body)
             body += b"\n"
         return _output(body)
-    if status != 404 or len(key) > _MAX_SHOWN_KEY_BYTES or "JOURNAL_STREAM" in os.environ:
+    if (
+        status != 404
+        or b"no such key" not in body
+        or len(key) > _MAX_SHOWN_KEY_BYTES
+        or "JOURNAL_STREAM" in os.environ
+    ):
         raise DeclinedError
     _require_printable(key)
     try:  # noqa: SIM105 - contextlib is slow to import
@@ -117,7 +123,7 @@ def _get(node: _Node, key: bytes) -> int:
 
 
 def _list(node: _Node, prefix: bytes) -> int:
-    status, body = node.request(b"GET", b"/kv?limit=1000&prefix=" + _quote(prefix))
+    status, body = node.request(b"GET", b"/kv?limit=1000&prefix=" + escape(prefix).encode())
     try:
         page = _parse_json(body)
         keys = [each["key"].encode() for each in page["entries"] if each["key_encoding"] == "utf-8"]
@@ -158,18 +164,14 @@ def _write(node: _Node, method: bytes, key: bytes, value: bytes) -> int:
         len(value),
     )
     try:
-        status, body = node.request(method, b"/kv/" + _quote(key), headers, value)
+        status, body = node.request(method, key_target(key).encode(), headers, value)
     except DeclinedError:
         raise DeclinedError(idempotency_key) from None
     if status != 200:
-        has_no_effect = 400 <= status < 500 or b"nothing was done" in body
+        is_rejected = 400 <= status < 500 and b'"retryable"' in body  # by the node, not a proxy
+        has_no_effect = is_rejected or b"nothing was done" in body
         raise DeclinedError("" if has_no_effect else idempotency_key)
     return _output(b"OK\n")
-
-
-def _quote(key: bytes) -> bytes:
-    kept = _UNRESERVED + b"/"
-    return b"".join(b"%c" % byte if byte in kept else b"%%%02X" % byte for byte in key)
 
 
 def _require_printable(text: bytes) -> None:

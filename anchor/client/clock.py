@@ -1,4 +1,7 @@
-"""The client's clock. It includes suspended time, during which sessions and locks expire too."""
+"""The client's clock. It includes suspended time, during which sessions and locks expire too.
+
+It is not ``time.monotonic``, which freezegun stops in an application's tests.
+"""
 
 from __future__ import annotations
 

@@ -17,11 +17,12 @@ import re
 import select
 import ssl
 import threading
-import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
+from anchor.client.clock import clock
 from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.endpoints import host_and_path
 from anchor.settings import HTTP_PORT_OFFSET
 
 if TYPE_CHECKING:
@@ -36,6 +37,8 @@ SILENCE_SECONDS = 1.0
 """After this long without a response, the client checks that the node is alive."""
 
 _CERTIFICATE_ALERT = re.compile("ALERT_.*(CERTIFICATE|UNKNOWN_CA)")
+_NOT_IN_A_TARGET = re.compile("[^!-~]")
+_LINE_END = re.compile("[\r\n\0]")
 
 
 class ExchangeError(Exception):
@@ -94,7 +97,7 @@ class Request:
 
     @property
     def all_headers(self) -> dict[str, str]:
-        """The headers to send, except for those that ``http.client`` adds."""
+        """The headers to send, except for Host and the framing."""
         headers = {"Connection": "keep-alive", **self.headers}
         if self.body is not None:
             headers.setdefault("Content-Type", "application/octet-stream")
@@ -107,6 +110,24 @@ class Request:
         extra = {name.replace("_", "-"): value for name, value in headers.items()}
         merged = {**self.headers, **extra}
         return Request(self.method, self.path, self.body, merged, self.is_streaming)
+
+
+def serialize_request(endpoint: str, request: Request) -> bytes:
+    """Serialize a request. Raises ValueError if it is invalid.
+
+    ``http.client.HTTPConnection`` is not used, because an application's tests may replace it.
+    """
+    host, path = host_and_path(endpoint)
+    body = request.body or b""
+    headers = {"Host": host, "Accept-Encoding": "identity"}
+    if request.body is not None or request.method in {"POST", "PUT"}:
+        headers["Content-Length"] = str(len(body))
+    headers |= request.all_headers
+    lines = [f"{name}: {value}" for name, value in headers.items()]
+    if _NOT_IN_A_TARGET.search(request.method + request.path) or _LINE_END.search("".join(lines)):
+        raise ValueError("the request's path or a header contains an invalid character")
+    head = "\r\n".join((f"{request.method} {path}{request.path} HTTP/1.1", *lines, "\r\n"))
+    return head.encode("latin-1") + body
 
 
 class Stream(Protocol):
@@ -135,7 +156,7 @@ class Connection(Protocol):
     """
 
     async def write_request(self, request: Request, deadline: float) -> None:
-        """Send a request. ``deadline`` is on the monotonic clock."""
+        """Send a request. ``deadline`` is on the client's clock."""
 
     async def wait_readable(self, seconds: float) -> bool:
         """Wait up to ``seconds`` for the response to start; return whether it did."""
@@ -185,7 +206,7 @@ class ConnectionPool:
         After ``SILENCE_SECONDS`` without a response, ``on_silence`` is called; it can raise
         ConnectionBroken to give up. Raises NotSent, ConnectionBroken or NotHTTP.
         """
-        deadline = time.monotonic() + timeout
+        deadline = clock() + timeout
         connection = self._reuse(endpoint)
         if connection is None:
             connection = await self._connect(endpoint, min(timeout, connect_timeout))
@@ -238,7 +259,7 @@ class ConnectionPool:
                 if not pooled:
                     return None
                 since, connection = pooled.pop()
-            if time.monotonic() - since < MAX_IDLE_SECONDS and not _is_stale(connection):
+            if clock() - since < MAX_IDLE_SECONDS and not _is_stale(connection):
                 return connection
             connection.close()
 
@@ -246,7 +267,7 @@ class ConnectionPool:
         with self._lock:
             pooled = self._idle.setdefault(endpoint, [])
             if not self.is_closed and len(pooled) < self._max_idle:
-                pooled.append((time.monotonic(), connection))
+                pooled.append((clock(), connection))
                 return
         connection.close()
 

@@ -7,6 +7,7 @@ import http.client
 import time
 from typing import TYPE_CHECKING
 
+from anchor.client.clock import clock
 from anchor.client.connections import SILENCE_SECONDS, ConnectionBroken, NotSent, Request, Response
 from anchor.client.core.responses import TryAgain, check_response, more_informative
 from anchor.client.core.retry import ATTEMPT_FRACTION, CONNECT_SECONDS
@@ -21,20 +22,21 @@ RETRY_SECONDS = 0.25
 
 def open_download(client: Client, request: Request) -> Download:
     """Try the client's endpoints in order until one starts to respond. Raises ClientError."""
-    deadline = time.monotonic() + client.timeout
-    give_up_at = time.monotonic() + min(client.timeout, client.patience)
+    deadline = clock() + client.timeout
+    give_up_at = clock() + min(client.timeout, client.patience)
     last_error: ClientError | None = None
+    paused_until = dict.fromkeys(client.endpoints, 0.0)
     while True:
-        for endpoint in client.endpoints:
-            remaining = max(0.001, deadline - time.monotonic())
+        for endpoint in [each for each, until in paused_until.items() if until <= clock()]:
+            remaining = max(0.001, deadline - clock())
             try:
                 return _start_download(client, endpoint, request, remaining)
             except NotSent as error:
                 last_error = more_informative(last_error, Unreachable(str(error)))
             except TryAgain as retry:
                 last_error = more_informative(last_error, retry.error)
-                give_up_at = deadline
-        if last_error is not None and time.monotonic() + RETRY_SECONDS >= give_up_at:
+                give_up_at, paused_until[endpoint] = deadline, clock() + retry.retry_after
+        if last_error is not None and clock() + RETRY_SECONDS >= give_up_at:
             raise last_error
         time.sleep(RETRY_SECONDS)
 
@@ -43,7 +45,7 @@ def _start_download(client: Client, endpoint: str, request: Request, remaining: 
     """Request from one endpoint, leaving time for the others if there are any."""
     is_only = len(client.endpoints) == 1
     connection = client.connect(endpoint, remaining if is_only else min(remaining, CONNECT_SECONDS))
-    deadline = time.monotonic() + (remaining if is_only else ATTEMPT_FRACTION * remaining)
+    deadline = clock() + (remaining if is_only else ATTEMPT_FRACTION * remaining)
     try:
         connection.send_request(request, deadline)
         if not is_only and not connection.timed.wait_readable(SILENCE_SECONDS):

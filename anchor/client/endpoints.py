@@ -12,7 +12,9 @@ member of that cluster.
 from __future__ import annotations
 
 import math
+import re
 import threading
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.core.fork_safety import reset_after_fork
@@ -24,9 +26,12 @@ if TYPE_CHECKING:
 
     from anchor.client.connections import Response
 
+_DEFAULT_PORTS = {"http://": 80, "https://": 443}
+_SEGMENT = re.compile(r"(?:[A-Za-z0-9._~@:+=-]|%[0-9A-Fa-f]{2})+")
+
 
 class Endpoints:
-    """The configured and discovered endpoints, each ``[scheme://]host:port``; thread-safe.
+    """The configured and discovered endpoints, each ``[scheme://]host:port[/path]``; thread-safe.
 
     ``resolve`` adds the scheme to a discovered address.
     """
@@ -150,20 +155,42 @@ class Endpoints:
 def parse_endpoints(endpoints: str | Iterable[str]) -> tuple[str, ...]:
     """Parse ``"host1:8001,https://host2:8001"`` or an iterable. Raises ValueError."""
     parts = endpoints.split(",") if isinstance(endpoints, str) else endpoints
-    parsed = tuple(dict.fromkeys(_parse(part.strip()) for part in parts if part.strip()))
+    parsed = tuple(dict.fromkeys(parse_endpoint(part.strip()) for part in parts if part.strip()))
     if not parsed:
         raise ValueError("a client needs at least one endpoint, such as localhost:8001")
     return parsed
 
 
-def _parse(text: str) -> str:
-    scheme = next((each for each in ("http://", "https://") if text.startswith(each)), "")
-    return scheme + join_address(*split_address(text.removeprefix(scheme).removesuffix("/")))
+def parse_endpoint(text: str) -> str:
+    """Normalize ``host:port``, or a URL at which a proxy serves the API. Raises ValueError."""
+    scheme = next((each for each in _DEFAULT_PORTS if text.startswith(each)), "")
+    address, _, path = text.removeprefix(scheme).partition("/")
+    if "://" in text.removeprefix(scheme):
+        raise ValueError("only http and https are supported; use HOST:PORT")
+    if scheme and (":" not in address or address.endswith("]")):
+        address += f":{_DEFAULT_PORTS[scheme]}"
+    path = path.removesuffix("/")
+    segments = path.split("/")
+    if path and not all(_SEGMENT.fullmatch(each) and each.strip(".") for each in segments):
+        raise ValueError(f"/{path} is not a plain path, as in https://host/anchor")
+    if segments[0] == "kv" or segments[-1] == "ui":
+        raise ValueError(f"remove /{path}, which is a route of the node")
+    return scheme + join_address(*split_address(address)) + (path and f"/{path}")
 
 
 def host_and_port(endpoint: str) -> tuple[str, int]:
-    """Return an endpoint's host and port, without the scheme."""
-    return split_address(endpoint.rpartition("://")[2])
+    """Return an endpoint's host and port, without the scheme and the path."""
+    return split_address(endpoint.rpartition("://")[2].partition("/")[0])
+
+
+@lru_cache(maxsize=256)
+def host_and_path(endpoint: str) -> tuple[str, str]:
+    """Return an endpoint's Host header, and the path that precedes every route."""
+    host, port = host_and_port(endpoint)
+    address = join_address(host if host.isascii() else host.encode("idna").decode(), port)
+    default_port = 443 if endpoint.startswith("https://") else 80
+    _, slash, path = endpoint.rpartition("://")[2].partition("/")
+    return address.removesuffix(f":{default_port}"), slash + path
 
 
 def _advertised(records: list[Any]) -> Iterable[tuple[str, str]]:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import base64
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote_from_bytes
 
 from anchor.client.core.arguments import to_bytes
 from anchor.client.core.log_index import LogIndex
 from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor, revision_of
+from anchor.key_paths import key_target
 
 if TYPE_CHECKING:
     from anchor.client.connections import Response
@@ -94,12 +94,12 @@ class KeyPage:
     revision: int = _uncompared_field()
 
 
-def path_of(key: str | bytes) -> str:
-    """Return the URL path of a key."""
+def path_of(key: str | bytes, query: str = "") -> str:
+    """Return the target of a request for a key. ``query`` has any other parameters."""
     raw = to_bytes(key, "key")
     if not raw:
         raise ValueError("a key must have at least one byte")
-    return "/kv/" + quote_from_bytes(raw, safe="/")
+    return key_target(raw, query)
 
 
 def page_of(response: Response) -> KeyPage:

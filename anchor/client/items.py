@@ -76,7 +76,7 @@ class ItemReader:
             await self._read_page(self._after)
         entry = self._page[0]
         if isinstance(entry, bytes):
-            path = f"{path_of(entry)}?revision={self._revision}"
+            path = path_of(entry, f"revision={self._revision}")
             entry = entry_of(await self._get(path))
         self._page.popleft()
         return entry

@@ -11,10 +11,10 @@ import http.client
 import io
 import select
 import socket
-import time
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from anchor.client.connections import Response, describe_error
+from anchor.client.clock import clock
+from anchor.client.connections import Response, describe_error, serialize_request
 from anchor.client.core.credentials import open_connection
 from anchor.client.core.resolver import connect_to_first, resolve_host
 from anchor.client.endpoints import host_and_port
@@ -44,13 +44,14 @@ def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
     raise RuntimeError("the coroutine suspended, but the blocking client has no event loop")
 
 
-class Connection(http.client.HTTPConnection):
+class Connection:
     """An open connection. All operations time out at ``timed.deadline``."""
 
     def __init__(self, endpoint: str, sock: TimedSocket, auth_headers: Mapping[str, str]) -> None:
-        super().__init__(*host_and_port(endpoint))
         self.endpoint = endpoint
-        self.sock = self.timed = sock
+        self.timed = sock
+        self._method = "GET"  # of the last request
+        self._response: http.client.HTTPResponse | None = None
         self.auth_headers = auth_headers  # the Authorization header, if any
 
     async def write_request(self, request: Request, deadline: float) -> None:
@@ -63,7 +64,7 @@ class Connection(http.client.HTTPConnection):
         response = self.getresponse()
         if request.is_streaming and response.status == 200:
             return Response(200, response.headers, b"", Download(self, response)), False
-        with response:  # It owns the socket if the connection ends with it.
+        with response:
             if response.length is not None and response.length <= _READ_BYTES:  # the common case
                 body = response.read()
             else:  # allocate for the bytes received, not the declared length
@@ -74,17 +75,30 @@ class Connection(http.client.HTTPConnection):
 
     def getresponse(self) -> http.client.HTTPResponse:
         """Read the response head. A truncated head raises IncompleteRead."""
-        response = super().getresponse()
+        response = http.client.HTTPResponse(self.timed, method=self._method)  # type: ignore[arg-type]
+        try:
+            response.begin()
+        except BaseException:
+            response.close()
+            raise
         if self.timed.at_eof:  # EOF within the head
             response.close()
             raise http.client.IncompleteRead(b"")
+        self._response = response
         return response
 
     def send_request(self, request: Request, deadline: float) -> None:
         """Send a request, and set the deadline for it and its response."""
         self.timed.deadline = deadline
+        self._method = request.method
         request = request.with_headers(**self.auth_headers)
-        self.request(request.method, request.path, request.body, request.all_headers)
+        self.timed.sendall(serialize_request(self.endpoint, request))
+
+    def close(self) -> None:
+        """Close the socket, which an unread response would keep open."""
+        self.timed.close()
+        if self._response is not None:
+            self._response.close()
 
     def fileno(self) -> int:
         return self.timed.fileno()
@@ -102,7 +116,7 @@ async def connect_async(
     on_socket: Callable[[socket.socket], None] | None = None,
 ) -> Connection:
     """``connect`` as a coroutine. See ``open_socket`` for ``on_socket``."""
-    deadline = time.monotonic() + timeout
+    deadline = clock() + timeout
     host, port = host_and_port(endpoint)
 
     async def open_transport(context: ssl.SSLContext | None) -> TimedSocket:
@@ -152,7 +166,7 @@ class Download:
     def read(self, size: int) -> bytes:
         """Return up to ``size`` bytes, or b"" at the end. Raises Unreachable on failure."""
         try:
-            self._connection.timed.deadline = time.monotonic() + self.timeout
+            self._connection.timed.deadline = clock() + self.timeout
             chunk = self._response.read1(size)
         except TimeoutError:
             raise Unreachable(f"{self.endpoint} stopped sending data") from None
@@ -191,7 +205,7 @@ def describe_read_error(error: Exception) -> str:
 
 
 class TimedSocket:
-    """The socket interface that ``http.client`` needs. ``deadline`` is on the monotonic clock."""
+    """The socket interface that ``http.client`` needs. ``deadline`` is on the client's clock."""
 
     def __init__(self, sock: socket.socket, deadline: float) -> None:
         self.deadline = deadline
@@ -236,7 +250,7 @@ class TimedSocket:
         """Wait up to ``seconds`` for data; return whether there is any."""
         poll = select.poll()
         poll.register(self._sock, select.POLLIN)
-        return bool(poll.poll(1000 * max(0.0, min(seconds, self.deadline - time.monotonic()))))
+        return bool(poll.poll(1000 * max(0.0, min(seconds, self.deadline - clock()))))
 
     def fileno(self) -> int:
         """Return the file descriptor, or -1 after ``close``."""
@@ -253,7 +267,7 @@ class TimedSocket:
 
     def apply_deadline(self) -> None:
         """Set the socket's timeout to the time remaining. Raises TimeoutError if there is none."""
-        remaining = self.deadline - time.monotonic()
+        remaining = self.deadline - clock()
         if remaining <= 0:
             raise TimeoutError
         self._sock.settimeout(remaining)
@@ -300,7 +314,7 @@ async def open_socket(
     results: list[Resolution] = []
     thread = resolve_host(host, port, results.append)
     if thread is not None:
-        thread.join(max(0.001, deadline - time.monotonic()))
+        thread.join(max(0.001, deadline - clock()))
     if not results:
         raise TimeoutError
     return TimedSocket(await connect_to_first(results[0], deadline, connect), deadline)

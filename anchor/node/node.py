@@ -211,7 +211,7 @@ class Node:
         )
         read = BlockingCalls(pipeline.submit).read
         self.scanner = Scanner(loop, deps.machine, deps.directory)
-        self.reads = Reads(loop, deps, self.scanner, read)
+        self.reads = Reads(loop, deps, self.scanner, self.watches, read)
         admin = Admin(
             membership=self.membership,
             change_witness=self.change_witness,

@@ -13,6 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from anchor.api.http.target import path_form
 from anchor.client import Client, ClientError, CommitUnknown, NoLeader, Refused, Unreachable
 from anchor.client.connections import Request
 from anchor.client.core.retry import BACKOFF_SECONDS, MAX_BACKOFF_SECONDS
@@ -67,7 +68,7 @@ def test_calls_reuse_one_connection() -> None:
 
 @given(st.binary(min_size=1, max_size=40))
 def test_any_key_is_percent_encoded_losslessly(key: bytes) -> None:
-    target = _target_of(key)
+    target = path_form(_target_of(key).encode()).decode()
     assert unquote_to_bytes(target.removeprefix("/kv/")) == key
     assert target.isascii()
     assert not set(target) & set(' ?#\r\n\t"<>')
@@ -79,13 +80,13 @@ def _target_of(key: bytes) -> str:
     return _path(key)
 
 
-def test_dots_and_slashes_in_keys_are_not_normalized() -> None:
+def test_keys_that_a_proxy_could_normalize_are_sent_in_the_query() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
-        for key in ("../a", "a//b", "/", ".", "a/../b", "%2F"):
+        keys = "../a", "a//b", "/", ".", "a/../b", "a/"
+        for key in (*keys, "%2F", "a/b.c"):
             client.put(key, key)
-        assert [seen.target for seen in node.seen] == [
-            "/kv/../a", "/kv/a//b", "/kv//", "/kv/.", "/kv/a/../b", "/kv/%252F",
-        ]  # fmt: skip
+        targets = [*(f"/kv/?key={key}" for key in keys), "/kv/?key=%252F", "/kv/a/b.c"]
+        assert [seen.target for seen in node.seen] == targets
 
 
 def test_empty_key_raises_value_error() -> None:

@@ -146,5 +146,5 @@ def test_reads_at_a_revision_and_compacted_error() -> None:
     assert compacted.value.oldest_revision == 4
     assert isinstance(compacted.value, Refused)
     assert targets == [
-        "/kv/a%3F?revision=4", "/kv?prefix=a&limit=1000&revision=4", "/kv/a?revision=3",
+        "/kv/?key=a%3F&revision=4", "/kv?prefix=a&limit=1000&revision=4", "/kv/a?revision=3",
     ]  # fmt: skip

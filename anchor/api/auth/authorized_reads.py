@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from anchor.node.reads.downloads import BackupStream, PinnedState
     from anchor.node.reads.history import HistoryPage, HistoryRequest
     from anchor.node.reads.listing import EntryStream, KeyPage, ListedSession, LockPage
+    from anchor.node.reads.lock_queues import QueueWatch
     from anchor.node.reads.queries import Reads
     from anchor.node.reads.scanner import Cursor
 
@@ -148,6 +149,11 @@ class AuthorizedReads(Reads):
         return read_keys(
             self._authorizer, query, lambda each: read(each, limit, consistency, timeout_seconds)
         )
+
+    def lock_queue(self, name: bytes, timeout_seconds: float) -> QueueWatch:
+        """Authorize the start. A caller that keeps the result must authorize it like a watch."""
+        self._authorizer.check_reads(prefix_range(name + b"/"))
+        return self._reads.lock_queue(name, timeout_seconds)
 
     def entries(
         self, prefix: bytes, consistency: Consistency, timeout_seconds: float, revision: int = 0

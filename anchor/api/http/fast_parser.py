@@ -1,4 +1,4 @@
-"""The fast HTTP parser, for common single-key requests and unary etcd calls.
+"""The fast HTTP parser, for common single-key requests, keep-alives and unary etcd calls.
 
 It is deliberately strict: any unusual request is left to Gunicorn's parser, which produces the
 errors. It must never accept a request that Gunicorn's parser would reject.
@@ -22,7 +22,7 @@ from anchor.api.http.request_headers import (
     WriteConditions,
     make_named_tuple,
 )
-from anchor.api.http.target import HOST
+from anchor.api.http.target import HOST, path_form
 from anchor.security.tokens import parse_authorization
 from anchor.settings import decode_message
 
@@ -33,14 +33,21 @@ _MAX_CACHED = 1024
 
 GATEWAY_PREFIX = b"/v3/"  # etcd's JSON gateway
 GATEWAY_ROUTE = "/v3/{call:path}"
+SESSIONS_PREFIX = b"/sessions/"
+KEEP_ALIVE_ROUTE = "/sessions/{session}/keepalive"
 
 # Queries are rare and left to Falcon, except for ttl and session, which clients send often.
 _LINE = re.compile(
     rb"((P)[A-Z]{2,5}+|[A-Z]{3,6}+) "
     rb"(/kv/[!->@-~]*+(?(2)(?:\?(?:ttl|session)=[0-9A-Za-z.]{1,40}+)?)) HTTP/1\.1\r\n"
 )
-# The frequent calls of etcd's JSON gateway.
-_GATEWAY_LINE = re.compile(rb"((P)OST) (/v3/kv/(?:range|put|txn|deleterange)) HTTP/1\.1\r\n")
+# A key in the query, without any other parameter.
+_KEY_QUERY_LINE = re.compile(rb"((P)UT|GET|DELETE) (/kv/\?key=[A-Za-z0-9/%._~-]++) HTTP/1\.1\r\n")
+# The frequent calls of etcd's JSON gateway, and the keep-alives of a lock's waiters.
+_CALL_LINE = re.compile(
+    rb"((P)OST) (/v3/kv/(?:range|put|txn|deleterange)|/sessions/[0-9a-f]{32}/keepalive)"
+    rb" HTTP/1\.1\r\n"
+)
 # RFC 9110 §5.6.2 and §5.5: a token, then visible, blank or non-ASCII characters. No line starts
 # with a blank, so there is no line folding.
 _FIELDS = re.compile(
@@ -114,7 +121,7 @@ _Headers: TypeAlias = "tuple[HeaderValues, int | None, bool, bytes | None, str]"
 
 def parse_head(buffer: bytes, max_body_bytes: int) -> RequestHead | None:
     """Parse a request head. Return None if it is left to Gunicorn. Raises IncompleteError."""
-    line = _LINE.match(buffer) or _GATEWAY_LINE.match(buffer)
+    line = _LINE.match(buffer) or _CALL_LINE.match(buffer) or _KEY_QUERY_LINE.match(buffer)
     if line is None:
         if len(buffer) < MAX_LINE_BYTES and _PARTIAL_LINE.fullmatch(buffer):
             raise IncompleteError
@@ -126,6 +133,8 @@ def parse_head(buffer: bytes, max_body_bytes: int) -> RequestHead | None:
     fields = buffer[begin - 2 : head_bytes]
     parsed = _header_cache.get(fields) or _parse_headers(fields)
     method, _, target = line.groups()
+    if line.re is _KEY_QUERY_LINE:
+        target = path_form(target)
     if (
         parsed is None
         or method not in _METHODS

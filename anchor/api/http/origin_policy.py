@@ -98,9 +98,11 @@ class OriginPolicy:
         host = environ.get("HTTP_HOST", "").lower()
         name = _host_name(host)
         if not (_is_ip_address(name) or self._is_known_host(name)):
+            is_secure = environ.get("HTTP_X_FORWARDED_PROTO") == "https"  # only for the hint
+            scheme = "https" if is_secure else req.scheme
             raise _forbidden(
                 f"a browser used the unknown host name {host[:100]} for this node; "
-                f"open it by its IP address, or start it with --allow-origin {req.scheme}://{host[:100]}"
+                f"open it by its IP address, or start it with --allow-origin {scheme}://{host[:100]}"
             )
         if _is_cross_site(req, host):
             origin = environ.get("HTTP_ORIGIN", "null")[:100]

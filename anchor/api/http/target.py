@@ -16,6 +16,7 @@ from anchor.api.http.responses import Problem, bad_request
 
 KEY_PREFIX = b"/kv/"
 KEY_ROUTE = "/kv/{key}"
+KEY_IN_QUERY = b"/kv/?"
 
 # The characters of RFC 3986 §3.2.2 and of a port. The grammar is not checked.
 HOST = re.compile(rb"[A-Za-z0-9\-._~%!$&'()*+,;=:\[\]]*")
@@ -30,6 +31,19 @@ def origin_form(target: bytes) -> bytes:
     if target[:1] != b"/" and (absolute := _ABSOLUTE_FORM.match(target)):
         return target[absolute.end() :] or b"/"
     return target
+
+
+def path_form(target: bytes) -> bytes:
+    """Convert ``/kv/?key=K&…``, which no proxy rewrites, to ``/kv/K?…``. Keep any other target."""
+    if not target.startswith(KEY_IN_QUERY):
+        return target
+    fields = target[len(KEY_IN_QUERY) :].split(b"&")
+    named = next((each for each in fields if each.startswith(b"key=")), None)
+    if named is None:
+        return target
+    fields.remove(named)
+    key = named.removeprefix(b"key=").replace(b"+", b"%20").replace(b"?", b"%3F")
+    return KEY_PREFIX + key + (b"?" + b"&".join(fields) if fields else b"")
 
 
 def parse_key(target: bytes, max_key_bytes: int) -> bytes:

@@ -17,8 +17,9 @@ from time import monotonic
 from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
+from anchor.api.http.fast_parser import KEEP_ALIVE_ROUTE
 from anchor.api.http.request_headers import BODY_BYTES
-from anchor.api.http.target import KEY_PREFIX, KEY_ROUTE, origin_form
+from anchor.api.http.target import KEY_PREFIX, KEY_ROUTE, origin_form, path_form
 from anchor.api.net.connection import DISCONNECTED
 from anchor.api.net.streaming import StreamHandoff
 from anchor.etcd.errors import Code
@@ -109,6 +110,14 @@ class HttpAccounting:
         self._by_status[response.status] += 1
         if weight := self.meter.sample(end + len(response.body)):
             self._record_key(weight, connection, buffer, end, response)
+
+    def count_keep_alive(self, connection: Connection, size_bytes: int, response: Response) -> None:
+        """Count a keep-alive that the fast parser has accepted."""
+        self.count_status(response.status, KEEP_ALIVE_ROUTE)
+        if weight := self.meter.sample(size_bytes + len(response.body)):
+            self.meter.record(
+                weight, current_client(HTTP, connection.host), Access(None, False, True, 0)
+            )
 
     def count_status(self, status: int, route: str = NO_ROUTE) -> None:
         """Count a response for ``/metrics`` only."""
@@ -208,7 +217,7 @@ def _access_of_command(command: bytes) -> Access:
 
 
 def _key_in(target: bytes) -> bytes | None:
-    return unquote_to_bytes(target[len(KEY_PREFIX) :].partition(b"?")[0]) or None
+    return unquote_to_bytes(path_form(target)[len(KEY_PREFIX) :].partition(b"?")[0]) or None
 
 
 def _subject(req: falcon.Request) -> tuple[bytes | None, bool]:
@@ -229,7 +238,7 @@ def _describe(trace: Trace, line: bytes) -> tuple[str, str] | None:
     if (parts := _LINE.match(line)) is None:
         return None
     method = parts[1]
-    path, _, query = origin_form(parts[2]).partition(b"?")
+    path, _, query = path_form(origin_form(parts[2])).partition(b"?")
     if gateway := _GATEWAY.fullmatch(path):
         return _describe_gateway_call(gateway[1].decode("latin-1"))
     parameters = dict(field.partition(b"=")[::2] for field in query.split(b"&"))

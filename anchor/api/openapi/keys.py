@@ -34,7 +34,11 @@ _BYTES = text(format="binary")
 _KEY = parameter(
     "path",
     "key",
-    text("The key: up to 4 KiB of any bytes, percent-encoded. It may contain `/`.", minLength=1),
+    text(
+        "The key: up to 4 KiB of any bytes, percent-encoded. It may contain `/`. Behind a proxy "
+        "that normalizes paths, write `/kv/?key={key}` instead.",
+        minLength=1,
+    ),
     "app/flag",
 )
 _REVISION = query("revision", common.revision("Reads the state at this revision. Excludes `at`."))

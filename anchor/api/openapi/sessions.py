@@ -119,6 +119,54 @@ PATHS = {
             ),
         )
     },
+    "/locks/holders": {
+        "get": operation(
+            "getLockHolders",
+            "Count the holders and waiters of one lock. `key` is the first holder's key.",
+            {
+                200: response(
+                    "The head of the queue.",
+                    content(
+                        record(
+                            {
+                                "holders": count(),
+                                "waiting": count(),
+                                "key": nullable(text()),
+                                "key_encoding": nullable(common.ENCODING),
+                            }
+                        )
+                    ),
+                ),
+                **common.CLUSTER_ERRORS,
+            },
+            ({**query("name", text("The lock.", minLength=1), "nightly"), "required": True},),
+        )
+    },
+    "/locks/wait": {
+        "get": operation(
+            "waitForLock",
+            "Wait until a key in a lock's queue holds the lock. This does not renew its session.",
+            {
+                200: response(
+                    "A stream of `waiting` lines that ends with `holding`, `gone` or an error.",
+                    content(
+                        record({"state": text(enum=["waiting", "holding", "gone"])}),
+                        {"state": "holding"},
+                        common.NDJSON,
+                    ),
+                ),
+                204: response("The key holds the lock already.", {}),
+                **common.CLUSTER_ERRORS,
+            },
+            (
+                {
+                    **query("key", text("The queue key."), "nightly/00000000000004d2"),
+                    "required": True,
+                },
+                query("heartbeat", common.duration("The interval of the lines; 5 s by default.")),
+            ),
+        )
+    },
 }
 
 SCHEMAS = {

@@ -26,7 +26,9 @@ from anchor.api.http.body import complete_body
 from anchor.api.http.fast_parser import (
     GATEWAY_PREFIX,
     GATEWAY_ROUTE,
+    KEEP_ALIVE_ROUTE,
     MAX_HEAD_BYTES,
+    SESSIONS_PREFIX,
     IncompleteError,
     RequestHead,
     parse_head,
@@ -44,6 +46,7 @@ from anchor.api.net.connection import DISCONNECTED, NEVER, RECEIVE_BYTES, SMALL_
 from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
 from anchor.api.net.streaming import ChunkedBody
 from anchor.api.server.fallback import GunicornFallback, GunicornWorker
+from anchor.api.sessions import Sessions
 from anchor.system.request_trace import (
     Trace,
     client_address,
@@ -100,6 +103,7 @@ class Dispatcher:
         self._gateway = context.gateway
         self.connections = connections
         self._limits = connections.limits
+        self._sessions = Sessions(context.store, self._limits)
         self._accounting = context.accounting
         self._grpc_server = grpc_server
         self._date_line = b""
@@ -280,7 +284,10 @@ class Dispatcher:
         def read_body() -> bytes:
             return complete_body(buffer[head_bytes:end], body_bytes)
 
-        is_gateway = target.startswith(GATEWAY_PREFIX)
+        is_gateway, is_session = (
+            target.startswith(GATEWAY_PREFIX),
+            target.startswith(SESSIONS_PREFIX),
+        )
         authorizer, rejection = self._authorizer, None
         if authorizer is not None:
             caller = authorizer.get_caller()
@@ -295,6 +302,8 @@ class Dispatcher:
             response, connection.large_response = rejection, None
         elif is_gateway:
             response = self._gateway.handle(target[len(GATEWAY_PREFIX) :].decode(), read_body)
+        elif is_session:
+            response = self._keep_alive(target, read_body)
         else:
             response = connection.large_response or self._key_values.handle(
                 method, target, options, read_body
@@ -308,6 +317,8 @@ class Dispatcher:
         connection.status = response.status
         if is_gateway or isinstance(response, StreamedResponse):  # The gateway counts its own keys.
             self._accounting.count_status(response.status, GATEWAY_ROUTE)
+        elif is_session:
+            self._accounting.count_keep_alive(connection, end, response)
         else:
             self._accounting.count_key(connection, buffer, end, response)
         if connection.body_bytes:
@@ -326,6 +337,12 @@ class Dispatcher:
             connection.send_soon(payload)
         return None if close else buffer[end:]
 
+    def _keep_alive(self, target: bytes, read_body: Callable[[], bytes]) -> Response:
+        try:
+            return self._sessions.keep_alive(target.split(b"/")[2].decode(), read_body())
+        except Exception as error:  # noqa: BLE001 - every error becomes a response
+            return self._key_values.error_response(error)
+
     def _authenticate(
         self,
         authorizer: Authorizer,
@@ -335,7 +352,9 @@ class Dispatcher:
         token: bytes | None,
     ) -> Response | None:
         """Authenticate the caller. Return the error response if that fails."""
-        action = f"{method.decode()} {unquote(target.decode())}"
+        # A session's id is a secret, so it must not appear in the log.
+        path = KEEP_ALIVE_ROUTE if target.startswith(SESSIONS_PREFIX) else unquote(target.decode())
+        action = f"{method.decode()} {path}"
         try:
             authorizer.authorize(token, connection.user, action=action)
         except Exception as error:  # noqa: BLE001 - every error becomes a response

@@ -9,7 +9,6 @@ import os
 import re
 import signal
 import sys
-import time
 from typing import TYPE_CHECKING, Any
 
 from anchor.bench import (
@@ -33,10 +32,11 @@ from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.progress import StatusLine, progress_bar
 from anchor.cli.routes import reading
 from anchor.client import ClientError, Refused
+from anchor.client.clock import clock
 from anchor.client.connections import NotSent, describe_error
 from anchor.client.core.responses import PARSE_ERRORS, UPGRADING
 from anchor.client.core.retry import CONNECT_SECONDS
-from anchor.client.endpoints import host_and_port
+from anchor.client.endpoints import host_and_path
 from anchor.reports.bench import describe_throughput, plan_lines, result_lines
 from anchor.reports.lines import bytes_of
 
@@ -203,7 +203,7 @@ class _Connection:
         self._position = position
         self._consistency = consistency
         self._connection: Connection | None = None
-        self._headers = b""
+        self._headers = self._path = b""
         for _ in client.endpoints:  # if none responds, the first request reports it
             with contextlib.suppress(RequestError):
                 self._connect()
@@ -217,9 +217,10 @@ class _Connection:
             connection = self._client.connect(endpoint, min(CONNECT_SECONDS, self._client.timeout))
         except (NotSent, ClientError) as error:
             raise RequestError(0, "unreachable", str(error)) from None
-        host, port = host_and_port(endpoint)
+        host, path = host_and_path(endpoint)
+        self._path = path.encode()
         headers = {
-            "Host": f"[{host}]:{port}" if ":" in host else f"{host.encode('idna').decode()}:{port}",
+            "Host": host,
             "X-Consistency": self._consistency,
             **connection.auth_headers,
         }
@@ -230,8 +231,9 @@ class _Connection:
     def request(self, method: bytes, target: bytes, body: bytes) -> None:
         connection = self._connection or self._connect()
         sock = connection.timed
-        sock.deadline = time.monotonic() + self._client.timeout
+        sock.deadline = clock() + self._client.timeout
         length = b"Content-Length: %d\r\n" % len(body) if method == b"PUT" else b""
+        target = self._path + target
         try:
             sock.sendall(
                 b"%s %s HTTP/1.1\r\n%s%s\r\n%s" % (method, target, self._headers, length, body)

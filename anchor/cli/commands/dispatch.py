@@ -60,7 +60,9 @@ def run(plan: RunSubcommand) -> int:
             return fail(subject, f"outcome unknown: {error}; {hint}", ERROR)
         except (Refused, BadCredentials) as error:
             is_missing = (
-                isinstance(error, Refused) and error.status == 404 and error.code != UPGRADING
+                isinstance(error, Refused)
+                and error.status == 404
+                and error.code not in {UPGRADING, "not_anchor"}
             )
             reason = describe_error(error)
             if subcommand.no_route_reason and "no such route" in reason:

@@ -121,13 +121,14 @@ def allowed_hosts(text: str) -> tuple[str, ...]:
 
 def endpoints(text: str) -> tuple[str, ...]:
     """Parse one or more comma-separated ``host:port`` addresses or HTTP(S) URLs."""
+    from anchor.client.endpoints import parse_endpoint  # noqa: PLC0415 - a node does not need it
+
     unique: dict[str, None] = {}
     for item in filter(None, map(str.strip, text.split(","))):
-        scheme = next((each for each in ("http://", "https://") if item.startswith(each)), "")
-        bare = item.removeprefix(scheme).removesuffix("/")
-        if "://" in bare:
-            raise ValueError("only http and https are supported; use HOST:PORT")
-        unique |= dict.fromkeys(scheme + each for each in addresses(bare))
+        try:
+            unique[parse_endpoint(item)] = None
+        except ValueError as error:
+            raise ValueError(f"{printable(item, 60)}: {error}") from None
     if not unique:
         raise ValueError("no endpoint specified; use HOST:PORT, separated by commas")
     return tuple(unique)

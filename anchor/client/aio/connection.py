@@ -9,10 +9,10 @@ import io
 import re
 import socket
 import ssl
-import time
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
-from anchor.client.connections import Response
+from anchor.client.clock import clock
+from anchor.client.connections import Response, serialize_request
 from anchor.client.core.credentials import open_connection
 from anchor.client.core.resolver import connect_to_first, resolve_host
 from anchor.client.endpoints import host_and_port
@@ -77,7 +77,7 @@ async def connect(
     endpoint: str, timeout: float, credentials: Credentials | None = None
 ) -> Connection:
     """Connect to an endpoint. Raises NotSent."""
-    deadline = time.monotonic() + timeout
+    deadline = clock() + timeout
     host, port = host_and_port(endpoint)
 
     async def open_transport(context: ssl.SSLContext | None) -> TimedSocket:
@@ -101,7 +101,7 @@ class Stream:
     async def read_chunk(self, seconds: float) -> bytes:
         # Measure the silence across calls, so that repeated short, canceled waits add up.
         if self._silent_since is None:
-            self._silent_since = time.monotonic()
+            self._silent_since = clock()
         self._connection.timed.deadline = self._silent_since + seconds
         try:
             while not (chunk := self._body.take(self._connection.received)):
@@ -122,35 +122,25 @@ class Stream:
 
 
 # --------------------------------------------------------------------- framing
-# HTTP/1.1 framing without I/O: serializes requests and parses responses incrementally.
+# Parses HTTP/1.1 responses incrementally, without I/O.
 #
-# Requests and response heads go through ``http.client``, so both clients behave the same. Bodies
-# are parsed here, because ``http.client`` reads only from blocking files.
+# Heads go through ``http.client``, so both clients behave the same. Bodies are parsed here, because
+# ``http.client`` reads only from blocking files.
 
 MAX_HEAD_BYTES = 1 << 16
 MAX_LINE_BYTES = 1 << 12
 """The limit for a chunk-size line, including extensions."""
 
 _END_OF_HEAD = re.compile(rb"\n\r?\n")
+_OTHER_FIELDS = (
+    rb"(?:(?!(?i:connection|content-length|transfer-encoding):)"
+    rb"[A-Za-z-]{1,99}: [!-~][ -~]{0,999}\r\n){0,40}"
+)
+_USUAL_HEAD = re.compile(
+    rb"HTTP/1\.1 (20[01]) [ A-Za-z]{0,99}\r\n(%b(?i:content-length): ([0-9]{1,9})\r\n%b)\r\n"
+    % (_OTHER_FIELDS, _OTHER_FIELDS)
+)
 _SIZE = re.compile(rb"([0-9A-Fa-f]{1,15})[ \t]*(?:;.*)?")
-
-
-class _Writer(http.client.HTTPConnection):
-    """Collects the bytes that ``HTTPConnection`` would send."""
-
-    def __init__(self, host: str, port: int) -> None:
-        super().__init__(host, port)
-        self.parts: list[bytes] = []
-
-    def send(self, data: bytes) -> None:  # type: ignore[override]  # no files, no iterables
-        self.parts.append(data)
-
-
-def serialize_request(endpoint: str, request: Request) -> bytes:
-    """Serialize a request. Raises ValueError if it is invalid."""
-    writer = _Writer(*host_and_port(endpoint))
-    writer.request(request.method, request.path, request.body, request.all_headers)
-    return b"".join(writer.parts)
 
 
 class _BufferSocket:
@@ -163,11 +153,34 @@ class _BufferSocket:
         return io.BytesIO(self._received)
 
 
-def take_head(received: bytearray, method: str, *, ended: bool) -> http.client.HTTPResponse | None:
+class Head(NamedTuple):
+    """A response head, with the attributes of ``http.client.HTTPResponse`` that frame the body."""
+
+    status: int
+    headers: http.client.HTTPMessage
+    length: int | None
+    chunked: bool = False
+    will_close: bool = False
+
+
+def _take_usual_head(received: bytearray) -> Head | None:
+    """Parse the head of a node's usual response, in a fifth of the time of ``http.client``."""
+    if (match := _USUAL_HEAD.match(received)) is None:
+        return None
+    head = Head(int(match[1]), http.client.HTTPMessage(), int(match[3]))
+    for line in match[2].decode().splitlines():
+        head.headers.set_raw(*line.split(": ", 1))
+    del received[: match.end()]
+    return head
+
+
+def take_head(received: bytearray, method: str, *, ended: bool) -> Head | None:
     """Remove and return the response head, or return None if it is incomplete.
 
     Raises HTTPException if the head is invalid or too long, or if the stream ``ended`` within it.
     """
+    if method != "HEAD" and (usual := _take_usual_head(received)):
+        return usual
     while True:
         match = _END_OF_HEAD.search(received)
         is_not_http = b"\n" in received and not received.startswith(b"HTTP/")
@@ -184,14 +197,14 @@ def take_head(received: bytearray, method: str, *, ended: bool) -> http.client.H
         if match is None:
             raise http.client.IncompleteRead(bytes(received))
         del received[:size]
-        return head
+        return Head(head.status, head.headers, head.length, bool(head.chunked), head.will_close)
 
 
 class Body:
     """Parses a response body with the framing that its head declares (RFC 9112 §6.3)."""
 
-    def __init__(self, head: http.client.HTTPResponse) -> None:
-        self._is_chunked = bool(head.chunked)
+    def __init__(self, head: Head) -> None:
+        self._is_chunked = head.chunked
         # bytes left in the chunk; None: until EOF
         self._remaining = 0 if self._is_chunked else head.length
         self._take_line = self._take_size
@@ -259,12 +272,13 @@ _Subscribe: TypeAlias = "Callable[..., object]"
 
 
 class TimedSocket:
-    """A socket whose operations raise TimeoutError at ``deadline`` (monotonic clock)."""
+    """A socket whose operations raise TimeoutError at ``deadline`` on the client's clock."""
 
     def __init__(self, sock: socket.socket, deadline: float) -> None:
         self.deadline = deadline
         self._sock = sock
         self._pending: Callable[[], int] = int  # the count of decrypted, unread bytes
+        self._is_readable = False  # according to ``wait_readable``
 
     async def start_tls(self, context: ssl.SSLContext, host: str) -> None:
         """Perform the TLS handshake. On failure, closes the socket and raises OSError."""
@@ -305,13 +319,17 @@ class TimedSocket:
                 await self._wait(loop.add_reader, loop.remove_reader)
 
     async def receive(self) -> bytes:
-        """Return the next bytes, or b"" at the end of the stream. Always yields to the loop."""
+        """Return the next bytes, or b"" at the end of the stream. Always yields to the loop.
+
+        ``wait_readable`` counts as that wait.
+        """
         loop = asyncio.get_running_loop()
         while True:
             if self._pending():  # already decrypted, so the socket would not become readable
                 await asyncio.sleep(0)
-            else:
+            elif not self._is_readable:
                 await self._wait(loop.add_reader, loop.remove_reader)
+            self._is_readable = False
             with contextlib.suppress(BlockingIOError, InterruptedError, ssl.SSLWantReadError):
                 return self._sock.recv(_RECEIVE_BYTES)
 
@@ -320,8 +338,9 @@ class TimedSocket:
         if self._pending():
             return True
         loop = asyncio.get_running_loop()
-        until = min(self.deadline, time.monotonic() + seconds)
-        return await _is_ready(self._sock, until, loop.add_reader, loop.remove_reader)
+        until = min(self.deadline, clock() + seconds)
+        self._is_readable = await _is_ready(self._sock, until, loop.add_reader, loop.remove_reader)
+        return self._is_readable
 
     async def _wait(self, register: _Subscribe, unregister: _Subscribe) -> None:
         if not await _is_ready(self._sock, self.deadline, register, unregister):
@@ -353,7 +372,7 @@ async def _is_ready(
     descriptor = sock.fileno()
     register(descriptor, _set_result, ready, True)
     # Wait at least 1 ms, so that a socket that is already ready does not time out.
-    timer = loop.call_later(max(0.001, until - time.monotonic()), _set_result, ready, False)
+    timer = loop.call_later(max(0.001, until - clock()), _set_result, ready, False)
     try:
         return await ready
     finally:
@@ -382,7 +401,7 @@ async def _resolve(host: str, port: int, deadline: float) -> Resolution:
             loop.call_soon_threadsafe(_set_result, resolved, addresses)
 
     resolve_host(host, port, deliver)
-    async with asyncio.timeout(max(0.001, deadline - time.monotonic())):
+    async with asyncio.timeout(max(0.001, deadline - clock())):
         return await resolved
 
 

@@ -3,20 +3,46 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import ExitStack, asynccontextmanager
 from typing import TYPE_CHECKING, Any, Self
+from weakref import WeakValueDictionary
 
 from anchor.client.aio.watch import Leaders
+from anchor.client.clock import clock
 from anchor.client.core.arguments import to_bytes
 from anchor.client.core.awaitable import ContextCoroutine
 from anchor.client.core.elections import leader_of
 from anchor.client.core.lock_protocol import Held
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import AsyncIterator, Callable, Generator
 
     from anchor.client.core.elections import Leader
     from anchor.client.core.lock_protocol import LockProtocol
     from anchor.client.core.operations import Operations
+
+
+MAX_JOINING = 32
+"""So many tasks of an event loop join a lock queue at a time.
+
+Thousands at once would saturate the loop and the node, so that they and the keep-alives time out.
+"""
+
+_MAX_JOIN_SECONDS = 1.0  # then the next task starts, so that an outage does not stop all others
+
+_join_slots: WeakValueDictionary[int, asyncio.Semaphore] = WeakValueDictionary()  # by loop
+
+
+@asynccontextmanager
+async def _joining() -> AsyncIterator[Callable[[], None]]:
+    """Wait for a slot, and yield a function that releases it before the end of the block."""
+    loop = asyncio.get_running_loop()
+    slots = _join_slots.setdefault(id(loop), asyncio.Semaphore(MAX_JOINING))
+    await slots.acquire()
+    with ExitStack() as slot:
+        slot.callback(slots.release)
+        slot.callback(loop.call_later(_MAX_JOIN_SECONDS, slot.close).cancel)
+        yield slot.close
 
 
 class Lock(Held):
@@ -44,7 +70,10 @@ class Lock(Held):
 
     async def acquire(self) -> None:
         """Wait for the lock. Raises Locked if ``wait`` expires, or another ClientError."""
-        await self._protocol.acquire(self._wait)
+        started_at = clock()
+        async with _joining() as release_slot:
+            wait = self._wait and max(0.0, self._wait - (clock() - started_at))
+            await self._protocol.acquire(wait, release_slot)
         self._keepalive_task = asyncio.create_task(self._keep_alive())
 
     async def release(self) -> None:

@@ -14,6 +14,7 @@ import weakref
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
+from anchor.client.clock import clock
 from anchor.client.config.callbacks import Callbacks
 from anchor.client.config.follower import Follower, Prober
 from anchor.client.config.mirror import Mirror, sleep
@@ -195,10 +196,10 @@ class ThreadRuntime:
             self._is_stopped = True
             self._condition.notify_all()
         self.connections.close()
-        deadline = time.monotonic() + STOP_SECONDS
+        deadline = clock() + STOP_SECONDS
         for thread in self._threads:
             is_other = thread is not threading.current_thread()
-            while is_other and thread.is_alive() and time.monotonic() < deadline:
+            while is_other and thread.is_alive() and clock() < deadline:
                 with self._condition:
                     sockets = list(self._sockets)
                 for sock in sockets:  # repeatedly, because it has no effect before ``connect``

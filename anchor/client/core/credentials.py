@@ -22,11 +22,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 from anchor.client.connections import NotSent, connecting
+from anchor.client.endpoints import host_and_port
 from anchor.client.errors import BadCredentials
 from anchor.security import names
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from anchor.security.tokens import PLAINTEXT_PREFIX
-from anchor.settings import split_address
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
@@ -150,7 +150,7 @@ class Credentials:
 
     def _describe_verify_error(self, error: ssl.SSLCertVerificationError, address: str) -> str:
         if error.verify_code in _HOST_MISMATCH:
-            host = split_address(address)[0]
+            host = host_and_port(address)[0]
             return f"its certificate is not valid for {host}; use a host name that it lists"
         if error.verify_code in _EXPIRED:
             return "its certificate has expired; see 'secure renew', and check this machine's clock"
@@ -219,7 +219,7 @@ def _same_content(one: StrPath, other: StrPath) -> bool:
 
 
 def _is_loopback(endpoint: str) -> bool:
-    host = split_address(endpoint)[0]
+    host = host_and_port(endpoint)[0]
     try:
         return host == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:

@@ -4,9 +4,11 @@ A client opens a dedicated session and puts a key under the lock's name that exp
 session. Keys are ordered by create revision, and the owner of the first key holds the lock. That
 revision is the fencing token. It increases with each holder, even across a cluster restore.
 
-1. Each waiter watches only the key directly before its own.
-2. The session is renewed by a read-only transaction that checks that the key exists. Deleting the
-   key therefore revokes the lock.
+1. A waiter keeps one stream open, on which its node reports when its turn has come. It renews its
+   session at each heartbeat of that stream, and waits out outages: it loses its position only if
+   the session has really ended.
+2. The holder renews the session with a read-only transaction that checks that the key exists.
+   Deleting the key therefore revokes the lock.
 3. The holder trusts the lock for SAFE_FRACTION of the TTL, measured on its own clock from when it
    sent the last successful renewal. The cluster waits the full TTL and starts counting later, so
    the holder gives up before anyone else can get the lock.
@@ -14,14 +16,7 @@ revision is the fencing token. It increases with each holder, even across a clus
    the key. If that request fails too, both expire.
 
 A semaphore is a lock with a limit above 1: the first keys up to that limit hold it (see
-:mod:`anchor.client.core.lock_queue`). It adds these rules, so that a release wakes two waiters
-however many there are:
-
-5. The first waiter watches all holders, because the release of any of them admits it.
-6. A waiter that becomes a holder writes its key again, which tells its successor that it is now
-   the first waiter.
-7. A dead or paused waiter cannot do that, so the nth waiter also reads the queue after every n
-   polls. The rate of these reads grows only with the logarithm of the number of waiters.
+:mod:`anchor.client.core.lock_queue`).
 """
 
 from __future__ import annotations
@@ -37,37 +32,42 @@ from anchor.client.connections import Request
 from anchor.client.core.arguments import check_seconds, to_bytes
 from anchor.client.core.fork_safety import reset_after_fork
 from anchor.client.core.idempotent_writes import open_session
-from anchor.client.core.lock_queue import LockQueue, QueueSnapshot, check_limit, limit_key
-from anchor.client.core.responses import SessionLost, is_transient
+from anchor.client.core.lock_queue import GONE, HOLDING, WAITING, LockQueue, check_limit, limit_key
+from anchor.client.core.responses import SESSION_LOST, SessionLost, is_transient
 from anchor.client.core.retry import TimeBudget
-from anchor.client.errors import ClientError, Compacted, Locked
+from anchor.client.errors import ClientError, Locked, Refused
 from anchor.client.transactions import Key, outcome_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
     from anchor.client.core.idempotent_writes import Session
-    from anchor.client.core.retry import Caller
+    from anchor.client.core.retry import Backoff, Caller
     from anchor.client.transactions import Condition, Outcome
 
 TTL_SECONDS = 15.0
 """The default time from a holder's death until its lock is released."""
 
-RENEW_FRACTION = 1 / 3
+RENEW_FRACTION = 1 / 5
+URGENT_FRACTION = 3 / 5
 SAFE_FRACTION = 2 / 3
 GRACE_FRACTION = 9 / 10
-"""Fractions of the TTL after which the session is renewed, the lock counts as lost, and the guarded
-work must have stopped.
+"""Fractions of the TTL after which a holder renews its session, makes its last attempts to, counts
+the lock as lost, and must have stopped the guarded work.
 
-The remainder allows for clock drift.
+The remainder allows for clock drift. A holder outlasts any outage of up to 2/5 of the TTL.
 """
 
-_POLL_FRACTION = 1 / 10
-_REQUEST_FRACTION = 1 / 5
-"""Fractions of the TTL for one long poll on the preceding key, and for its whole request."""
+_HEARTBEAT_FRACTION = 1 / 2
+_REQUEST_FRACTION = 1 / 3
+_FRESH_FRACTION = 2 / 5
+"""Fractions of the TTL after which a waiter renews its session, starts another attempt to, and must
+have renewed it before it becomes a holder. Thousands may wait, so they renew rarely."""
 
-_MAX_REREAD_SECONDS = 2.0
-"""The longest interval at which a semaphore's first waiter reads the queue, whatever the TTL."""
+MAX_HEARTBEAT_SECONDS = 10.0
+"""Well below the idle timeouts of proxies."""
+
+_SILENT_HEARTBEATS = 1.15  # then the waiter renews its session anyway, and opens another stream
 
 RELEASE_SECONDS = 5.0
 
@@ -134,14 +134,20 @@ class LockProtocol:
             return 0.0
         return max(0.0, session.used_at + fraction * session.ttl_seconds - clock())
 
-    async def acquire(self, wait_seconds: float | None) -> None:
-        """Wait for the lock. Raises Locked after ``wait_seconds``, or another ClientError."""
+    async def acquire(
+        self, wait_seconds: float | None, on_waiting: Callable[[], None] = lambda: None
+    ) -> None:
+        """Wait for the lock. Raises Locked after ``wait_seconds``, or another ClientError.
+
+        ``on_waiting`` is called whenever a node reports that this client is queued behind others.
+        """
         acquiring = self._acquiring
         if self._session is not None or self.token or not acquiring.acquire(blocking=False):
             raise RuntimeError(
                 "this lock is already held or being acquired; release it first, or call lock() or "
                 "semaphore() separately in each thread or task"
             )
+        self._on_waiting = on_waiting
         deadline = math.inf if wait_seconds is None else clock() + wait_seconds
         try:
             while not await self._wait_in_queue(deadline):
@@ -155,35 +161,35 @@ class LockProtocol:
     async def _wait_in_queue(self, deadline: float) -> bool:
         """Join the queue and wait to become a holder; return False if the entry was lost."""
         try:
-            session = await self._enqueue()
+            session, token = await self._enqueue()
+            backoff = self._caller.backoff(TimeBudget.start(math.inf, math.inf))
+            max_age = _FRESH_FRACTION
             while not self.token:
-                try:
-                    snapshot = await self._queue.read()
-                except ClientError as error:
-                    if not is_transient(error):
-                        raise
-                    await self._renew_when_due(session)
-                    continue
-                own = [position for position in snapshot.entries if position.key == self._key]
-                if not own:
+                state = await self._await_turn(session, deadline, backoff)
+                if state == GONE:
                     return False
-                position = snapshot.entries.index(own[0])
-                if position >= len(snapshot.holders):
-                    await self._wait_for_change(snapshot, position, session, deadline)
-                    continue
-                if snapshot.may_share(position + 1):
-                    await self._renew(session, wakes_successor=True)
-                self.token = own[0].create_revision
+                if state == HOLDING:
+                    if clock() < session.used_at + max_age * session.ttl_seconds:
+                        self.token = token
+                        break
+                    max_age = SAFE_FRACTION  # A slow network may allow no better.
+                elif clock() >= deadline:
+                    await self._give_up()
+                early_seconds = session.ttl_seconds * (_HEARTBEAT_FRACTION - _FRESH_FRACTION)
+                await self._keep_position(session, deadline, backoff, early_seconds)
         except QueueEntryLost:
             return False
         return self.seconds_left > 0
 
-    async def _enqueue(self) -> Session:
-        """Add this client's key to the queue. If the queue was empty, the lock is acquired."""
+    async def _enqueue(self) -> tuple[Session, int]:
+        """Add this client's key to the queue, and return its session and its fencing token.
+
+        If the queue was empty, the lock is acquired.
+        """
         budget = TimeBudget.start(*self._queue.timeouts)
         self._session = session = await open_session(self._caller, self._ttl_seconds, budget)
         self._key = self._queue_key(session)
-        puts = [self._put_entry(session)]
+        puts = [{**Key(self._key).put(self._value), "session": session.id}]
         if self._limit > 1:
             puts.append({**Key(limit_key(self._key, self._limit)).put(b""), "session": session.id})
         is_empty = Key(self._queue.prefix).unused_prefix()
@@ -191,64 +197,76 @@ class LockProtocol:
         outcome = await self._transact(transaction, session, budget)
         if outcome.succeeded:
             self.token = outcome.revision
-        return session
+        return session, outcome.revision
 
     def _queue_key(self, session: Session) -> bytes:
         return self._queue.prefix + session.id[:16].encode()
 
-    def _put_entry(self, session: Session) -> Mapping[str, Any]:
-        return {**Key(self._queue_key(session)).put(self._value), "session": session.id}
-
-    async def _wait_for_change(
-        self, snapshot: QueueSnapshot, position: int, session: Session, deadline: float
-    ) -> None:
-        """Wait until the queue should be read again, and renew meanwhile.
+    async def _await_turn(self, session: Session, deadline: float, backoff: Backoff) -> str | None:
+        """Wait on one node, and renew meanwhile. Return the last state, or None if it is unknown.
 
         Raises QueueEntryLost, Locked or another ClientError.
         """
-        predecessor, revision = snapshot.entries[position - 1], snapshot.revision
-        poll_seconds = _POLL_FRACTION * self._ttl_seconds
-        request_seconds = _REQUEST_FRACTION * self._ttl_seconds
-        reread_at, watches_holders = math.inf, False
-        if snapshot.may_share(position):
-            rank = position - len(snapshot.holders) + 1  # among the waiters
-            reread_at = clock() + rank * min(poll_seconds, _MAX_REREAD_SECONDS)
-            watches_holders = rank == 1
+        heartbeat = min(_HEARTBEAT_FRACTION * session.ttl_seconds, MAX_HEARTBEAT_SECONDS)
+        silence = _SILENT_HEARTBEATS * heartbeat
+        try:
+            turn = await self._queue.open_turn(self._key, heartbeat, self._waiter_budget(session))
+            with contextlib.closing(turn):
+                if (state := await turn.next_state(silence)) is not None:
+                    while state == WAITING and clock() < deadline:
+                        self._on_waiting()
+                        await self._keep_position(session, deadline, backoff, 0.8 * heartbeat)
+                        state = await turn.next_state(max(0.001, min(silence, deadline - clock())))
+                    return state
+        except ClientError as error:
+            if isinstance(error, Locked) or not is_transient(error):
+                raise
+        await backoff.pause()
+        return None
+
+    def _waiter_budget(self, session: Session) -> TimeBudget:
+        seconds = min(_REQUEST_FRACTION * session.ttl_seconds, self._queue.timeouts[0])
+        return TimeBudget.start(seconds, seconds)
+
+    async def _keep_position(
+        self, session: Session, deadline: float, backoff: Backoff, early_seconds: float = 0.0
+    ) -> None:
+        """Renew a waiter's session if that is due within ``early_seconds``.
+
+        An election does not count against the TTL, so the attempts continue beyond it. Raises
+        QueueEntryLost, or Locked if they outlast the deadline.
+        """
+        if clock() + early_seconds < session.used_at + _HEARTBEAT_FRACTION * session.ttl_seconds:
+            return
+        give_up_at = clock() + session.ttl_seconds + self._queue.timeouts[0]
+        request = Request("POST", f"/sessions/{session.id}/keepalive")
         while True:
-            await self._renew_when_due(session)
-            if clock() >= deadline:
-                await self._give_up()
-                return
-            if clock() >= reread_at:
-                return
-            seconds = min(poll_seconds, min(deadline, reread_at) - clock())
-            budget = TimeBudget.start(request_seconds, request_seconds)
+            budget = self._waiter_budget(session)
             try:
-                if watches_holders:
-                    watches_holders = False  # if the watch fails, poll until the next read
-                    unchanged_at = await self._queue.watch_holders(snapshot, seconds, budget)
-                else:
-                    unchanged_at = await self._queue.poll(predecessor, revision, seconds, budget)
-            except Compacted:
-                return
+                await self._caller.call(request, budget)
             except ClientError as error:
-                if not is_transient(error):
-                    raise
-                continue  # the next renewal decides whether the entry is lost
-            if unchanged_at is None:
+                if isinstance(error, Refused) and error.code in SESSION_LOST:
+                    self._drop_session(session)
+                    raise QueueEntryLost from None
+                if clock() >= deadline:
+                    raise Locked(None) from None
+                if not is_transient(error) or clock() >= give_up_at:
+                    raise QueueEntryLost from None
+            else:
+                session.used_at = budget.started_at
                 return
-            revision = unchanged_at
+            await backoff.pause()
 
     async def _give_up(self) -> None:
-        """Raise Locked with the first holder's value, unless this client has just become one."""
+        """Raise Locked with the first holder's value, unless this client has just become it."""
         try:
-            first, holders = await self._queue.read_holders()
+            first, count = await self._queue.read_holders()
         except ClientError:
             raise Locked(None) from None
         if first is None:
             raise Locked(None)
-        if self._key not in holders:
-            raise Locked(first.value, first.key, len(holders))
+        if first.key != self._key:
+            raise Locked(first.value, first.key, count)
 
     async def keep_alive(self, is_released: Callable[[float], Awaitable[bool]]) -> bool:
         """Renew the lock until it is released (return True) or lost (return False).
@@ -267,20 +285,15 @@ class LockProtocol:
                 return await is_released(0.0)
         return True
 
-    async def _renew_when_due(self, session: Session) -> None:
-        if _seconds_to_renewal(session) <= 0:
-            await self._renew(session)
-
-    async def _renew(self, session: Session, *, wakes_successor: bool = False) -> None:
-        """Renew the session. Raises QueueEntryLost.
+    async def _renew(self, session: Session) -> None:
+        """Renew a holder's session. Raises QueueEntryLost.
 
         The session is dropped if another client may already hold the lock.
         """
         deadline = session.used_at + SAFE_FRACTION * session.ttl_seconds
-        budget = TimeBudget(clock(), deadline, deadline)
-        transaction: dict[str, Any] = {"if": [Key(self._queue_key(session)).version != 0]}
-        if wakes_successor:
-            transaction["then"] = [self._put_entry(session)]
+        urgent_at = session.used_at + URGENT_FRACTION * session.ttl_seconds
+        budget = TimeBudget(clock(), deadline, deadline, urgent_at)
+        transaction = {"if": [Key(self._queue_key(session)).version != 0]}
         try:
             outcome = await self._transact(transaction, session, budget)
         except ClientError:

@@ -1,4 +1,4 @@
-"""Reads the queue of a lock or semaphore, decides who holds it, and waits for it to change.
+"""Reads the queue of a lock or semaphore, and waits for a turn in it.
 
 A contender's queue key is ``NAME/SESSION``. A semaphore's contender also has the empty key
 ``NAME/SESSION.limit=N``, which is created in the same transaction. Any other contender, including
@@ -6,13 +6,16 @@ an etcd client or an earlier release, has a limit of 1 and sees a semaphore's ke
 
 The holders are the longest head of the queue whose length is within the limit of each of its
 members. No holder's limit is therefore ever exceeded, even if the limits differ. Contenders join
-only at the tail, so a holder remains one until it leaves. :mod:`anchor.fsm.listing` lists holders
-by the same rule.
+only at the tail, so a holder remains one until it leaves. The node applies this rule
+(:mod:`anchor.node.reads.lock_queues`), so no request's cost depends on the number of waiters.
+
+A released node cannot do that. The client then lists the whole queue, and polls its predecessor.
 """
 
 from __future__ import annotations
 
 import json
+import math
 import re
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlencode
@@ -20,10 +23,16 @@ from urllib.parse import urlencode
 from anchor.client.clock import clock
 from anchor.client.connections import Request
 from anchor.client.core.arguments import to_bytes
-from anchor.client.core.responses import PARSE_ERRORS, not_anchor, revision_of
+from anchor.client.core.responses import (
+    PARSE_ERRORS,
+    UPGRADING,
+    json_object,
+    not_anchor,
+    revision_of,
+)
 from anchor.client.core.retry import TimeBudget
-from anchor.client.entries import change_of, entry_of, page_of, path_of
-from anchor.client.errors import Unreachable
+from anchor.client.entries import bytes_of, entry_of, page_of, path_of
+from anchor.client.errors import Compacted, Refused, Unreachable
 
 if TYPE_CHECKING:
     from anchor.client.connections import Response
@@ -33,6 +42,12 @@ if TYPE_CHECKING:
 MAX_LIMIT = 100_000
 """The most sessions that a cluster can be configured for. Each holder needs one."""
 
+HOLDING, WAITING, GONE = "holding", "waiting", "gone"
+
+_REREAD_SECONDS = 0.2
+"""The nth waiter for a semaphore on a released node lists the queue after n times this interval."""
+
+_MAX_LINE_BYTES = 1 << 16
 _LIMIT_KEY = re.compile(rb"([0-9a-f]{16})\.limit=([1-9][0-9]{0,8})")
 _ACCEPT_JSON = {"Accept": "application/json"}
 
@@ -110,13 +125,44 @@ class LockQueue:
         """Return the first holder's entry, or None if the lock is free."""
         return (await self.read_holders())[0]
 
-    async def read_holders(self) -> tuple[Entry | None, list[bytes]]:
-        """Return the first holder's entry, or None if the lock is free, and all holders' keys."""
-        while keys := [each.key for each in (await self.read()).holders]:
-            response = await self._call(Request("GET", path_of(keys[0]), None, _ACCEPT_JSON))
+    async def read_holders(self) -> tuple[Entry | None, int]:
+        """Return the first holder's entry, or None if the lock is free, and how many hold it."""
+        while True:
+            key, count = await self._read_head()
+            if not count:
+                return None, 0
+            response = await self._call(Request("GET", path_of(key), None, _ACCEPT_JSON))
             if response.status != 404:
-                return entry_of(response), keys
-        return None, []
+                return entry_of(response), count
+
+    async def _read_head(self) -> tuple[bytes, int]:
+        query = urlencode({"name": self.prefix[:-1]})
+        try:
+            response = await self._call(Request("GET", f"/locks/holders?{query}"))
+        except Refused as error:
+            if error.code != UPGRADING:
+                raise
+            holders = (await self.read()).holders
+            return holders[0].key if holders else b"", len(holders)
+        fields = json_object(response)
+        try:
+            count = int(fields["holders"])
+            return bytes_of(fields["key"], fields["key_encoding"]) if count else b"", count
+        except PARSE_ERRORS:
+            raise not_anchor(response) from None
+
+    async def open_turn(
+        self, key: bytes, heartbeat_seconds: float, budget: TimeBudget
+    ) -> Turn | PolledTurn:
+        """Start waiting for a key's turn. The caller must close the result. Raises ClientError."""
+        query = urlencode({"key": key, "heartbeat": f"{round(1000 * heartbeat_seconds)}ms"})
+        request = Request("GET", f"/locks/wait?{query}", is_streaming=True)
+        try:
+            return Turn(await self._caller.call(request, budget))
+        except Refused as error:
+            if error.code != UPGRADING:
+                raise
+        return PolledTurn(self, await self.read(), key, heartbeat_seconds / 2)
 
     async def poll(
         self, listed: ListedKey, since: int, seconds: float, budget: TimeBudget
@@ -125,8 +171,8 @@ class LockQueue:
 
         Return None if it was, and otherwise the revision from which to continue.
         """
-        wait = f"?wait={max(0, round(1000 * seconds))}ms&since={since}"
-        request = Request("GET", path_of(listed.key) + wait, None, _ACCEPT_JSON)
+        wait = f"wait={max(0, round(1000 * seconds))}ms&since={since}"
+        request = Request("GET", path_of(listed.key, wait), None, _ACCEPT_JSON)
         response = await self._caller.call(request, budget)
         if response.status == 404:
             return None
@@ -135,36 +181,6 @@ class LockQueue:
             return None
         return max(since, revision_of(response))
 
-    async def watch_holders(
-        self, snapshot: QueueSnapshot, seconds: float, budget: TimeBudget
-    ) -> int | None:
-        """Wait up to ``seconds`` for any holder to leave, or until the connection breaks.
-
-        Return None if one left, and otherwise the revision from which to continue.
-        """
-        deadline = clock() + seconds
-        holders = {each.key for each in snapshot.holders}
-        query = urlencode({"prefix": self.prefix, "since": snapshot.revision})
-        request = Request("GET", f"/watch?{query}", is_streaming=True)
-        response = await self._caller.call(request, budget)
-        if (stream := response.stream) is None:
-            raise not_anchor(response)
-        try:
-            rest = b""
-            while (left := deadline - clock()) > 0 and (chunk := await stream.read_chunk(left)):
-                *lines, rest = (rest + chunk).split(b"\n")
-                changes = (change_of(each) for each in map(json.loads, lines) if "key" in each)
-                if any(each.entry is None and each.key in holders for each in changes):
-                    return None
-        except Unreachable:  # which includes the timeout
-            pass
-        except PARSE_ERRORS:
-            raise not_anchor(response) from None
-        finally:
-            stream.abort()  # a forked child may share the socket
-            stream.close()
-        return snapshot.revision
-
     def _is_queue_entry(self, listed: ListedKey) -> bool:
         """Return whether the key is named after its session. etcd clients omit leading zeros."""
         session = (listed.session or "").encode()
@@ -172,3 +188,76 @@ class LockQueue:
 
     async def _call(self, request: Request) -> Response:
         return await self._caller.call(request, TimeBudget.start(*self.timeouts))
+
+
+class Turn:
+    """The state of one queue key, as ``GET /locks/wait`` reports it."""
+
+    def __init__(self, response: Response) -> None:
+        if response.stream is None and response.status != 204:
+            raise not_anchor(response)
+        self._response = response
+        self._partial_line = b""
+
+    async def next_state(self, seconds: float) -> str | None:
+        """Wait for the next report. Return None if there is none in time, or no further one."""
+        if (stream := self._response.stream) is None:
+            return HOLDING
+        lines: list[bytes] = []
+        try:
+            while not lines:
+                if not (chunk := await stream.read_chunk(seconds)):
+                    return None
+                *lines, self._partial_line = (self._partial_line + chunk).split(b"\n")
+                if len(self._partial_line) > _MAX_LINE_BYTES:
+                    raise not_anchor(self._response)
+            state = json.loads(lines[-1]).get("state")
+        except Unreachable:
+            return None
+        except PARSE_ERRORS:
+            raise not_anchor(self._response) from None
+        return state if state in (HOLDING, WAITING, GONE) else None
+
+    def close(self) -> None:
+        """Close the connection."""
+        if (stream := self._response.stream) is not None:
+            stream.abort()  # a forked child may share the socket
+            stream.close()
+
+
+class PolledTurn:
+    """A ``Turn`` on a released node. It ends whenever the queue has to be listed again."""
+
+    def __init__(
+        self, queue: LockQueue, snapshot: QueueSnapshot, key: bytes, poll_seconds: float
+    ) -> None:
+        keys = [each.key for each in snapshot.entries]
+        position = keys.index(key) if key in keys else -1
+        rank = position - len(snapshot.holders) + 1  # among the waiters
+        self._state = GONE if position < 0 else HOLDING if rank <= 0 else WAITING
+        self._has_reported = False
+        self._queue = queue
+        self._revision = snapshot.revision
+        self._predecessor = snapshot.entries[position - 1 : position]
+        self._poll_seconds = poll_seconds
+        is_shared = rank > 0 and snapshot.may_share(position)
+        self._reread_at = clock() + rank * _REREAD_SECONDS if is_shared else math.inf
+
+    async def next_state(self, seconds: float) -> str | None:
+        """Report the listed state first, and then wait for the predecessor. Raises ClientError."""
+        if self._state != WAITING or not self._has_reported:
+            self._has_reported = True
+            return self._state
+        if (left := self._reread_at - clock()) <= 0:
+            return None
+        seconds = min(seconds, left, self._poll_seconds)
+        budget = TimeBudget.start(2 * self._poll_seconds, 2 * self._poll_seconds)
+        try:
+            revision = await self._queue.poll(self._predecessor[0], self._revision, seconds, budget)
+        except Compacted:
+            return None
+        self._revision = revision or 0
+        return None if revision is None else WAITING
+
+    def close(self) -> None:
+        """Do nothing: no request is open."""

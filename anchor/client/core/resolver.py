@@ -5,8 +5,9 @@ from __future__ import annotations
 import ipaddress
 import socket
 import threading
-import time
 from typing import TYPE_CHECKING, Any, TypeAlias
+
+from anchor.client.clock import clock
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -66,7 +67,7 @@ async def connect_to_first(
         family, kind, protocol, _, address = addresses.pop(0)
         sock = socket.socket(family, kind, protocol)
         try:
-            timeout = (deadline - time.monotonic()) / (len(addresses) + 1)
+            timeout = (deadline - clock()) / (len(addresses) + 1)
             await connect(sock, address, max(timeout, 0.001))
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         except BaseException as error:

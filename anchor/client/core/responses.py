@@ -2,12 +2,17 @@
 
 The ``code`` of the RFC 9457 problem details decides (see ``anchor/manual/errors.md``). For a write,
 what matters is whether the attempt certainly had no effect or its outcome is unknown.
+
+A response without such details does not come from a node. If its status says that the service is
+busy or down, it is an outage like any other, and a write may have reached the node before it.
 """
 
 from __future__ import annotations
 
 import json
 import re
+import time
+from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.connections import RetrySafety
@@ -19,6 +24,7 @@ from anchor.client.errors import (
     Refused,
     Unreachable,
 )
+from anchor.key_paths import KEY_IN_QUERY
 
 if TYPE_CHECKING:
     from anchor.client.connections import Request, Response
@@ -41,6 +47,7 @@ _UNSUPPORTED_BY_OLD_NODE = frozenset(
     {(path, "not_found") for path in ("/watch", "/txn", "/history", "/diff", "/revision")}
     | {(path, "not_found") for path in ("/du", "/top", "/slow", "/doctor", "/bench", "/cluster")}
     | {(path, "not_found") for path in ("/witness", "/witness/reset", "/backup/confirm")}
+    | {(path, "not_found") for path in ("/locks/holders", "/locks/wait")}
     | {("/kv", "method_not_allowed")}
 )
 """The paths and error codes with which an older node responds to an unsupported feature."""
@@ -59,6 +66,13 @@ SESSION_LOST = frozenset(
 
 _FAILED = (412, "precondition_failed")
 _RESULTS = {"GET": {(404, "not_found")}, "PUT": {_FAILED}, "DELETE": {_FAILED}}
+
+MAX_RETRY_AFTER_SECONDS = 60.0
+_BUSY_STATUSES = frozenset({408, 429})  # only proxies send 429
+_NO_KEY_IN_QUERY = re.compile(
+    r"the key is empty|no parameter 'key'|either ttl or session|write \? as %3F"
+)
+_NO_ROUTE = "there is no such route"
 
 _MAX_JSON_BYTES = 1 << 20
 _MAX_MESSAGE_BYTES = 300
@@ -82,6 +96,7 @@ class TryAgain(Exception):  # noqa: N818 - control flow, not an error
 
     ``connected`` is False if no node was reached. ``outcome_unknown`` is True if a write may have
     been applied. ``skip_endpoint`` is True if this endpoint would respond the same way again.
+    ``retry_after`` is the number of seconds for which a proxy wants no further request.
     """
 
     def __init__(
@@ -91,7 +106,9 @@ class TryAgain(Exception):  # noqa: N818 - control flow, not an error
         connected: bool = True,
         outcome_unknown: bool = False,
         skip_endpoint: bool = False,
+        retry_after: float = 0.0,
     ) -> None:
+        self.retry_after = retry_after
         self.error = error
         self.connected = connected
         self.outcome_unknown = outcome_unknown
@@ -111,7 +128,11 @@ def is_transient(error: ClientError) -> bool:
         return True
     # A write reports a lost session only if it had no time left to open another.
     codes = NO_EFFECT_CODES | OTHER_NODE_CODES | SESSION_LOST | {UPGRADING}
-    return error.code in codes or error.status >= 500
+    return error.code in codes or _is_outage(error.status)
+
+
+def _is_outage(status: int) -> bool:
+    return status >= 500 or status in _BUSY_STATUSES
 
 
 def more_informative(last: ClientError | None, latest: ClientError) -> ClientError:
@@ -135,26 +156,41 @@ def check_response(request: Request, response: Response) -> Response:
         return response
     problem = _normalize_old_problem(request, _problem(response))
     code = str(problem.get("code") or "")
+    if not _is_from_node(request, response, problem):
+        raise _foreign_error(request, response)
+    detail = str(problem.get("detail") or problem.get("title") or "")
     if request.path.startswith("/kv/") and (response.status, code) in _RESULTS[request.method]:
+        if detail == _NO_ROUTE:
+            raise Refused("not_anchor", f"{detail}; check the path of the endpoint", 404)
         return response
-    detail = str(problem.get("detail") or problem.get("title") or _plain_message(response))
-    error = _to_error(response, problem, detail)
+    raise _node_error(request, response, problem, detail)
+
+
+def _node_error(
+    request: Request, response: Response, problem: dict[str, Any], detail: str
+) -> Exception:
+    code, error = str(problem.get("code") or ""), _to_error(response, problem, detail)
     if code in SESSION_LOST and request.retry_safety is RetrySafety.DEDUPLICATED:
-        raise _session_error(request, error)
+        return _session_error(request, error)
     should_wait = code == UPGRADING and request.retry_safety is RetrySafety.DEDUPLICATED
     if code in NO_EFFECT_CODES or should_wait:
         no_leader = code == "no_leader"
-        raise TryAgain(NoLeader(detail or "the cluster has no leader") if no_leader else error)
+        return TryAgain(NoLeader(detail or "the cluster has no leader") if no_leader else error)
     if code in OTHER_NODE_CODES or code == UPGRADING:
-        raise TryAgain(error, skip_endpoint=True)
-    if request.retry_safety is not RetrySafety.SAFE:
-        if _is_outcome_unknown(response, code):
-            raise TryAgain(_commit_unknown(response, code, detail), outcome_unknown=True)
-    elif code == "commit_unknown":  # such as opening a session: no data was changed
-        raise TryAgain(NoLeader(detail))
-    elif problem.get("retryable", response.status in {502, 503, 504}):
-        raise TryAgain(error)
-    raise error
+        return TryAgain(error, skip_endpoint=True)
+    is_write = request.retry_safety is not RetrySafety.SAFE
+    if is_write and code in {"commit_unknown", "internal"}:
+        return TryAgain(_commit_unknown(response, code, detail), outcome_unknown=True)
+    if code == "commit_unknown":  # such as opening a session: no data was changed
+        return TryAgain(NoLeader(detail))
+    is_retryable = problem.get("retryable", response.status in {502, 503, 504})
+    return TryAgain(error) if is_retryable and not is_write else error
+
+
+def rejects_key_in_query(request: Request, response: Response) -> bool:
+    """Return whether a 400 comes from a released node that does not know ``/kv/?key=``."""
+    detail = str(_problem(response).get("detail"))
+    return request.path.startswith(KEY_IN_QUERY) and bool(_NO_KEY_IN_QUERY.search(detail))
 
 
 def _normalize_old_problem(request: Request, problem: dict[str, Any]) -> dict[str, Any]:
@@ -179,16 +215,54 @@ def _number(value: object) -> int:
     return value if isinstance(value, int) else 0
 
 
-def _is_outcome_unknown(response: Response, code: str) -> bool:
-    """Return whether a write may have been applied. A 5xx without a code may be a proxy's."""
-    return code in {"commit_unknown", "internal"} or (response.status >= 500 and not code)
+def _is_from_node(request: Request, response: Response, problem: dict[str, Any]) -> bool:
+    """Return whether an error has a node's format. API gateways send JSON with a code too."""
+    if request.path.startswith("/v3/"):
+        return "code" in problem and "message" in problem
+    is_problem = "retryable" in problem or "problem+json" in response.headers.get(
+        "Content-Type", ""
+    )
+    return isinstance(problem.get("code"), str) and (is_problem or not _is_outage(response.status))
+
+
+def _foreign_error(request: Request, response: Response) -> Refused | TryAgain:
+    """Return the exception for an error that a proxy or another server has sent."""
+    status, safety = response.status, request.retry_safety
+    server = response.headers.get("Server", "")[:40]
+    origin = f"a proxy ({server})" if server.isprintable() and server else "a proxy"
+    detail = f"{origin} responded with status {status}"
+    if not _is_outage(status):
+        return Refused(f"http_{status}", _plain_message(response) or detail, status)
+    # Without deduplication, a write can be repeated only by trusting that it was not passed on.
+    if safety is RetrySafety.SAFE or (safety is RetrySafety.UNSAFE and status in _BUSY_STATUSES):
+        error: ClientError = Refused(f"http_{status}", detail, status)
+    else:
+        error = CommitUnknown(f"{detail}; the write may have happened")
+    is_unknown = isinstance(error, CommitUnknown)
+    return TryAgain(error, outcome_unknown=is_unknown, retry_after=_retry_after(response))
+
+
+def _retry_after(response: Response) -> float:
+    """Parse Retry-After, which has seconds or a date (RFC 9110 §10.2.3)."""
+    text = response.headers.get("Retry-After", "").strip()
+    try:
+        if text.isdecimal():
+            seconds = float(text)
+        else:
+            sent_at = response.headers.get("Date")
+            now = parsedate_to_datetime(sent_at).timestamp() if sent_at else time.time()
+            seconds = parsedate_to_datetime(text).timestamp() - now
+    except PARSE_ERRORS:
+        return 0.0
+    return max(0.0, min(seconds, MAX_RETRY_AFTER_SECONDS))
 
 
 def _commit_unknown(response: Response, code: str, detail: str) -> CommitUnknown:
     if code == "commit_unknown":
         return CommitUnknown(detail or "the write may have happened")
-    status = f"{response.status} {code}".rstrip()
-    return CommitUnknown(f"the node responded {status}; the write may have happened")
+    return CommitUnknown(
+        f"the node responded {response.status} {code}; the write may have happened"
+    )
 
 
 def _problem(response: Response) -> dict[str, Any]:

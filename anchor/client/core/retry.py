@@ -7,6 +7,7 @@ any failure, by these rules:
   endpoint that also fails a liveness check is abandoned after 1.5 s.
 - A status from a node that has no leader, has no cluster yet or is in the wrong cluster is returned
   only if no other node has a better one.
+- An endpoint whose proxy has sent Retry-After gets no request of this client for that long.
 - Once a write's outcome is unknown, only a response to that write resolves it. Another node's
   error, such as "no leader" or "too large", says nothing about the earlier attempt.
 
@@ -16,7 +17,7 @@ Any other write is retried only if it certainly had no effect.
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -28,8 +29,10 @@ from anchor.client.core.responses import (
     check_response,
     json_object,
     more_informative,
+    rejects_key_in_query,
 )
 from anchor.client.errors import ClientError, CommitUnknown, Refused, Unreachable
+from anchor.key_paths import path_form
 
 if TYPE_CHECKING:
     import random
@@ -70,6 +73,10 @@ MEMBERS = Request("GET", "/members")
 _DISCOVERY_PATHS = (STATUS.path, MEMBERS.path)
 
 _DATA_PATHS = ("/kv/", "/txn", "/watch")
+_KEY_REWRITTEN = (
+    "a proxy would change this key, and the node is too old to prevent that; upgrade the node, or "
+    "make the proxy pass paths on unchanged (nginx: no path in proxy_pass)"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +87,8 @@ class TimeBudget:
     deadline: float
     connect_deadline: float
     """The deadline that applies while no endpoint accepts a connection."""
+    urgent_at: float = math.inf
+    """From then on the call retries quickly and ignores Retry-After, to save a lock."""
 
     @classmethod
     def start(cls, seconds: float, connect_seconds: float) -> TimeBudget:
@@ -108,6 +117,11 @@ class Backoff:
         self._until = until
         self._bound = BACKOFF_SECONDS
 
+    @property
+    def is_over(self) -> bool:
+        """Whether the deadline has passed."""
+        return clock() >= self._until
+
     async def pause(self) -> None:
         """Sleep for the next delay, but not past the deadline."""
         seconds = self._rng.uniform(0, self._bound)
@@ -120,6 +134,9 @@ class Caller(Protocol):
 
     async def call(self, request: Request, budget: TimeBudget) -> Response:
         """Retry until there is a final response. Raises SessionLost or ClientError."""
+
+    def backoff(self, budget: TimeBudget) -> Backoff:
+        """Return a new backoff for a call."""
 
 
 class RetryingCaller:
@@ -140,10 +157,12 @@ class RetryingCaller:
         self._sleep = sleep
         self._discovers_members = discovers_members
         self._discovery_request = STATUS
+        self._paused: dict[str, tuple[float, ClientError]] = {}  # until when, and why
 
     def backoff(self, budget: TimeBudget) -> Backoff:
         """Return a new backoff for a call."""
-        return Backoff(self._rng, self._sleep, budget.deadline)
+        is_early = clock() < budget.urgent_at < budget.deadline
+        return Backoff(self._rng, self._sleep, budget.urgent_at if is_early else budget.deadline)
 
     async def call(
         self, request: Request, budget: TimeBudget, last: Sequence[str] = ()
@@ -158,7 +177,7 @@ class RetryingCaller:
         attempts = _Attempts(request, budget)
         backoff = self.backoff(budget)
         while True:
-            tried: set[str] = set()
+            tried = self._paused_endpoints(attempts) if self._paused else set()
             fallbacks: dict[int, tuple[str, Response]] = {}  # fallback statuses, by deficiency
             while endpoint := self._endpoints.next(tried | attempts.excluded, last):
                 tried.add(endpoint)
@@ -179,11 +198,25 @@ class RetryingCaller:
                 await self._on_success(endpoint, response, request, budget)
                 return response
             attempts.end_round()
-            if attempts.responded:
+            if attempts.responded and attempts.responded[-1] not in self._paused:
                 await self._discover(attempts.responded[-1], REDISCOVERY_SECONDS, budget)
             await backoff.pause()
             attempts.check_time()
             attempts.responded.clear()
+            if backoff.is_over:
+                backoff = self.backoff(budget)
+
+    def _paused_endpoints(self, attempts: _Attempts) -> set[str]:
+        """Return the endpoints that must be left out of this round."""
+        now = clock()
+        self._paused = paused = {
+            endpoint: each for endpoint, each in self._paused.copy().items() if each[0] > now
+        }
+        if now >= attempts.budget.urgent_at:
+            return set()
+        for _, error in paused.values():
+            attempts.record_pause(error)
+        return set(paused)
 
     async def call_once(self, endpoint: str, request: Request, seconds: float) -> Response:
         """Send one attempt. Raises NotSent, ConnectionBroken and what ``check_response`` raises."""
@@ -225,9 +258,12 @@ class RetryingCaller:
                 if request.retry_safety is not RetrySafety.UNSAFE:
                     limit = max(ATTEMPT_FRACTION * limit, min(MIN_ATTEMPT_SECONDS, limit))
                     on_silence = partial(self.check_alive, endpoint)
-            response = await self._connections.exchange(
-                endpoint, request, limit, connect_limit, on_silence
-            )
+            exchange = self._connections.exchange
+            response = await exchange(endpoint, request, limit, connect_limit, on_silence)
+            if response.status == 400 and rejects_key_in_query(request, response):
+                response = await _send_key_in_path(
+                    lambda each: exchange(endpoint, each, limit, connect_limit, on_silence), request
+                )
         except NotSent as error:
             raise TryAgain(Unreachable(str(error)), connected=False) from None
         except ConnectionBroken as error:
@@ -239,7 +275,14 @@ class RetryingCaller:
         attempts.responded.append(endpoint)
         if request.path.startswith("/kv/"):
             self._endpoints.record_leader(response)
-        return check_response(request, response)
+        try:
+            return check_response(request, response)
+        except TryAgain as retry:
+            if retry.retry_after:
+                detail = f"a proxy has asked for a pause of {retry.retry_after:g} s"
+                reason = Refused(f"http_{response.status}", detail, response.status)
+                self._paused[endpoint] = clock() + retry.retry_after, reason
+            raise
 
     async def _verify_identity(self, endpoint: str, seconds: float) -> None:
         """Verify that a discovered endpoint is the member that the other nodes reported."""
@@ -285,6 +328,23 @@ class RetryingCaller:
             return  # discovery is best-effort
 
 
+async def _send_key_in_path(
+    send: Callable[[Request], Awaitable[Response]], request: Request
+) -> Response:
+    """Repeat a request for a released node, which rejects a key in the query.
+
+    A proxy that normalizes paths turns each probe into a request for the empty key. Raises Refused
+    in that case, because the request would reach another key.
+    """
+    for probe in ("/kv//", "/kv/."):
+        response = await send(Request("GET", probe, None, {"X-Consistency": "stale"}))
+        if response.status == 400:
+            raise Refused("key_rewritten", _KEY_REWRITTEN, 400)
+        if response.status not in {200, 403, 404}:  # The request itself was not sent.
+            check_response(Request("GET", probe), response)
+    return await send(replace(request, path=path_form(request.path)))
+
+
 def _deficiency(status: dict[str, Any]) -> int:
     """Rank a status: 0 is complete, 1 has no leader, 2 is from the wrong cluster."""
     return 2 if status.get("wrong_cluster") else int(not status.get("leader_id"))
@@ -319,6 +379,12 @@ class _Attempts:
             self._last_error = failure
         # The connect deadline applies only between rounds, so that every endpoint gets an attempt.
         self._check(self.budget.deadline)
+
+    def record_pause(self, error: ClientError) -> None:
+        """Record that an endpoint is left out because of Retry-After."""
+        if self._last_error is None or isinstance(self._last_error, Unreachable):
+            self._last_error = error
+        self._deadline = self.budget.deadline
 
     def check_time(self) -> None:
         """Raise the final error if no time remains for another round."""

@@ -27,6 +27,7 @@ from anchor.node.reads.listing import (
     page_of_locks,
     sessions_from,
 )
+from anchor.node.reads.lock_queues import LockQueues, QueueWatch
 from anchor.node.reads.scanner import Cursor, Scanner
 from anchor.replica.errors import Compacted, FutureRevision
 from anchor.system.request_trace import Queueing, current_requester
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
     from anchor.node.reads.downloads import PinnedState
     from anchor.node.reads.history import HistoryPage, HistoryRequest, ResolvedPoint
     from anchor.node.reads.listing import ListedSession
+    from anchor.node.watch.fan_out import WatchHub
     from anchor.node.work_loop import WorkLoop
 
 _MAX_KEYS_AT_ONCE = 250  # of a session; more are read from a snapshot
@@ -55,6 +57,7 @@ class Reads:
         loop: WorkLoop,
         dependencies: NodeDependencies,
         scanner: Scanner,
+        watches: WatchHub,
         read: Callable[[bytes, Consistency, float], object],
     ) -> None:
         self._read = read
@@ -62,6 +65,7 @@ class Reads:
         self._machine = dependencies.machine
         self._backups = Downloads(dependencies.directory, dependencies.version)
         self._scanner = scanner
+        self._lock_queues = LockQueues(watches, self.scan)
 
     def read_as_of(
         self, key: bytes, revision: int, consistency: Consistency, timeout_seconds: float
@@ -215,6 +219,11 @@ class Reads:
         self._read(b"", consistency, timeout_seconds)
         with self._scanner.page() as snapshot:
             return page_of_locks(snapshot, query, limit, self._position())
+
+    def lock_queue(self, name: bytes, timeout_seconds: float) -> QueueWatch:
+        """Follow a lock's queue from its latest state on. The caller must close the result."""
+        self._read(b"", Consistency.LINEARIZABLE, timeout_seconds)
+        return self._lock_queues.open(name)
 
     def entries(
         self, prefix: bytes, consistency: Consistency, timeout_seconds: float, revision: int = 0

@@ -5,12 +5,12 @@ from __future__ import annotations
 import contextlib
 import json
 from typing import TYPE_CHECKING, Any, NamedTuple
-from urllib.parse import quote_from_bytes, urlencode
+from urllib.parse import urlencode
 
 from anchor.client import Client, Unreachable
 from anchor.client.connections import Request
 from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor
-from anchor.client.entries import bytes_of, entry_of, seconds_left_in
+from anchor.client.entries import bytes_of, entry_of, path_of, seconds_left_in
 from anchor.client.sync_io import run_sync
 from anchor.system.units import format_short_duration
 from anchor.tui.model.key_history import KeyVersion, version_of
@@ -51,7 +51,7 @@ class DashboardClient(Client):
 
     def read_version(self, key: bytes, revision: int) -> KeyVersion:
         """Read a key as of a revision; may raise Compacted."""
-        response = self._read(key, f"?revision={revision}")
+        response = self._read(key, f"revision={revision}")
         if response.status == 404:
             deleted_revision = json_object(response).get("deleted_revision")
             return KeyVersion(deleted_revision if isinstance(deleted_revision, int) else 0)
@@ -85,7 +85,7 @@ class DashboardClient(Client):
         raise Unreachable(f"{stream.endpoint} ended the load test without a result")
 
     def _read(self, key: bytes, query: str = "") -> Response:
-        path = f"/kv/{quote_from_bytes(key, safe='/')}{query}"
+        path = path_of(key, query)
         return self._call(Request("GET", path).with_headers(Accept="application/json"), None)
 
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
 from anchor.client import Client, ClientError
+from anchor.client.clock import clock
 from anchor.client.connections import NotSent, Request
 from anchor.client.core.responses import PARSE_ERRORS
 from anchor.client.entries import bytes_of
@@ -141,7 +142,7 @@ class WatchThread:
 
 
 def _read_deadline() -> float:
-    return time.monotonic() + READ_TIMEOUT_SECONDS
+    return clock() + READ_TIMEOUT_SECONDS
 
 
 def _limited_lines(response: http.client.HTTPResponse) -> Iterator[bytes]:

@@ -114,6 +114,8 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("POST", "/kv", '{"key":"app/k","value":"x"}\n', NDJSON_HEADERS, {*SENDERS}),
     ("DELETE", "/kv?prefix=app/none", "", {}, {*SENDERS}),
     ("GET", "/locks?prefix=app/", "", {}, {*READERS}),
+    ("GET", "/locks/holders?name=app/l", "", {}, {*READERS}),
+    ("HEAD", "/locks/wait?key=app/l/1", "", {}, {*READERS}),
     ("GET", "/locks", "", {}, {*ADMINS}),
     ("HEAD", "/watch?prefix=app/", "", {}, {*READERS}),
     ("HEAD", "/watch?prefix=app/&since=2", "", {}, {*READERS}),

@@ -58,6 +58,7 @@ KEY_OPERATIONS: dict[str, Callable[[ApiStore], object]] = {
     ),
     "keys": lambda store: store.reads.keys(ListQuery(PREFIX), 9, NEWEST, 1.0),
     "locks": lambda store: store.reads.locks(ListQuery(PREFIX), 9, NEWEST, 1.0),
+    "lock_queue": lambda store: store.reads.lock_queue(PREFIX + b"l", 1.0).close(),
     "entries": lambda store: store.reads.entries(PREFIX, NEWEST, 1.0),
     "backup": lambda store: store.reads.backup(NEWEST, 1.0),
     "first_key_of_session": lambda store: store.reads.first_key_of_session(bytes(16), KEY),

@@ -109,7 +109,7 @@ def test_the_caller_table_covers_every_route(app: SecuredApp) -> None:
         if method != "HEAD"
     }
     untested = {each for each in existing - covered if not each[0].startswith("/v2/")}  # always 501
-    assert untested == {("/watch", "GET")}  # an endless stream, tested with HEAD
+    assert untested == {("/watch", "GET"), ("/locks/wait", "GET")}  # streams, tested with HEAD
 
 
 @pytest.mark.parametrize(("method", "path", "body", "headers", "allowed"), TABLE)

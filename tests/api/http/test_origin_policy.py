@@ -114,7 +114,9 @@ def test_cross_site_requests_are_rejected_without_effect(
         method, path, headers=headers | {"Host": host}, body=b"2" if method == "PUT" else b""
     )
     assert response.status_code == status
-    if status == 403:
+    if status == 403 and path in {"/", "/ui/"}:
+        assert response.text.startswith("anchor does not serve its console at this address: ")
+    elif status == 403:
         assert problem(response) == (403, "foreign_page")
         assert store.values[b"k"] == before
         assert "access-control-allow-origin" not in response.headers

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import random
 from http.client import HTTPMessage
 from typing import TYPE_CHECKING
 
@@ -12,13 +13,21 @@ import pytest
 from anchor.client.connections import Request, Response
 from anchor.client.core.lock_protocol import LockProtocol, LockQueue
 from anchor.client.core.responses import SessionLost
+from anchor.client.core.retry import Backoff
 from anchor.client.errors import Refused
 
 if TYPE_CHECKING:
     from anchor.client.core.retry import TimeBudget
 
 
-class SlowToRenew:
+class FakeCaller:
+    """The part of a caller that these tests do not vary."""
+
+    def backoff(self, budget):
+        return Backoff(random.Random(0), asyncio.sleep, budget.deadline)
+
+
+class SlowToRenew(FakeCaller):
     """An uncontended cluster that rejects a renewal once the test lets it respond."""
 
     def __init__(self) -> None:
@@ -82,8 +91,8 @@ def test_lost_lock_must_be_released_before_it_is_acquired_again() -> None:
         asyncio.run(reacquire_after_loss())
 
 
-class Relocked:
-    """A cluster whose holder releases the lock and queues again before the waiter notices.
+class Relocked(FakeCaller):
+    """A released node whose holder releases the lock and queues again before the waiter notices.
 
     etcd clients do this with the same key each time.
     """
@@ -94,6 +103,8 @@ class Relocked:
     async def call(self, request: Request, _: TimeBudget) -> Response:
         """Respond as a node would."""
         await asyncio.sleep(0)
+        if request.path.startswith("/locks/"):
+            raise Refused("upgrade_in_progress", "a node runs an older version", 404)
         ours, theirs = (f"{number:016x}" for number in (1, 2))
         is_renewal = b'"then"' not in (request.body or b"")
         fields: dict[str, object] = {"session": 2 * ours, "ttl_seconds": 15, "results": []}

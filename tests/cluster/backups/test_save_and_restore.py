@@ -8,12 +8,15 @@ import os
 import pty
 import subprocess
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.backup.file_format import BackupError, BackupReader
 from anchor.client import Client, Compacted
+from anchor.client.sync_io import run_sync
+from anchor.client.ticks.protocol import Record
 from anchor.fsm import decode_value
 from tests.cluster.backups.support import endpoints, run_cli
 from tests.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
@@ -207,6 +210,45 @@ def test_watches_and_locks_notice_a_restore(tmp_path: Path) -> None:
             with client.lock("nightly") as new:
                 assert undone.lost
                 assert new.token > undone.token
+
+
+def test_a_restore_repeats_no_scheduled_time_and_no_waiter_keeps_its_token(tmp_path, caplog):
+    """The schedule's latest time ran after the backup, and is still within its grace period."""
+    file = tmp_path / "f"
+    with running_cluster(tmp_path, 1) as cluster, ThreadPoolExecutor(1) as pool:
+        (node,) = cluster.nodes
+        address = endpoints(cluster)
+        with Client(address, timeout=READY_SECONDS) as client, client.lock("l", ttl=600) as holder:
+            waiter = client.lock("l", ttl=600)
+            acquired = pool.submit(waiter.acquire)
+            eventually("it waits", lambda: len(client.keys("l/").entries) == 2)
+            old_token = max(each.create_revision for each in client.keys("l/").entries)
+            next(client.ticks("job", every=0.1))
+            assert run_cli("snapshot", "save", file, "--endpoints", address).returncode == 0
+            node.stop()
+            node.directory = tmp_path / "restored"
+            flags = ("--id", node.node_id, "--port", node.port, "--http-port", node.http_port)
+            assert (
+                run_cli("snapshot", "restore", file, *flags, "--dir", node.directory).returncode
+                == 0
+            )
+            node.start()
+            saved = client.entry("job.ticks")
+            due_ms = Record.decode(saved.value).time_ms + 100
+
+            async def close(_seconds):
+                protocol.is_closed = True
+
+            protocol = client.ticks("job", every=0.1)._protocol
+            protocol._host.wall_clock_ms = lambda: due_ms + 1
+            assert run_sync(protocol.next(close)) is None
+            assert "may have run before the cluster was restored" in caplog.text
+            assert client.entry("job.ticks") == saved
+            assert next(client.ticks("job", every=0.1))
+            holder.release()
+            acquired.result(READY_SECONDS)
+            assert waiter.token > old_token + 900_000_000
+            waiter.release()
 
 
 def test_truncated_or_altered_file_is_rejected(tmp_path: Path, cluster: Cluster) -> None:

@@ -9,7 +9,6 @@ from contextlib import closing
 import pytest
 
 from anchor.client import Client, Key, Locked, aio
-from anchor.client.core import lock_protocol
 from anchor.client.core.lock_queue import LockQueue
 from anchor.tui.model.client import parse_locks
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
@@ -64,41 +63,29 @@ class Contenders:
         assert not self._client.keys(f"{self._name}/").entries
 
 
-@pytest.fixture
-def no_rereads(monkeypatch):
-    """Only a notification wakes a waiter."""
-    monkeypatch.setattr(lock_protocol, "_MAX_REREAD_SECONDS", 3600)
+def test_release_of_any_holder_admits_the_first_waiter_without_a_request(cluster, monkeypatch):
+    opened, open_turn = Counter(), LockQueue.open_turn
 
+    async def counted(queue, *arguments):
+        turn = await open_turn(queue, *arguments)
+        opened[queue] += 1
+        return turn
 
-@pytest.mark.usefixtures("no_rereads")
-def test_release_of_any_holder_admits_the_first_waiter_and_wakes_only_two(cluster, monkeypatch):
-    reads, read = Counter(), LockQueue.read
-
-    async def counted(queue):
-        snapshot = await read(queue)
-        reads[queue] += 1
-        return snapshot
-
-    monkeypatch.setattr(LockQueue, "read", counted)
+    monkeypatch.setattr(LockQueue, "open_turn", counted)
     with Client(endpoints(cluster)) as client, closing(Contenders(client, "any")) as queue:
-        queue.join("abc", 3)
-        queue.expect("abc", "")
-        for count, letter in enumerate("defghi", len(reads) + 1):
-            queue.join(letter, 3)
-            eventually("it has read the queue", lambda: len(reads) == count)  # noqa: B023
+        queue.join("abcdefghi", 3)
+        queue.expect("abc", "defghi")
+        eventually("all but the first have asked", lambda: len(opened) == 8)
         queue.release("b")
         queue.expect("acd", "efghi")
-        eventually("e knows that it is next", lambda: list(reads.values())[-5] == 2)
-        assert list(reads.values())[-6:] == [2, 2, 1, 1, 1, 1]
         queue.release("a")
         queue.expect("cde", "fghi")
         queue.release("edc")
         queue.expect("fgh", "i")
         tokens = [queue.locks[letter].token for letter in "fgh"]
-        assert tokens == sorted(set(tokens))
+        assert (tokens, set(opened.values())) == (sorted(set(tokens)), {1})
 
 
-@pytest.mark.usefixtures("no_rereads")
 def test_no_holders_limit_is_exceeded_when_limits_differ(cluster):
     with Client(endpoints(cluster)) as client, closing(Contenders(client, "mixed")) as queue:
         for letters, limit in (("a", 2), ("bcd", 4), ("e", 2), ("f", 1), ("gh", 4)):
@@ -135,9 +122,8 @@ def test_etcd_lock_and_semaphore_exclude_each_other(cluster):
         queue.expect("c", "")
 
 
-def test_waiter_behind_a_dead_waiter_gets_a_free_slot(cluster, monkeypatch):
+def test_waiter_behind_a_dead_waiter_gets_a_free_slot(cluster):
     """The dead one keeps a slot until its session expires, but blocks no other."""
-    monkeypatch.setattr(lock_protocol, "_MAX_REREAD_SECONDS", 0.1)
     with Client(endpoints(cluster)) as client, closing(Contenders(client, "dead")) as queue:
         queue.join("ab", 2)
         session = client.administer("POST", "/sessions", {"ttl_seconds": 3600})["session"]

@@ -1,7 +1,6 @@
 """A node behind a real nginx, and curl on its own TLS port."""
 
 import random
-import socket
 import ssl
 import subprocess
 from contextlib import closing
@@ -11,27 +10,15 @@ import grpc
 import pytest
 
 from tests.cluster.processes import Cluster
-from tests.debian import require_packages
 from tests.etcd.clients.programs import read_line, running_etcdctl
 from tests.etcd.locks.clients import GrpcClient, JsonClient, await_queue, enqueue
 from tests.ports import free_ports
+from tests.proxies import running_nginx
 from tests.security.pki import create_pki
-from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 
 CONFIGURATION = """
-daemon off;
-master_process off;
-pid nginx.pid;
-events {}
-http {
-    access_log off;
-    client_body_temp_path body;
-    proxy_temp_path proxy;
-    fastcgi_temp_path fastcgi;
-    uwsgi_temp_path uwsgi;
-    scgi_temp_path scgi;
     client_max_body_size 0;
     upstream anchor { server 127.0.0.1:%(node)d; keepalive 4; }
     server {
@@ -48,21 +35,13 @@ http {
             proxy_pass https://127.0.0.1:%(node)d;
             proxy_http_version 1.1;
             proxy_set_header Authorization "Bearer %(token)s";
-            proxy_buffering off;
         }
     }
-}
 """
-
-
-def is_listening(port):
-    with socket.socket() as sock:
-        return sock.connect_ex(("127.0.0.1", port)) == 0
 
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
-    nginx = require_packages("bookworm", "nginx") / "usr/sbin/nginx"
     directory = tmp_path_factory.mktemp("nginx")
     pki = create_pki(directory / "pki", "node1")
     token = (pki / "admin.token").read_text().strip()
@@ -71,20 +50,14 @@ def site(tmp_path_factory):
     node.tls_context, node.token = ssl.create_default_context(cafile=pki / "ca.crt"), token
     grpc_port, http_port = free_ports(2)
     values = {"node": node.http_port, "grpc": grpc_port, "http": http_port, "token": token}
-    (directory / "nginx.conf").write_text(CONFIGURATION % values)
-    with subprocess.Popen([nginx, "-p", directory, "-c", "nginx.conf", "-e", "stderr"]) as proxy:
-        try:
-            cluster.start()
-            eventually("nginx listens", lambda: is_listening(grpc_port))
-            yield SimpleNamespace(
-                grpc=f"127.0.0.1:{grpc_port}",
-                http=f"127.0.0.1:{http_port}",
-                url=f"https://localhost:{node.http_port}",
-                curl=["curl", "-sS", "--cacert", pki / "ca.crt", "--oauth2-bearer", token],
-            )
-        finally:
-            proxy.kill()
-            cluster.kill_all()
+    with running_nginx(directory, grpc_port, CONFIGURATION % values), cluster:
+        cluster.start()
+        yield SimpleNamespace(
+            grpc=f"127.0.0.1:{grpc_port}",
+            http=f"127.0.0.1:{http_port}",
+            url=f"https://localhost:{node.http_port}",
+            curl=["curl", "-sS", "--cacert", pki / "ca.crt", "--oauth2-bearer", token],
+        )
     assert "Traceback" not in cluster.logs()
 
 

@@ -31,11 +31,19 @@ LOCKS = (
         Simulated(plans.LOCK_CONTENTION, "lock granted out of order"),
     ),
     Mutant(
+        "node-ignores-the-holders-limits",
+        "the node admits a waiter although that exceeds a holder's limit",
+        "node/reads/lock_queues.py",
+        "self._limit(first), *self._holder_limits",
+        "self._limit(first)",
+        Simulated(plans.SEMAPHORE_CONTENTION, "lock granted out of order"),
+    ),
+    Mutant(
         "wrong-fencing-token",
         "the fencing token is not the create revision of the lock key",
         "client/core/lock_protocol.py",
-        "self.token = own[0].create_revision",
-        "self.token = snapshot.revision",
+        "return session, outcome.revision",
+        "return session, outcome.revision + 1",
         Simulated(plans.LOCK_CONTENTION, "token does not match the queue entry"),
     ),
     Mutant(

@@ -24,6 +24,7 @@ from anchor.client.connections import ConnectionBroken, Response
 from anchor.fsm import (
     MAX_CACHED_RESULTS,
     CloseSession,
+    KeepAlive,
     OpenSession,
     Result,
     SessionResult,
@@ -39,6 +40,7 @@ from anchor.node.consistency import Consistency
 from anchor.node.reads.listing import KeyPage, ReadPosition, page_of
 from anchor.replica.errors import Compacted, NodeError
 from tests.raft.invariants import require
+from tests.simulation.workloads.http_stream import read_queue, state_of
 from tests.simulation.world.etcd_store import StoredView, machine_store
 
 if TYPE_CHECKING:
@@ -90,10 +92,13 @@ class RequestHandler:
             node.do(lambda: self._finish(json_response({"node_id": node.id, "cluster_id": "one"})))
         elif path == "/sessions":
             self._open_session()
+        elif path.endswith("/keepalive"):
+            self._keep_alive(parse_session_id(path.split("/")[2].encode()))
         elif path.startswith("/sessions/"):
             close = CloseSession(*parse_session_id(path.rpartition("/")[2].encode()))
             node.write(encode_command(close), None, self)
-        elif path == "/watch":  # the transport attaches the stream
+        elif path.startswith("/locks/"):
+            self._build_response = lambda _: self._describe_lock(parse_qs(query))
             node.read(Consistency.LINEARIZABLE, self)
         elif path == "/txn":
             self._transact()
@@ -144,6 +149,16 @@ class RequestHandler:
         self._build_response = build_response
         self._node.write(encode_command(OpenSession(ttl_ms, token, MAX_SESSIONS)), None, self)
 
+    def _keep_alive(self, session: SessionId) -> None:
+        def build_response(result: object) -> ApiAnswer:
+            assert isinstance(result, SessionResult)
+            if result.status is not Status.DONE:
+                raise Problem(410, "session_expired", "nothing was done")
+            return ok()
+
+        self._build_response = build_response
+        self._node.write(encode_command(KeepAlive(*session)), None, self)
+
     def _transact(self) -> None:
         node, headers = self._node, self._request.headers
         if not node.replica.machine.revision:
@@ -172,6 +187,15 @@ class RequestHandler:
         node.transact(command, written_keys(transaction), self)
 
     # ----------------------------------------------------------------- reading
+
+    def _describe_lock(self, parameters: dict[str, list[str]]) -> ApiAnswer:
+        if "key" in parameters:  # with 200, the transport attaches the stream
+            is_holding = state_of(self._node, parameters["key"][0].encode()) == "holding"
+            return ok()._replace(status=204 if is_holding else 200)
+        keys = [*map(bytes.decode, read_queue(self._node, parameters["name"][0].encode()).holders)]
+        return json_response(
+            {"holders": len(keys), "key": "".join(keys[:1]), "key_encoding": "utf-8"}
+        )
 
     def _list(self, query: str) -> ApiAnswer:
         store = cast("Store", CurrentState(self._node))

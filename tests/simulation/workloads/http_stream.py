@@ -1,43 +1,68 @@
-"""The body of a ``/watch`` response, as the real client code reads it."""
+"""The body of a response of ``/locks/wait``, as the real client code reads it."""
 
 from __future__ import annotations
 
 from urllib.parse import parse_qs
 
-from anchor.api.kv.watch_format import ChangeFormat
+from anchor.api.http.target import parse_duration
 from anchor.client.errors import Unreachable
 from anchor.fsm import KEY_PREFIX
-from anchor.node.watch.fan_out import WatchScope
+from anchor.node.reads.lock_queues import LockQueue
 from tests.simulation.workloads.process import Signal
-from tests.simulation.workloads.watches import WatchStream
+from tests.simulation.world.etcd_store import StoredView
+
+POLL_MS = 30.0
 
 
-class PrefixStream:
-    """Connects a client process to a node's watch stream. A node that fails goes silent."""
+def read_queue(node, name):
+    """Return the node's own queue for its current state."""
+    node.replica.machine.flush()
+    queue, records = LockQueue(name + b"/"), StoredView(node).iterate(KEY_PREFIX + name + b"/")
+    queue.apply((key.removeprefix(KEY_PREFIX), record, None) for key, record in records)
+    return queue
+
+
+def state_of(node, key):
+    queue = read_queue(node, key.rpartition(b"/")[0])
+    return "holding" if key in queue.holders else "waiting" if key in queue.waiters else "gone"
+
+
+class TurnStream:
+    """Connects a waiting process to a node. A node that fails goes silent."""
 
     def __init__(self, process, node, path, deliver):
         query = parse_qs(path.partition("?")[2])
         self.endpoint = node.id
-        self.revision = int(query["since"][0])
-        self._process = process
-        self._deliver = deliver
-        self._readable = Signal(process)
-        scope = WatchScope(KEY_PREFIX + query["prefix"][0].encode(), is_prefix=True)
-        self._source = WatchStream(node, self, scope, ChangeFormat(chunked=False))
+        self._process, self._node, self._deliver = process, node, deliver
+        self._key = query["key"][0].encode()
+        self._heartbeat_ms = 1000 * parse_duration(query["heartbeat"][0].encode(), "heartbeat")
+        self._readable, self._unread, self._is_open = Signal(process), b"", True
+        self._next_line_ms = self._revision = 0
+        self._state = "waiting"
+        node.after(0, self._poll)
 
-    def schedule_read(self, _source):
-        self._deliver(self._readable.send, True)
+    def _poll(self):
+        node = self._node
+        if self._revision != node.replica.machine.revision:
+            self._revision, self._state = node.replica.machine.revision, state_of(node, self._key)
+        if self._state != "waiting" or node.clock_ms() >= self._next_line_ms:
+            self._next_line_ms = node.clock_ms() + self._heartbeat_ms
+            self._deliver(self._receive, b'{"state":"%b"}\n' % self._state.encode())
+        if self._is_open and self._state == "waiting":
+            node.after(POLL_MS, self._poll)
+
+    def _receive(self, line):
+        self._unread += line
+        self._readable.send(True)
 
     async def read_chunk(self, seconds):
-        if not await self._readable.wait(seconds):
-            raise Unreachable(f"{self.endpoint} stopped sending data")
         self._readable = Signal(self._process)
-        chunk = b"".join(self._source.unread)
-        self._source.unread.clear()
-        self._source.on_read()
+        if not self._unread and not await self._readable.wait(seconds):
+            raise Unreachable(f"{self.endpoint} stopped sending data")
+        chunk, self._unread = self._unread, b""
         return chunk
 
     def abort(self):
-        self._source.close()
+        self._is_open = False
 
     close = abort

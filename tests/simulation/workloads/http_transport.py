@@ -16,8 +16,10 @@ from anchor.client.connections import (
     NotSent,
     Response,
 )
+from anchor.client.core.responses import UPGRADING
+from anchor.client.errors import Refused
 from tests.simulation.workloads.http_handler import RequestHandler
-from tests.simulation.workloads.http_stream import PrefixStream
+from tests.simulation.workloads.http_stream import TurnStream
 from tests.simulation.workloads.process import Signal
 from tests.simulation.world.network import LOCAL_LATENCY_MS
 
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
 LOSS_PROBABILITY = 0.02  # for each request and each response
 DELAY_PROBABILITY = 0.03
 MAX_DELAY_MS = 1500.0
+RELEASED_PROBABILITY = 0.3  # that a process finds no routes below /locks/
 
 
 class SimulatedConnections:
@@ -44,6 +47,7 @@ class SimulatedConnections:
         self._rng = rng
         self._used: set[str] = set()  # sessions
         self._closed: set[str] = set()
+        self._has_released_nodes = rng.random() < RELEASED_PROBABILITY
 
     @property
     def open_sessions(self) -> set[str]:
@@ -67,6 +71,8 @@ class SimulatedConnections:
         """Send a request and wait for the response, like ``Connections.exchange``."""
         self._process.check_alive()
         self._track_session(request)
+        if self._has_released_nodes and request.path.startswith("/locks/"):
+            raise Refused(UPGRADING, "a node runs an older version", 404)
         deadline = clock() + timeout
         response_signal = Signal[Response | ExchangeError](self._process)
         self._deliver(self._arrive, self._cluster.nodes[endpoint], request, response_signal)
@@ -81,12 +87,13 @@ class SimulatedConnections:
         if isinstance(response, ExchangeError):
             raise response
         if 400 <= response.status < 500:
-            self._closed.add(request.headers.get("X-Session", ""))
+            renewed = request.path.removeprefix("/sessions/").removesuffix("/keepalive")
+            self._closed.add(request.headers.get("X-Session", renewed))
         if request.is_streaming and response.status == 200:
             node = self._cluster.nodes[endpoint]
             if not node.up:
                 raise ConnectionBroken("the connection broke")
-            stream = PrefixStream(self._process, node, request.path, self._deliver)
+            stream = TurnStream(self._process, node, request.path, self._deliver)
             return Response(200, response.headers, b"", stream)
         return response
 

@@ -285,14 +285,13 @@ class KeyOperations(BaseOperations):
     ) -> Response | None:
         path, call = _path(key), self._one_read(consistency, timeout)
         if point is not None:
-            path += f"?revision={await _revision_of(point, call)}"
+            path = path_of(key, f"revision={await _revision_of(point, call)}")
         response = await call(Request("GET", path).with_headers(**headers))
         return None if response.status == 404 else response
 
 
 def _path(key: str | bytes, ttl_seconds: float | None = None) -> str:
-    path = path_of(key)
-    return path if ttl_seconds is None else f"{path}?ttl={ttl_text(ttl_seconds)}"
+    return path_of(key, "" if ttl_seconds is None else f"ttl={ttl_text(ttl_seconds)}")
 
 
 def _with_consistency(request: Request, consistency: str | None) -> Request:

@@ -18,6 +18,11 @@ export class ApiError extends Error {
     this.problem = problem;
     this.headers = headers;
   }
+
+  /** Whether the same request may succeed later. */
+  get isTransient() {
+    return [0, 408, 429].includes(this.status) || this.status >= 500;
+  }
 }
 
 /** Set the token for all further requests. */
@@ -61,9 +66,11 @@ export async function request(method, path, options = {}) {
   const url = ROOT + path.slice(1) + queryString(query);
   const response = await overNetwork(fetch(url, init), signal);
   if (response.ok || response.status === 304) return response;
-  const problem = await response.json().catch(() => ({}));
+  const fromProxy = { detail: `a proxy in front of the node responded with ${response.status}` };
+  const problem = await response.json().catch(() => fromProxy);
   signal?.throwIfAborted();
-  if (response.status === 401) apiEvents.dispatchEvent(new Event("suspect"));
+  const isSuspect = response.status === 401 || problem === fromProxy;
+  if (isSuspect) apiEvents.dispatchEvent(new Event("suspect"));
   throw new ApiError(response.status, problem, response.headers);
 }
 

@@ -56,7 +56,7 @@ export function reloader(task, { signal, onError }) {
         if (!(error instanceof ApiError)) throw error;
         onError(error);
         restMs = RETRY_MS;
-        if (error.status === 0 || error.status >= 500) due.abort();
+        if (error.isTransient) due.abort();
       }
       await sleep(restMs, AbortSignal.any([signal, urgent.signal]));
       await sleep(Infinity, AbortSignal.any([signal, urgent.signal, due.signal]));

@@ -19,8 +19,8 @@ export function poll(task, { intervalMs, signal, onError }) {
       round = new AbortController();
       const roundSignal = AbortSignal.any([signal, round.signal]);
       const error = await attempt(task, roundSignal, onError);
-      const isTransient = error?.status === 0 || error?.status === 503;
-      await sleep(isTransient ? Math.min(intervalMs, 2 * RECONNECT_MS) : intervalMs, roundSignal);
+      const isOutage = error?.isTransient && error.status !== 500;
+      await sleep(isOutage ? Math.min(intervalMs, 2 * RECONNECT_MS) : intervalMs, roundSignal);
     }
   })();
   return { refresh: () => round.abort() };

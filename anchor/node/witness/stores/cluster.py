@@ -16,6 +16,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import unquote_to_bytes
 
+from anchor.client.clock import clock
 from anchor.client.connections import NotSent, Request, describe_error
 from anchor.client.core.credentials import Credentials
 from anchor.client.errors import BadCredentials
@@ -144,7 +145,7 @@ class ClusterBackend:
         raise WitnessError("; ".join(sorted(failures)))
 
     def _exchange(self, origin: str, request: Request, seconds: float) -> _Response:
-        deadline = time.monotonic() + seconds
+        deadline = clock() + seconds
         credentials = self._identified if origin in self._files.origins else self._anonymous
         try:
             with closing(connect(origin, seconds, credentials)) as connection:

@@ -29,13 +29,9 @@ export async function listKeys({ prefix, after = "", contains = "", delimiter, l
 
 /** Return a key's Entry, or null if it does not exist. */
 export async function readKey(key, signal) {
-  if (key === "." || key === "..") {
-    // A browser removes these two from a path, even if they are percent-encoded.
-    const json = { then: [keyFields("get", key)] };
-    return toEntry((await requestJson("POST", "/txn", { json, signal })).results[0]);
-  }
   try {
-    return toEntry(await getJson(`/kv/${percentEncode(bytesOf(key))}`, { signal }));
+    // Browsers and proxies rewrite a path with "//" or "..", but not a query.
+    return toEntry(await getJson("/kv/", { query: { key: bytesOf(key) }, signal }));
   } catch (error) {
     if (error.code === "not_found") return null;
     throw error;

@@ -1,0 +1,70 @@
+"""Many waiters for one semaphore, also while the leader fails."""
+
+import asyncio
+import resource
+from contextlib import AsyncExitStack
+
+import pytest
+
+from anchor.client import aio
+from tests.cluster.harness.programs import endpoints
+from tests.cluster.processes import running_cluster
+
+LIMIT = 5
+
+
+async def serve_crowd(cluster, count, client_count, fault):
+    """Queue all waiters, inject the fault, and then let each holder leave at once."""
+    is_open, holders, served = asyncio.Event(), set(), []
+
+    async def contend(client):
+        async with client.semaphore("crowd", LIMIT, ttl=15) as slot:
+            holders.add(slot)
+            assert len(holders) <= LIMIT
+            served.append(slot.token)
+            await is_open.wait()
+            await asyncio.sleep(0)
+            holders.remove(slot)
+
+    async with AsyncExitStack() as stack:
+        clients = [
+            await stack.enter_async_context(aio.Client(endpoints(cluster)))
+            for _ in range(client_count)
+        ]
+        group = await stack.enter_async_context(asyncio.TaskGroup())
+        for number in range(count):
+            group.create_task(contend(clients[number % client_count]))
+        waiting = 0
+        while waiting < count - LIMIT:
+            await asyncio.sleep(0.2)
+            waiting = (await clients[0].administer("GET", "/locks/holders?name=crowd"))["waiting"]
+        last_token = await clients[0].revision_at("0s")
+        await fault()
+        is_open.set()
+    assert len(set(served)) == count
+    assert max(served) <= last_token, "a waiter has lost its position"
+
+
+@pytest.mark.parametrize(
+    ("count", "client_count", "fault"),
+    [
+        (1500, 1, "kill"),
+        *(
+            pytest.param(*each, marks=[pytest.mark.extended, pytest.mark.long])
+            for each in ((1500, 1500, "kill"), (1500, 1, "pause"), (5000, 1, "kill"))
+        ),
+    ],
+)
+def test_every_waiter_is_served_from_its_position(tmp_path, request, count, client_count, fault):
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    request.addfinalizer(lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard)))
+    with running_cluster(tmp_path, 3) as cluster:
+        leader = cluster.leader()
+        cluster.nodes.sort(key=lambda each: each is not leader)  # The clients use the first.
+
+        async def fail_leader():
+            getattr(leader, fault)()
+            await asyncio.sleep(0 if count * client_count == 1500 and fault == "kill" else 20)
+
+        asyncio.run(serve_crowd(cluster, count, client_count, fail_leader))
