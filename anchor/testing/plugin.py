@@ -6,6 +6,7 @@ Each pytest process, and so each xdist worker, has its own nodes.
 from __future__ import annotations
 
 import contextlib
+import os
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from anchor.testing.reuse import ReusedCluster
 
 _REUSED = pytest.StashKey[dict[int, "ReusedCluster"]]()  # by size
+_ENVIRONMENT = pytest.StashKey[dict[str, str]]()  # before any test or fixture has changed it
 _LENT = pytest.StashKey[list[tuple[str, "Cluster"]]]()  # with the fixture's name
 
 
@@ -53,8 +55,10 @@ def _lend(request: pytest.FixtureRequest, size: int) -> Iterator[Cluster]:
     from anchor.testing.errors import ServerError  # noqa: PLC0415 - see the module's docstring
     from anchor.testing.reuse import ReusedCluster  # noqa: PLC0415 - the same
 
-    reused = request.config.stash.setdefault(_REUSED, {}).setdefault(
-        size, ReusedCluster(size, request.config.invocation_params.dir)
+    config = request.config
+    environment = config.stash.get(_ENVIRONMENT, os.environ)
+    reused = config.stash.setdefault(_REUSED, {}).setdefault(
+        size, ReusedCluster(size, config.invocation_params.dir, environment)
     )
     with contextlib.ExitStack() as stack:
         try:
@@ -65,6 +69,11 @@ def _lend(request: pytest.FixtureRequest, size: int) -> Iterator[Cluster]:
         lent.append((request.fixturename, cluster))
         stack.callback(lent.clear)
         yield cluster
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Record the environment, now that ``conftest.py`` has set it up."""
+    session.config.stash[_ENVIRONMENT] = dict(os.environ)
 
 
 @pytest.hookimpl(hookwrapper=True)  # the older kind of wrapper, which pytest 7 has too

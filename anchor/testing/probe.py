@@ -1,18 +1,30 @@
-"""Single requests to a node, without the client's retries, sessions and default credentials."""
+"""Single requests to a node, without the client's retries, sessions and default credentials.
+
+This runs among the patches of an application's tests. It therefore uses neither ``time.monotonic``
+and ``time.sleep`` nor ``http.client.HTTPConnection``.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import http.client
 import json
+import select
 import ssl
-import time
 from typing import TYPE_CHECKING, Any, NamedTuple
+
+from anchor.client.clock import clock
+from anchor.client.connections import Request, describe_error
+from anchor.client.endpoints import host_and_port
+from anchor.client.sync_io import Connection, open_socket, run_sync
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from anchor.client.connections import Response
+
 REQUEST_SECONDS = 2.0
+_HEADERS = {"Content-Type": "application/json"}
 _MIN_POLL_SECONDS = 0.005
 _MAX_POLL_SECONDS = 0.2
 
@@ -34,32 +46,33 @@ class Reply(NamedTuple):
 
 def request(url: str, method: str, path: str, content: object = None) -> Reply:
     """Send one request to the node at ``url``, with ``content`` as its JSON body."""
-    scheme, _, address = url.partition("://")
-    if scheme == "https":
-        # Nothing secret is sent, and the certificate need not name the loopback address.
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        connection: http.client.HTTPConnection = http.client.HTTPSConnection(
-            address, timeout=REQUEST_SECONDS, context=context
-        )
-    else:
-        connection = http.client.HTTPConnection(address, timeout=REQUEST_SECONDS)
+    body = None if content is None else json.dumps(content).encode()
     try:
-        connection.request(method, path, None if content is None else json.dumps(content).encode())
-        with connection.getresponse() as response:
-            return Reply(response.status, response.read().decode(errors="replace"))
-    except (OSError, http.client.HTTPException) as error:
-        return Reply(0, f"no response from {address}: {error}")
-    finally:
-        connection.close()
+        response = run_sync(_exchange(url, Request(method, path, body, _HEADERS)))
+    except (OSError, http.client.HTTPException, ValueError) as error:
+        return Reply(0, f"no response from {url.partition('://')[2]}: {describe_error(error)}")
+    return Reply(response.status, response.body.decode(errors="replace"))
+
+
+async def _exchange(url: str, sent: Request) -> Response:
+    host, port = host_and_port(url)
+    deadline = clock() + REQUEST_SECONDS
+    with contextlib.closing(Connection(url, await open_socket(host, port, deadline), {})) as node:
+        if url.startswith("https://"):
+            # Nothing secret is sent, and the certificate need not name the loopback address.
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+            node.timed.start_tls(context, host)
+        node.send_request(sent, clock() + REQUEST_SECONDS)
+        return (await node.read_response(sent))[0]
 
 
 def attempts(timeout: float | None) -> Iterator[None]:
     """Yield at once, and then at growing intervals until ``timeout`` seconds have passed."""
-    started_at = time.monotonic()
+    started_at = clock()
     while True:
         yield
-        elapsed = time.monotonic() - started_at
+        elapsed = clock() - started_at
         if timeout is not None and elapsed >= timeout:
             return
-        time.sleep(min(max(_MIN_POLL_SECONDS, elapsed / 50), _MAX_POLL_SECONDS))
+        select.select([], [], [], min(max(_MIN_POLL_SECONDS, elapsed / 50), _MAX_POLL_SECONDS))

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.client.core.fork_safety import reset_after_fork
+from anchor.testing import probe
 from anchor.testing.errors import ServerError
 from anchor.testing.server import interpreter
 
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 _SUPERVISOR = str(Path(__file__).absolute().with_name("supervisor.py"))
+
+RESPONSE_SECONDS = 30.0  # the slowest request stops a node, which may take 10 s
 
 
 class State(NamedTuple):
@@ -43,7 +46,7 @@ class SupervisedProcess:
         self._number = 0
         self._received = b""
         self._channel, theirs = socket.socketpair()
-        self._channel.settimeout(None)
+        self._channel.settimeout(RESPONSE_SECONDS)
         arguments = [str(os.getpid()), name, temporary_directory]
         with theirs:
             self._supervisor = subprocess.Popen(  # noqa: S603 - our own script
@@ -63,7 +66,18 @@ class SupervisedProcess:
 
     def request(self, action: str, command: Sequence[str] = ()) -> State:
         """Execute an action of ``Supervisor.execute``, and return the resulting state."""
-        with self._lock, contextlib.suppress(ConnectionError):
+        try:
+            return self._exchange(action, command)
+        except TimeoutError:
+            waited = f"the request {action!r} for {RESPONSE_SECONDS:g} s"
+            raise ServerError(f"the supervisor of {self._name} has ignored {waited}") from None
+        except ConnectionError:
+            raise ServerError(
+                f"the supervisor of {self._name} has exited; create a new Node"
+            ) from None
+
+    def _exchange(self, action: str, command: Sequence[str]) -> State:
+        with self._lock:
             number = self._number = self._number + 1
             self._channel.sendall(json.dumps([number, action, command]).encode() + b"\n")
             while self._channel.fileno() >= 0 and (data := self._channel.recv(1 << 17)):
@@ -71,12 +85,14 @@ class SupervisedProcess:
                 for answered, state in map(json.loads, lines):
                     if answered == number:  # otherwise it belongs to an interrupted request
                         return State(**state)
-        raise ServerError(f"the supervisor of {self._name} has exited; create a new Node")
+        raise ConnectionError
 
     def close(self) -> None:
-        """End the supervisor, which stops the node first."""
+        """End the supervisor, which stops the node first. One that does not end is killed."""
         with contextlib.suppress(OSError):
             self._channel.shutdown(socket.SHUT_RDWR)
-        self._supervisor.wait()
+        if all(self._supervisor.poll() is None for _ in probe.attempts(RESPONSE_SECONDS)):
+            self._supervisor.kill()
+            self._supervisor.wait()
         with self._lock:
             self._channel.close()

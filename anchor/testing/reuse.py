@@ -21,15 +21,16 @@ from typing import TYPE_CHECKING, Any
 from anchor.testing import probe
 from anchor.testing.cluster import Cluster
 from anchor.testing.errors import ServerError
-from anchor.testing.server import BINARY_VARIABLE
+from anchor.testing.server import BINARY_VARIABLE, base_environment
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
     from pathlib import Path
 
     from anchor.testing.node import Node
 
 MAX_LEASES = 200  # revoking more takes longer than starting a new node
+DELETE_SECONDS = 5.0  # the same
 WATCH_CLOSE_SECONDS = 0.2  # how long a node may take to notice that a watch was closed
 
 
@@ -37,9 +38,11 @@ class ReusedCluster:
     """A cluster of ``size`` nodes that is started on first use.
 
     A relative ``$ANCHOR_BINARY`` is below ``start_directory``, because tests may change directory.
+    They may change the environment too, so the nodes get ``environment``, from before the tests.
     """
 
-    def __init__(self, size: int, start_directory: Path) -> None:
+    def __init__(self, size: int, start_directory: Path, environment: Mapping[str, str]) -> None:
+        self._environment = environment
         self._size = size
         self._start_directory = start_directory
         self._cluster: Cluster | None = None
@@ -69,8 +72,14 @@ class ReusedCluster:
                 _empty(self._cluster)
                 return self._cluster
             self.close()
-        path = self._start_directory / os.environ.get(BINARY_VARIABLE, "")
-        self._cluster = Cluster(self._size, binary=path if path.is_file() else None).__enter__()
+        binary = os.environ.get(BINARY_VARIABLE) or self._environment.get(BINARY_VARIABLE, "")
+        path = self._start_directory / binary
+        token = base_environment.set({**self._environment, BINARY_VARIABLE: binary})
+        try:
+            cluster = Cluster(self._size, binary=path if path.is_file() else None)
+        finally:
+            base_environment.reset(token)
+        self._cluster = cluster.__enter__()
         return self._cluster
 
 
@@ -84,8 +93,9 @@ def _empty(cluster: Cluster) -> None:
         raise ServerError("too many leases are left, or a client is waiting for a lock")
     for lease in leases:
         probe.request(first.url, "POST", "/v3/lease/revoke", lease)  # it may just have expired
-    while _call(first, "DELETE", "/kv?all=true").get("next") is not None:
-        pass
+    deletions = (_call(first, "DELETE", "/kv?all=true") for _ in probe.attempts(DELETE_SECONDS))
+    if all(each.get("next") is not None for each in deletions):
+        raise ServerError(f"keys are left after deleting for {DELETE_SECONDS:g} s")
     status = _call(first, "GET", "/status")
     if status["oldest_revision"] < status["revision"]:
         _call(first, "POST", "/compact", {"revision": status["revision"]})

@@ -8,12 +8,19 @@ import shutil
 import site
 import sys
 import zipfile
+from contextvars import ContextVar
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.testing.errors import ServerError
 
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
 BINARY_VARIABLE = "ANCHOR_BINARY"
+
+base_environment: ContextVar[Mapping[str, str]] = ContextVar("base_environment")
+"""Replaces ``os.environ`` while a fixture creates its nodes."""
 
 _SERVER_MODULES = ("anchor.cli", "falcon", "gevent", "gunicorn", "hpack", "rocksdict")
 
@@ -36,15 +43,17 @@ class Server(NamedTuple):
 
 def find_server(binary: str | os.PathLike[str] | None) -> Server:
     """Return ``binary``, ``$ANCHOR_BINARY``, the installed server, or the one on ``PATH``."""
+    variables = base_environment.get(os.environ)
+    search_path = variables.get("PATH")
     environment = {
         name: value
-        for name, value in os.environ.items()
+        for name, value in variables.items()
         if name in _KEPT or not (name.startswith(_DROPPED_PREFIXES) or _is_proxy(name))
     }
     if binary is not None:
-        return Server(_command_for(os.fspath(binary), "binary"), environment)
-    if named := os.environ.get(BINARY_VARIABLE):
-        return Server(_command_for(named, BINARY_VARIABLE), environment)
+        return Server(_command_for(os.fspath(binary), "binary", search_path), environment)
+    if named := variables.get(BINARY_VARIABLE):
+        return Server(_command_for(named, BINARY_VARIABLE, search_path), environment)
     missing = [name for name in _SERVER_MODULES if importlib.util.find_spec(name) is None]
     if not missing:
         # The caller may have imported this package from a directory that only it searches.
@@ -54,7 +63,7 @@ def find_server(binary: str | os.PathLike[str] | None) -> Server:
             environment["PYTHONPATH"] = os.pathsep.join(paths)
         return Server([interpreter(), "-P", "-m", "anchor"], environment)
     # Other projects have a program named "anchor" too, so only the full name is looked up.
-    if found := shutil.which("anchor.pyz"):
+    if found := shutil.which("anchor.pyz", path=search_path):
         return Server([str(Path(found).absolute())], environment)
     raise ServerError(
         f"the anchor server is not installed (there is no module {missing[0]}, and no anchor.pyz "
@@ -75,10 +84,10 @@ def _is_proxy(variable: str) -> bool:
     return variable.lower().endswith("_proxy")
 
 
-def _command_for(name: str, source: str) -> list[str]:
+def _command_for(name: str, source: str, search_path: str | None) -> list[str]:
     path = Path(name).expanduser()
     if not path.is_file():
-        path = Path(shutil.which(name) or path)
+        path = Path(shutil.which(name, path=search_path) or path)
     if path.is_file() and os.access(path, os.X_OK):
         return [str(path.absolute())]
     if zipfile.is_zipfile(path):  # a download loses the permission to execute
