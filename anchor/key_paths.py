@@ -10,7 +10,6 @@ KEY_IN_QUERY = "/kv/?key="
 _UNRESERVED = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._~/"
 _ESCAPES = [chr(byte) if byte in _UNRESERVED else f"%{byte:02X}" for byte in range(256)]
 _REWRITTEN_BYTES = bytes(range(32)) + b"\x7f%\\;?#"
-_REWRITTEN_SEGMENTS = frozenset((b"", b".", b".."))
 
 
 def escape(text: bytes) -> str:
@@ -20,10 +19,16 @@ def escape(text: bytes) -> str:
     return "".join(map(_ESCAPES.__getitem__, text))
 
 
+def is_normalized(key: bytes) -> bool:
+    """Return whether a key stays the same if slashes are merged and dot segments resolved."""
+    path = b"/" + key
+    return b"//" not in path and b"/./" not in path + b"/" and b"/../" not in path + b"/"
+
+
 def key_target(key: bytes, query: str = "") -> str:
     """Return the target of a request for a key. ``query`` has any other parameters."""
     has_special_bytes = len(key.translate(None, _REWRITTEN_BYTES)) < len(key)
-    if has_special_bytes or not _REWRITTEN_SEGMENTS.isdisjoint(key.split(b"/")):
+    if has_special_bytes or key[-1:] in b"/" or not is_normalized(key):
         return KEY_IN_QUERY + escape(key) + (query and f"&{query}")
     return "/kv/" + escape(key) + (query and f"?{query}")
 

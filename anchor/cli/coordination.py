@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import cached_property
 from typing import TYPE_CHECKING
 from urllib.parse import urlencode
@@ -17,19 +17,20 @@ from urllib.parse import urlencode
 from anchor.cli.options.options import switch
 from anchor.client import Refused
 from anchor.client.core.lock_queue import limit_key
-from anchor.client.core.responses import PARSE_ERRORS
+from anchor.client.core.responses import PARSE_ERRORS, UPGRADING, is_transient
 from anchor.client.entries import bytes_of, next_key_in
 from anchor.client.ticks.protocol import KEY_SUFFIX, Record
 from anchor.reports.lines import show_key
 from anchor.system.text import counted
 
 if TYPE_CHECKING:
-    from collections.abc import Container
+    from collections.abc import Container, Iterator
 
     from anchor.client import Client, Entry
 
 COORDINATION_SWITCH = switch(
-    "include-coordination", "also change the keys of schedules and locks, which are skipped"
+    "include-coordination",
+    "also change the records of schedules, and with import the keys of locks",
 )
 
 _MAX_NAMED_KEYS = 5
@@ -45,6 +46,16 @@ def is_schedule(key: bytes, *states: Entry | bytes | None) -> bool:
                 Record.decode(state if isinstance(state, bytes) else state.value)
                 return True
     return False
+
+
+@contextmanager
+def _unless_denied() -> Iterator[None]:
+    """Ignore a node's final error. An outage must not make a protected key look ordinary."""
+    try:
+        yield
+    except Refused as error:
+        if error.code != UPGRADING and is_transient(error):
+            raise
 
 
 class SkippedKeys:
@@ -85,7 +96,7 @@ class ImportGuard:
         if _LOCK_KEY.search(key):
             return key in self._held_keys
         if key.endswith(KEY_SUFFIX):
-            with suppress(Refused):  # The user may be allowed only to write.
+            with _unless_denied():  # The user may be allowed only to write.
                 return is_schedule(key, self._client.get(key))
         return False
 
@@ -114,7 +125,7 @@ class ImportGuard:
         """The keys of the cluster's holders and waiters, as far as the user may read them."""
         keys: set[bytes] = set()
         after: bytes | None = b""
-        with suppress(Refused):  # by a released node without locks
+        with _unless_denied():  # also by a released node without locks
             while after is not None:
                 query = urlencode({"after": after, "readable": "true"})
                 page = self._client.administer("GET", f"/locks?{query}")

@@ -34,6 +34,9 @@ def test_keys_and_locks_work_with_every_release(tmp_path, released, sources):
                 with pytest.raises(Refused, match="a proxy would change this key"):
                     call("a//b")
             assert client.get("a/b") == b"a/b"
+            for key in ("dir/", "100%", "a;b", "what?"):  # nginx passes these on unchanged
+                client.put(key, key)
+                assert client.get(key) == client.keys(key).entries[0].key == key.encode()
 
 
 def contend(client):

@@ -62,7 +62,7 @@ def run(plan: RunSubcommand) -> int:
             is_missing = (
                 isinstance(error, Refused)
                 and error.status == 404
-                and error.code not in {UPGRADING, "not_anchor"}
+                and error.code not in {UPGRADING, "not_anchor", "http_404"}  # the last is a proxy's
             )
             reason = describe_error(error)
             if subcommand.no_route_reason and "no such route" in reason:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import ExitStack, asynccontextmanager
+import math
+from contextlib import ExitStack, asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, Self
 from weakref import WeakValueDictionary
 
@@ -23,24 +24,26 @@ if TYPE_CHECKING:
 
 
 MAX_JOINING = 32
-"""So many tasks of an event loop join a lock queue at a time.
+"""So many tasks of an event loop join the lock queues of a cluster at a time.
 
 Thousands at once would saturate the loop and the node, so that they and the keep-alives time out.
 """
 
 _MAX_JOIN_SECONDS = 1.0  # then the next task starts, so that an outage does not stop all others
 
-_join_slots: WeakValueDictionary[int, asyncio.Semaphore] = WeakValueDictionary()  # by loop
+_join_slots: WeakValueDictionary[object, asyncio.Semaphore] = WeakValueDictionary()
 
 
 @asynccontextmanager
-async def _joining() -> AsyncIterator[Callable[[], None]]:
-    """Wait for a slot, and yield a function that releases it before the end of the block."""
+async def _pace(endpoints: tuple[str, ...], deadline: float) -> AsyncIterator[Callable[[], None]]:
+    """Wait for a slot until the deadline, and yield a function that releases it early."""
     loop = asyncio.get_running_loop()
-    slots = _join_slots.setdefault(id(loop), asyncio.Semaphore(MAX_JOINING))
-    await slots.acquire()
+    slots = _join_slots.setdefault((id(loop), endpoints), asyncio.Semaphore(MAX_JOINING))
     with ExitStack() as slot:
-        slot.callback(slots.release)
+        with suppress(TimeoutError):  # The task still makes its one attempt.
+            async with asyncio.timeout(None if deadline == math.inf else deadline - clock()):
+                await slots.acquire()
+                slot.callback(slots.release)
         slot.callback(loop.call_later(_MAX_JOIN_SECONDS, slot.close).cancel)
         yield slot.close
 
@@ -70,10 +73,7 @@ class Lock(Held):
 
     async def acquire(self) -> None:
         """Wait for the lock. Raises Locked if ``wait`` expires, or another ClientError."""
-        started_at = clock()
-        async with _joining() as release_slot:
-            wait = self._wait and max(0.0, self._wait - (clock() - started_at))
-            await self._protocol.acquire(wait, release_slot)
+        await self._protocol.acquire(self._wait, _pace)
         self._keepalive_task = asyncio.create_task(self._keep_alive())
 
     async def release(self) -> None:

@@ -25,6 +25,7 @@ import contextlib
 import json
 import math
 import threading
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
@@ -45,6 +46,12 @@ if TYPE_CHECKING:
     from anchor.client.core.retry import Backoff, Caller
     from anchor.client.transactions import Condition, Outcome
 
+    Pace = Callable[
+        [tuple[str, ...], float], contextlib.AbstractAsyncContextManager[Callable[[], None]]
+    ]
+    """Delays a join at these endpoints, at most until a deadline. It yields a function that the
+    client calls once it is queued."""
+
 TTL_SECONDS = 15.0
 """The default time from a holder's death until its lock is released."""
 
@@ -64,6 +71,8 @@ _FRESH_FRACTION = 2 / 5
 """Fractions of the TTL after which a waiter renews its session, starts another attempt to, and must
 have renewed it before it becomes a holder. Thousands may wait, so they renew rarely."""
 
+_WAITER_URGENT_FRACTION = 4 / 5  # then a waiter ignores Retry-After, to save its position
+
 MAX_HEARTBEAT_SECONDS = 10.0
 """Well below the idle timeouts of proxies."""
 
@@ -74,6 +83,10 @@ RELEASE_SECONDS = 5.0
 
 class QueueEntryLost(Exception):  # noqa: N818 - control flow, not an error
     """This client's queue entry may be gone, so others may now be ahead of it."""
+
+
+def _unpaced(*_: object) -> contextlib.nullcontext[Callable[[], None]]:
+    return contextlib.nullcontext(lambda: None)
 
 
 class LockProtocol:
@@ -134,23 +147,20 @@ class LockProtocol:
             return 0.0
         return max(0.0, session.used_at + fraction * session.ttl_seconds - clock())
 
-    async def acquire(
-        self, wait_seconds: float | None, on_waiting: Callable[[], None] = lambda: None
-    ) -> None:
-        """Wait for the lock. Raises Locked after ``wait_seconds``, or another ClientError.
-
-        ``on_waiting`` is called whenever a node reports that this client is queued behind others.
-        """
+    async def acquire(self, wait_seconds: float | None, pace: Pace | None = None) -> None:
+        """Wait for the lock. Raises Locked after ``wait_seconds``, or another ClientError."""
         acquiring = self._acquiring
         if self._session is not None or self.token or not acquiring.acquire(blocking=False):
             raise RuntimeError(
                 "this lock is already held or being acquired; release it first, or call lock() or "
                 "semaphore() separately in each thread or task"
             )
-        self._on_waiting = on_waiting
         deadline = math.inf if wait_seconds is None else clock() + wait_seconds
         try:
-            while not await self._wait_in_queue(deadline):
+            while True:
+                async with (pace or _unpaced)(self._caller.configured_endpoints, deadline) as done:
+                    if await self._wait_in_queue(deadline, done):
+                        return
                 await self.release()  # then queue again
         except BaseException:
             await self.release()
@@ -158,14 +168,14 @@ class LockProtocol:
         finally:
             acquiring.release()
 
-    async def _wait_in_queue(self, deadline: float) -> bool:
+    async def _wait_in_queue(self, deadline: float, on_waiting: Callable[[], None]) -> bool:
         """Join the queue and wait to become a holder; return False if the entry was lost."""
         try:
             session, token = await self._enqueue()
             backoff = self._caller.backoff(TimeBudget.start(math.inf, math.inf))
             max_age = _FRESH_FRACTION
             while not self.token:
-                state = await self._await_turn(session, deadline, backoff)
+                state = await self._await_turn(session, deadline, backoff, on_waiting)
                 if state == GONE:
                     return False
                 if state == HOLDING:
@@ -202,7 +212,9 @@ class LockProtocol:
     def _queue_key(self, session: Session) -> bytes:
         return self._queue.prefix + session.id[:16].encode()
 
-    async def _await_turn(self, session: Session, deadline: float, backoff: Backoff) -> str | None:
+    async def _await_turn(
+        self, session: Session, deadline: float, backoff: Backoff, on_waiting: Callable[[], None]
+    ) -> str | None:
         """Wait on one node, and renew meanwhile. Return the last state, or None if it is unknown.
 
         Raises QueueEntryLost, Locked or another ClientError.
@@ -214,7 +226,7 @@ class LockProtocol:
             with contextlib.closing(turn):
                 if (state := await turn.next_state(silence)) is not None:
                     while state == WAITING and clock() < deadline:
-                        self._on_waiting()
+                        on_waiting()
                         await self._keep_position(session, deadline, backoff, 0.8 * heartbeat)
                         state = await turn.next_state(max(0.001, min(silence, deadline - clock())))
                     return state
@@ -226,7 +238,8 @@ class LockProtocol:
 
     def _waiter_budget(self, session: Session) -> TimeBudget:
         seconds = min(_REQUEST_FRACTION * session.ttl_seconds, self._queue.timeouts[0])
-        return TimeBudget.start(seconds, seconds)
+        urgent_at = session.used_at + _WAITER_URGENT_FRACTION * session.ttl_seconds
+        return replace(TimeBudget.start(seconds, seconds), urgent_at=urgent_at)
 
     async def _keep_position(
         self, session: Session, deadline: float, backoff: Backoff, early_seconds: float = 0.0

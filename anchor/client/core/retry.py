@@ -32,7 +32,7 @@ from anchor.client.core.responses import (
     rejects_key_in_query,
 )
 from anchor.client.errors import ClientError, CommitUnknown, Refused, Unreachable
-from anchor.key_paths import path_form
+from anchor.key_paths import is_normalized, path_form
 
 if TYPE_CHECKING:
     import random
@@ -132,6 +132,8 @@ class Backoff:
 class Caller(Protocol):
     """The part of ``RetryingCaller`` that sessions and locks need."""
 
+    configured_endpoints: tuple[str, ...]
+
     async def call(self, request: Request, budget: TimeBudget) -> Response:
         """Retry until there is a final response. Raises SessionLost or ClientError."""
 
@@ -151,6 +153,7 @@ class RetryingCaller:
         *,
         discovers_members: bool,
     ) -> None:
+        self.configured_endpoints = endpoints.configured
         self._endpoints = endpoints
         self._connections = connections
         self._rng = rng
@@ -334,15 +337,17 @@ async def _send_key_in_path(
     """Repeat a request for a released node, which rejects a key in the query.
 
     A proxy that normalizes paths turns each probe into a request for the empty key. Raises Refused
-    in that case, because the request would reach another key.
+    if the request would then reach another key.
     """
-    for probe in ("/kv//", "/kv/."):
+    path = path_form(request.path)
+    is_safe = is_normalized(path.removeprefix("/kv/").partition("?")[0].encode())
+    for probe in () if is_safe else ("/kv//", "/kv/."):
         response = await send(Request("GET", probe, None, {"X-Consistency": "stale"}))
         if response.status == 400:
             raise Refused("key_rewritten", _KEY_REWRITTEN, 400)
         if response.status not in {200, 403, 404}:  # The request itself was not sent.
             check_response(Request("GET", probe), response)
-    return await send(replace(request, path=path_form(request.path)))
+    return await send(replace(request, path=path))
 
 
 def _deficiency(status: dict[str, Any]) -> int:

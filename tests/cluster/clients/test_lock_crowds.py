@@ -2,11 +2,13 @@
 
 import asyncio
 import resource
+import socket
 from contextlib import AsyncExitStack
 
 import pytest
 
 from anchor.client import aio
+from anchor.client.aio.lock import MAX_JOINING
 from tests.cluster.harness.programs import endpoints
 from tests.cluster.processes import running_cluster
 
@@ -68,3 +70,21 @@ def test_every_waiter_is_served_from_its_position(tmp_path, request, count, clie
             await asyncio.sleep(0 if count * client_count == 1500 and fault == "kill" else 20)
 
         asyncio.run(serve_crowd(cluster, count, client_count, fail_leader))
+
+
+def test_tasks_that_join_at_a_silent_cluster_do_not_delay_another_cluster(cluster):
+    async def contend(silent_url):
+        async with aio.Client(silent_url) as silent, aio.Client(endpoints(cluster)) as client:
+            stuck = [
+                asyncio.create_task(silent.lock("l").acquire()) for _ in range(60 * MAX_JOINING)
+            ]
+            await asyncio.sleep(0)
+            async with asyncio.timeout(20), client.lock("free") as lock:
+                token = lock.token
+            for task in stuck:
+                task.cancel()
+            await asyncio.wait(stuck)
+        return token
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        assert asyncio.run(contend(f"127.0.0.1:{listener.getsockname()[1]}")) > 0

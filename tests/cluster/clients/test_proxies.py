@@ -9,12 +9,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from email.utils import formatdate
 from http.client import HTTPConnection
-from itertools import pairwise
 from pathlib import Path
 
 import pytest
 
-from anchor.client import Client, CommitUnknown, Key, Refused
+from anchor.cli.coordination import ImportGuard
+from anchor.client import Client, ClientError, CommitUnknown, Key, Refused
 from anchor.client.core.responses import is_transient
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
@@ -117,6 +117,12 @@ def test_a_wrong_path_is_not_a_missing_key(node):
         client.get("k")
 
 
+@pytest.mark.blocking
+def test_a_proxys_404_is_not_a_missing_key(proxy):
+    proxy.failure = 404, *HTML
+    assert run("get", "k", f"--endpoints={proxy.url}").returncode == 1
+
+
 def test_errors_of_a_proxy_name_the_proxy(tmp_path, node):
     with plain_nginx(tmp_path, node, settings="client_max_body_size 1k;") as url:
         pattern = r"a proxy \(nginx.*\) responded with status 413"
@@ -203,13 +209,48 @@ def test_an_outage_of_a_proxy_is_transient_and_other_endpoints_are_tried(proxy, 
 
 @pytest.mark.parametrize("as_date", [False, True])
 def test_retry_after_applies_to_later_calls_too(proxy, as_date):
-    dates = {"Date": formatdate(0, usegmt=True), "Retry-After": formatdate(1, usegmt=True)}
-    proxy.failure = 429, dates if as_date else {"Retry-After": "1"}, b""
+    dates = {"Date": formatdate(0, usegmt=True), "Retry-After": formatdate(50, usegmt=True)}
+    proxy.failure = 429, dates if as_date else {"Retry-After": "50"}, b""
     with Client(proxy.url) as client:
-        while len(proxy.rejected) < 2:
+        for timeout in (2, 0.1):
             with pytest.raises(Refused, match="proxy"):
-                client.get("k", timeout=0.2)
-    assert all(later - earlier >= 1 for earlier, later in pairwise(proxy.rejected))
+                client.get("k", timeout=timeout)
+    assert len(proxy.rejected) == 1
+
+
+def test_a_call_continues_after_retry_after(proxy):
+    proxy.failure = 429, {"Retry-After": "1"}, b""
+    with Client(proxy.url) as client, ThreadPoolExecutor(1) as pool:
+        value = pool.submit(client.get, "k")
+        eventually("it is rejected", lambda: proxy.rejected)
+        proxy.failure = None
+        assert value.result() is None
+        assert time.monotonic() >= proxy.rejected[0] + 1
+
+
+@pytest.mark.blocking
+def test_a_long_retry_after_does_not_cost_a_waiter_its_position(proxy, direct):
+    with Client(proxy.url) as client, ThreadPoolExecutor(1) as pool:
+        waiter = client.lock("l", ttl=6, wait=30)
+        with direct.lock("l"):
+            acquired = pool.submit(waiter.acquire)
+            eventually("it waits", lambda: len(direct.keys("l/").entries) == 2)
+            last_token = direct.revision_at("0s")
+            proxy.failure = 429, {"Retry-After": "20"}, b""
+            eventually("a request fails", lambda: proxy.rejected)
+            proxy.failure = None
+        acquired.result()
+        assert waiter.token <= last_token
+        waiter.release()
+
+
+@pytest.mark.blocking
+def test_an_outage_does_not_expose_a_schedule_to_an_import(proxy):
+    proxy.failure = 503, *HTML
+    with Client(proxy.url, timeout=0.5) as client:
+        for key in (b"job.ticks", b"lock/1f"):
+            with pytest.raises(ClientError):
+                ImportGuard(client, ()).protects(key, None)
 
 
 @pytest.mark.blocking

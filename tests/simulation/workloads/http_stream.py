@@ -8,6 +8,7 @@ from anchor.api.http.target import parse_duration
 from anchor.client.errors import Unreachable
 from anchor.fsm import KEY_PREFIX
 from anchor.node.reads.lock_queues import LockQueue
+from anchor.replica.errors import NodeError
 from tests.simulation.workloads.process import Signal
 from tests.simulation.world.etcd_store import StoredView
 
@@ -43,6 +44,11 @@ class TurnStream:
 
     def _poll(self):
         node = self._node
+        try:
+            node.watches.check()
+        except NodeError:
+            self._deliver(self._receive, b'{"error":"no_leader"}\n')
+            return
         if self._revision != node.replica.machine.revision:
             self._revision, self._state = node.replica.machine.revision, state_of(node, self._key)
         if self._state != "waiting" or node.clock_ms() >= self._next_line_ms:
