@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 class FakeCaller:
     """The part of a caller that these tests do not vary."""
 
+    configured_endpoints = ()
+
     def backoff(self, budget):
         return Backoff(random.Random(0), asyncio.sleep, budget.deadline)
 

@@ -221,7 +221,7 @@ def test_retry_after_applies_to_later_calls_too(proxy, as_date):
 def test_a_call_continues_after_retry_after(proxy):
     proxy.failure = 429, {"Retry-After": "1"}, b""
     with Client(proxy.url) as client, ThreadPoolExecutor(1) as pool:
-        value = pool.submit(client.get, "k")
+        value = pool.submit(client.get, "missing")
         eventually("it is rejected", lambda: proxy.rejected)
         proxy.failure = None
         assert value.result() is None
