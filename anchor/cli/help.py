@@ -30,32 +30,42 @@ anchor: a small, strongly consistent key-value store on Raft, in one file.
 Try it: three nodes on this machine, with data in ./data; Ctrl-C stops them
   {program} --cluster 3
 
-Run nodes one by one: the first has no --peers and bootstraps the cluster
-  {program} --id node1
-  {program} --id node2 --port 7002 --peers localhost:7001
-On separate machines, start each node like this, with its own ID and address:
+Run a cluster: start each node like this, with its own ID and address
   {program} --id node1 --host 0.0.0.0 --advertise host1 \\
     --bootstrap-expect 3 --peers host1:7001,host2:7001,host3:7001
 
 Use it: any node accepts any request
-  curl -X POST http://localhost:8001/kv/mykey -d 'myvalue'
-  curl http://localhost:8002/kv/mykey
+  curl -X PUT http://localhost:8001/kv/mykey -d 'myvalue'
   {program} get mykey
 
-Subcommands (each has its own --help)
+Subcommands (each has its own --help; --endpoints HOST:PORT,... names the nodes)
 {subcommands}
 
 {exit_codes}
 
-Manual (read a page with: {program} help NAME)
+More
+  {program} help flags     all subcommands, and the flags of a node
+  {program} help NAME      a page of the manual:
 {pages}
 """
+
+_TASKS = {
+    "Read and write": "get put edit del ls watch txn",
+    "Load and save": "import export",
+    "See and undo changes": "log diff undo revert",
+    "Coordinate": "lock elect cron",
+    "Monitor": "dashboard status ready doctor top du slow bench",
+    "Change the cluster": "members member leader witness",
+    "Back up": "snapshot backup recover",
+    "Control access": "secure user token",
+    "Install": "install uninstall completion",
+}
 
 _EPILOGUE = """\
 Every option above is also an environment variable (--http-port is
 ANCHOR_HTTP_PORT). All but the client options can also be set in a TOML file
 (http-port = 8001). Flags override the environment, which overrides the file.
-TIME is a duration such as 1500ms, 1.5s or 2m. A number without a unit means
+TIME is a duration such as 1500ms, 1h30m or 2d. A number without a unit means
 milliseconds for a node, and seconds for a subcommand.
 SIZE is a number of bytes such as 1MiB, 512KiB or 65536.
 """
@@ -74,28 +84,34 @@ def program_name(argv0: str) -> str:
         return str(path)
 
 
-def overview(program: str, summaries: Mapping[str, str]) -> str:
-    """Return the top-level ``--help`` text. ``summaries`` describes the subcommands by synopsis."""
-    subcommands = format_columns(summaries.items())
-    pages = format_columns(manual.pages().items())
-    parts = [
-        _OVERVIEW.format(
-            program=program, subcommands=subcommands, exit_codes=EXIT_CODES, pages=pages
-        )
-    ]
+def overview(program: str) -> str:
+    """Return the top-level ``--help`` text."""
+    tasks = format_columns((task, ", ".join(names.split())) for task, names in _TASKS.items())
+    pages = textwrap.fill(
+        ", ".join(manual.pages()),
+        WIDTH,
+        break_on_hyphens=False,
+        initial_indent="    ",
+        subsequent_indent="    ",
+    )
+    text = _OVERVIEW.format(program=program, subcommands=tasks, exit_codes=EXIT_CODES, pages=pages)
+    return text.rstrip()
+
+
+def reference(summaries: Mapping[str, str]) -> str:
+    """Return all subcommands, which ``summaries`` describes by synopsis, and all shared flags."""
+    parts = [f"All subcommands\n{format_columns(summaries.items())}\n"]
     all_options = (*NODE_OPTIONS, *DASHBOARD_OPTIONS, *SUBCOMMAND_OPTIONS)
     for group in dict.fromkeys(option.group for option in all_options):
         options = [option for option in all_options if option.group == group]
         parts.append(f"{group}\n{format_options(options)}\n")
-    parts.append("  --version, --help\n")
-    parts.append(_EPILOGUE)
-    return "\n".join(parts).rstrip()
+    return "\n".join((*parts, "  --version, --help\n", _EPILOGUE)).rstrip()
 
 
 def usage_hint(program: str, *, first_time: bool) -> str:
     """Return the hint that follows a usage error; ``first_time``: no options were given."""
     if first_time:
-        return f"To try a local cluster: {program} --cluster 3\nAll options: {program} --help"
+        return f"To try a local cluster: {program} --cluster 3\nAll options: {program} help flags"
     return f"Try: {program} --help"
 
 

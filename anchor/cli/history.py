@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import sys
+from base64 import b64encode
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import urlencode
 
 from anchor.cli.errors import print_note
+from anchor.cli.help import program_name
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
+from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
 from anchor.cli.parse.subcommands import CommandLine, load
 from anchor.cli.streams import write_unescaped
+from anchor.client import ClientError
 from anchor.client.connections import Request
 from anchor.client.download import open_download
-from anchor.system.text import printable_lines
+from anchor.system.text import counted, printable_lines
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -41,6 +47,7 @@ class LogQuery:
     until: Point | None = None
     limit: int | None = None
     with_values: bool = False
+    with_expiring: bool = True
 
 
 class Source(Protocol):
@@ -69,6 +76,7 @@ class ClusterSource:
             until=query.until,
             limit=query.limit,
             values=query.with_values,
+            expiring=query.with_expiring,
             readable=not query.is_exact,
             consistency=self._consistency,
         )
@@ -85,8 +93,44 @@ class ClusterSource:
         headers = {"Accept": "application/x-ndjson", "X-Consistency": self._consistency}
         request = Request("GET", f"/kv?{query}" if query else "/kv", headers=headers)
         with open_download(self._client, request) as download:
+            count = 0
             while chunk := download.read(1 << 16):
+                count += chunk.count(b"\n")
                 yield chunk
+            exported_at = download.headers.get("X-Revision", "")
+        if exported_at.isdecimal():
+            note_expiring_keys(self._count(prefix, int(exported_at)) - count)
+
+    def _count(self, prefix: bytes, revision: int) -> int:
+        """Count the keys without reading them, which only etcd's API can. Return 0 on failure."""
+        stem = prefix.rstrip(b"\xff")
+        end = stem[:-1] + bytes((stem[-1] + 1,)) if stem else b"\0"
+        key, range_end = (b64encode(each).decode() for each in (prefix or b"\0", end))
+        query = {"key": key, "range_end": range_end, "revision": revision, "count_only": True}
+        try:
+            found = self._client.administer("POST", "/v3/kv/range", {**query, "serializable": True})
+            return int(found.get("count", 0))
+        except (ClientError, TypeError, ValueError):
+            return 0
+
+
+def note_expiring_keys(count: int) -> None:
+    """Report the keys that an export has left out."""
+    if count > 0:
+        keys = counted(count, "key")
+        print_note(f"skipped {keys} with a TTL or lease; 'get --prefix' includes them")
+
+
+def undo_command(plan: RunSubcommand, first: int, last: int, prefix: str = "") -> str:
+    """Return the command that takes back some revisions, in which ``prefix`` was changed."""
+    words = ["undo", str(first)]
+    if first != last:  # other clients may have written in between
+        words[-1] += f"-{last}"
+        if prefix := "".join(takewhile(str.isprintable, prefix)):
+            words.append(f"--prefix={prefix}")
+    if plan.endpoints != DEFAULT_ENDPOINTS:  # the same revision exists in other clusters too
+        words.append(f"--endpoints={','.join(plan.endpoints)}")
+    return f"{program_name(sys.argv[0])} {shlex.join(words)}"
 
 
 def prefix_of(plan: RunSubcommand) -> bytes:

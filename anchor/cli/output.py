@@ -43,7 +43,8 @@ def describe_error(error: ClientError) -> str:
             "authentication failed: the request had no valid token and no certificate of a known "
             "user; see --token-file and 'user grant'"
         )
-    return f"rejected: {error}"
+    is_too_early = "the cluster is younger" in error.detail  # Its code, compacted, would mislead.
+    return f"rejected: {error.detail if is_too_early else error}"
 
 
 def write(output: bytes) -> None:
@@ -69,3 +70,14 @@ def print_ok() -> int:
     """Print ``OK`` and return the exit code for success."""
     write(b"OK\n")
     return OK
+
+
+def ask(question: str) -> bool:
+    """Ask on standard error, so that the question is seen when the output is redirected."""
+    print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
+    return sys.stdin.buffer.readline(100).strip().lower() in {b"y", b"yes"}
+
+
+def may_ask() -> bool:
+    """Return whether a user would see a question and could answer it."""
+    return sys.stdin is not None and sys.stdin.isatty() and sys.stderr.isatty()

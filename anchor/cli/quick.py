@@ -107,19 +107,23 @@ def _get(node: _Node, key: bytes) -> int:
             _require_printable(body)
             body += b"\n"
         return _output(body)
-    if (
-        status != 404
-        or b"no such key" not in body
-        or len(key) > _MAX_SHOWN_KEY_BYTES
-        or "JOURNAL_STREAM" in os.environ
-    ):
+    if status != 404 or b"no such key" not in body:
+        raise DeclinedError
+    _report_missing(node, key, b"anchor: get %b: not found\n")
+    return _NOT_FOUND
+
+
+def _report_missing(node: _Node, key: bytes, message: bytes) -> None:
+    """Print the message, unless the full program would escape the key or suggest ``--prefix``."""
+    if len(key) > _MAX_SHOWN_KEY_BYTES or "JOURNAL_STREAM" in os.environ:
         raise DeclinedError
     _require_printable(key)
+    if b'"key"' in node.request(b"GET", b"/kv?limit=1&prefix=" + escape(key).encode())[1]:
+        raise DeclinedError
     try:  # noqa: SIM105 - contextlib is slow to import
-        os.write(2, b"anchor: get %b: not found\n" % key)
+        os.write(2, message % key)
     except OSError:
         pass
-    return _NOT_FOUND
 
 
 def _list(node: _Node, prefix: bytes) -> int:
@@ -165,6 +169,10 @@ def _write(node: _Node, method: bytes, key: bytes, value: bytes) -> int:
     )
     try:
         status, body = node.request(method, key_target(key).encode(), headers, value)
+        if status == 200 and b"x-deleted" in node.fields:
+            _report_missing(
+                node, key, b"anchor: warning: del %b: no such key, so nothing was deleted\n"
+            )
     except DeclinedError:
         raise DeclinedError(idempotency_key) from None
     if status != 200:
@@ -194,6 +202,7 @@ class _Node:
     """One HTTP/1.1 connection. Every failure raises DeclinedError."""
 
     def __init__(self, host: bytes, port: int, token: bytes) -> None:
+        self.fields: dict[bytes, bytes] = {}  # of the last response
         self._deadline = time.monotonic() + TIMEOUT_SECONDS
         self._headers = b"Host: %b:%d\r\n" % (host, port)
         self._headers += b"Authorization: Bearer %b\r\n" % token if token else b""
@@ -217,7 +226,7 @@ class _Node:
             while (end := received.find(b"\r\n\r\n")) < 0:
                 self._receive(received)
             status_line, *lines = bytes(received[:end]).lower().split(b"\r\n")
-            fields = dict(line.split(b":", 1) for line in lines)
+            self.fields = fields = dict(line.split(b":", 1) for line in lines)
             size = end + 4 + int(fields[b"content-length"])
             while len(received) < size:
                 self._receive(received)

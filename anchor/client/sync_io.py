@@ -146,6 +146,7 @@ class Download:
         self.endpoint = connection.endpoint
         self._connection = connection
         self._response = response
+        self.headers = response.headers
         self.timeout = timeout
 
     def __enter__(self) -> Self:

@@ -8,6 +8,7 @@ or forces a membership change.
 from __future__ import annotations
 
 import shlex
+from itertools import count
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
@@ -106,7 +107,10 @@ class Process:
             options["advertise"] = host
         elif "host" in options or not is_loopback(host):
             options["host"] = host
-        lock = PurePosixPath(options["dir"], LOCK_FILE)
+        lock: object = PurePosixPath(options["dir"], LOCK_FILE)
+        own_host = split_address(self._cluster.members[self._id]["address"])[0]
+        if host == own_host and options["dir"] == str(self._directory) and member_id != self._id:
+            options["dir"], lock = Variable("DIR"), Variable("DIR", f"/{LOCK_FILE}")
         return f"ls {word(lock)} && {with_flags(self._program, options)}"
 
     def upgrade(self, member_id: str) -> str:
@@ -114,15 +118,23 @@ class Process:
         return self.start(member_id)
 
     def add_voter(self, member_id: str) -> str:
-        """Return the command that starts a new node, which joins the cluster."""
+        """Return the command that starts a new node, which joins the cluster.
+
+        It has its own directory and ports, so it also works on this member's host.
+        """
         options = self._options_for(member_id)
         options.pop("bootstrap-expect", None)
+        if options["dir"] == str(self._directory):
+            options["dir"] = f"{self._directory}-{member_id}"
         members = self._cluster.members.values()
-        if is_loopback(split_address(self._cluster.members[self._id]["address"])[0]):
-            for name, field in (("port", "address"), ("http-port", "http_address")):
-                ports = (split_address(each[field])[1] for each in members if each[field])
-                options[name] = str(max(ports) + 1)
-        else:
+        addresses = (each[field] for each in members for field in ("address", "http_address"))
+        used = {split_address(each)[1] for each in addresses if each}
+        own = self._cluster.members[self._id]
+        for name, address in (("port", own["address"]), ("http-port", own["http_address"])):
+            first = split_address(address)[1] if address else max(used)
+            used.add(port := next(each for each in count(first) if each not in used))
+            options[name] = str(port)
+        if not is_loopback(split_address(own["address"])[0]):
             options |= {"host": "0.0.0.0", "advertise": Variable("NEW_HOST")}  # noqa: S104 - as in the manual
         return with_flags(self._program, options)
 
@@ -299,8 +311,12 @@ def start_fix(cluster: Cluster, member_id: str, preamble: str = "") -> Fix:
     return Fix(preamble + deployment.start_advice(member_id), deployment.start(member_id))
 
 
+def local_endpoint(cluster: Cluster) -> str:
+    """Return the URL of the local node."""
+    scheme = "https" if cluster.local["certificate"] else "http"
+    return f"{scheme}://{cluster.local['status']['http_address']}"
+
+
 def client_command(cluster: Cluster, *words: str | Variable) -> str:
     """Return a subcommand that is sent to the local node."""
-    scheme = "https://" if cluster.local["certificate"] else "http://"
-    endpoint = scheme + cluster.local["status"]["http_address"]
-    return deployment_of(cluster).subcommand(*words, "--endpoints", endpoint)
+    return deployment_of(cluster).subcommand(*words, "--endpoints", local_endpoint(cluster))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 _SIZE_UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 _TIME_UNITS = (("days", 86_400), ("h", 3600), ("min", 60))
-MILLISECOND_UNITS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000}
+_MILLISECOND_UNITS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000}
 
 
 def format_size(size_bytes: float) -> str:
@@ -71,5 +71,5 @@ def format_flag_duration(ms: int) -> str:
 
 def format_exact_duration(ms: int) -> str:
     """Format a flag's limit in the largest unit that needs no fraction: ``1500ms``, ``24h``."""
-    unit, unit_ms = [each for each in MILLISECOND_UNITS.items() if ms % each[1] == 0][-1]
+    unit, unit_ms = [each for each in _MILLISECOND_UNITS.items() if ms % each[1] == 0][-1]
     return f"{ms // unit_ms}{unit}" if ms else "0"

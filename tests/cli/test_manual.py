@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import pty
-import re
 import subprocess
 
 import pytest
@@ -92,12 +91,8 @@ def test_help_lists_the_pages_after_the_subcommands() -> None:
     shown = plan("help")
     assert isinstance(shown, Show)
     assert not shown.is_page
-    _, subcommands, pages = re.split(
-        r"^(?:Subcommands|Manual) \(.*\n", shown.text, flags=re.MULTILINE
-    )
-    assert "\n  put KEY " in subcommands
-    for name, about in manual.pages().items():
-        assert re.search(rf"^  {name} +{re.escape(about)}$", pages, re.MULTILINE)
+    pages = shown.text.partition("a page of the manual:")[2]
+    assert pages.replace(",", "").split() == list(manual.pages())
 
 
 @pytest.mark.parametrize("subcommand", ["get", "member add", "dashboard", "snapshot", "recover"])

@@ -38,6 +38,15 @@ class FakeSession:
     responses: dict[int, tuple[tuple[str, str, bytes], Reply]] = field(default_factory=dict)
 
 
+def is_for_a_hint(seen: ReceivedRequest) -> bool:
+    """Return whether a subcommand sends a request only to suggest ``--prefix`` or ``undo``."""
+    is_first_key = seen.target.startswith("/kv?") and "limit=1" in seen.target[4:].split("&")
+    is_hint = is_first_key and (
+        seen.headers.get("X-Consistency") == "stale" or "?limit" in seen.target
+    )
+    return is_hint or seen.target == "/revision?at=0s"
+
+
 class FakeCluster:
     """A thread-safe state machine, shared by fake nodes."""
 
@@ -66,6 +75,8 @@ class FakeCluster:
                 return self._status(node_id)
             if seen.target.startswith("/sessions"):
                 return self._sessions(seen)
+            if is_for_a_hint(seen):
+                return json_reply({"code": "forbidden", "detail": "not for this user"}, 403)
             assert seen.target.startswith("/kv/"), seen.target
             reply = self._read(seen) if seen.method == "GET" else self._write(seen)
             return replace(reply, headers={**reply.headers, "X-Raft-Leader": self.leader_id})

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Self
 import pytest
 
 from anchor.client import Client, ClientError
-from tests.client.fake_cluster import FakeCluster
+from tests.client.fake_cluster import FakeCluster, is_for_a_hint
 from tests.client.replies import ReceivedRequest, Reply, json_reply, problem
 
 if TYPE_CHECKING:
@@ -235,7 +235,8 @@ def _as_script(script: Script | Sequence[Reply | Act] | Reply | Act | None) -> S
 
 
 def _is_background(seen: ReceivedRequest) -> bool:
-    return seen.target in {"/status", "/readyz"} or seen.target.startswith("/sessions")
+    is_session = seen.target.startswith("/sessions")
+    return seen.target in {"/status", "/readyz"} or is_session or is_for_a_hint(seen)
 
 
 class RecordedSleep:

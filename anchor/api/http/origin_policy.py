@@ -47,8 +47,8 @@ _LINKABLE_PATHS = frozenset(
 _DATA_POLICY = "default-src 'none'; frame-ancestors 'none'; sandbox"
 
 _EXPOSED_HEADERS = (
-    "ETag, Retry-After, X-Applied-Index, X-Consistency, X-Raft-Leader, X-Raft-Term, X-Replayed, "
-    "X-Revision"
+    "ETag, Retry-After, X-Applied-Index, X-Consistency, X-Deleted, X-Raft-Leader, X-Raft-Term, "
+    "X-Replayed, X-Revision"
 )
 _PREFLIGHT_HEADERS = (
     b"Access-Control-Allow-Methods: GET, HEAD, PUT, POST, DELETE\r\n"

@@ -6,6 +6,7 @@ import re
 from urllib.parse import unquote_to_bytes
 
 from anchor.api.http.responses import Problem, bad_request
+from anchor.durations import parse_milliseconds
 
 # --------------------------------------------------------------------- key path
 # Extracts the key from a request target, byte for byte.
@@ -75,8 +76,6 @@ def key_length_error(key: bytes, max_key_bytes: int) -> Problem:
 
 _REVISION = re.compile(rb"[0-9]{1,19}")
 _MAX_REVISION = 2**63 - 1
-_SECONDS = re.compile(rb"([0-9]{1,9}(?:\.[0-9]{0,9})?)(ms|s|m|h)?")
-_UNITS = {b"ms": 0.001, b"s": 1.0, None: 1.0, b"m": 60.0, b"h": 3600.0}
 
 
 def parse_revision(text: bytes, name: str) -> int:
@@ -90,10 +89,10 @@ def parse_revision(text: bytes, name: str) -> int:
 
 def parse_duration(text: bytes, name: str) -> float:
     """Parse a duration into seconds, the default unit; raises Problem."""
-    match = _SECONDS.fullmatch(text)
-    if match is None:
+    milliseconds = parse_milliseconds(text.decode("latin-1"), 1000)
+    if milliseconds is None:
         raise bad_request(f"{name} is not a duration, such as 30s or 5m")
-    return float(match[1]) * _UNITS[match[2]]
+    return float(milliseconds) / 1000
 
 
 def parse_choice(parameters: dict[str, bytes], name: str, default: bytes, other: bytes) -> bool:

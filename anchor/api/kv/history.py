@@ -38,7 +38,8 @@ _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 def list_changes(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
     """Return a page of changes; raises Problem or NodeError."""
-    query = _Query(store, limits, req, (*_SHARED_PARAMETERS, "since", "until", "values", "order"))
+    names = *_SHARED_PARAMETERS, "since", "until", "values", "order", "expiring"
+    query = _Query(store, limits, req, names)
     descending = parse_choice(query.parameters, "order", b"asc", b"desc")
     kind = DESCENDING if descending else ASCENDING
     request = _request(query.parameters, kind, limits)._replace(
@@ -46,6 +47,7 @@ def list_changes(store: Store, limits: Limits, req: falcon.Request, resp: falcon
         end=query.points.get("until"),
         with_values=parse_choice(query.parameters, "values", b"false", b"true"),
         descending=descending,
+        with_expiring=not parse_choice(query.parameters, "expiring", b"true", b"false"),
     )
     page = store.reads.history_changes(request, query.consistency, limits.request_timeout)
     cursor = page.cursor and encode_cursor(kind, page.cursor)

@@ -57,6 +57,7 @@ _RAW_LINE = b"Content-Type: application/octet-stream\r\nX-Content-Type-Options: 
 _JSON_LINE = b"Content-Type: application/json\r\n"
 # The raw value and its JSON form share an ETag; the Accept header tells them apart.
 _READ_LINES = b'%sCache-Control: no-store\r\nVary: Accept\r\nETag: "%d"\r\n%s%s'
+_NOT_DELETED = b"X-Deleted: 0\r\n"
 _DONE, _ABORTED = Status.DONE, Status.ABORTED
 _NOT_IN_A_HEADER = re.compile(r"[^\x21-\x7e]")
 
@@ -177,12 +178,12 @@ class SingleKeyHandler:
     ) -> Response:
         if isinstance(outcome, Exception):
             return self.error_response(outcome)
-        _, _, mod_index, version, status, replayed, revision, _ = outcome
+        existed, _, mod_index, version, status, replayed, revision, _ = outcome
         if is_put and status is _ABORTED:
             return self.error_response(attach_error(version, expiry, self._store))
         if conditions is not None and status is not _DONE:
             return self.error_response(result_to_problem(conditions, outcome, self._store))
-        more_lines = b'ETag: "%d"\r\n' % mod_index if is_put else b""
+        more_lines = b'ETag: "%d"\r\n' % mod_index if is_put else b"" if existed else _NOT_DELETED
         if replayed:
             more_lines += REPLAYED_HEADER
         headers = b"Content-Type: text/plain; charset=utf-8\r\n%s%s" % (

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from anchor import durations
 from anchor.api.kv.listing import MAX_PAGE_SIZE
 from anchor.node.consistency import Consistency
 from anchor.settings import MAX_MESSAGE_BYTES
@@ -178,6 +179,7 @@ HEADERS = {
     "X-Raft-Term": count("This node's Raft term."),
     "X-Consistency": choice("The consistency of the read.", *_LEVELS),
     "X-Read-As": text("Each age and time in the query, as the node read it."),
+    "X-Deleted": choice("Present if a deletion found no key.", "0"),
     "X-Replayed": choice("Present if this is the stored response to an earlier attempt.", "true"),
     "Content-Disposition": text("A file name for the download."),
     "Retry-After": count("The seconds to wait, if the request can be retried."),
@@ -190,8 +192,8 @@ RAFT_HEADERS = ("X-Revision", "X-Applied-Index", "X-Raft-Leader", "X-Raft-Term")
 
 def duration(description: str) -> Json:
     """Return the schema of a duration."""
-    units = "A number of seconds, or a number with `ms`, `s`, `m` or `h`."
-    return text(f"{description} {units}", pattern=r"^[0-9]{1,9}(\.[0-9]{0,9})?(ms|s|m|h)?$")
+    units = "A number of seconds, or numbers with `ms`, `s`, `m`, `h`, `d` or `w`, as in `1h30m`."
+    return text(f"{description} {units}", pattern=f"^(?:{durations.PATTERN})$")
 
 
 def point(description: str) -> Json:

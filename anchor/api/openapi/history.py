@@ -87,6 +87,7 @@ _HISTORY = operation(
         query("until", common.point("Lists the changes up to and including this point.")),
         query("order", choice("`desc` lists the newest first.", "asc", "desc", default="asc")),
         query("values", flag("Adds each change's value and previous value.", default=False)),
+        query("expiring", flag("Includes the keys with a TTL or lease.", default=True)),
         *_SELECTION,
     ),
 )

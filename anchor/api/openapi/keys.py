@@ -205,7 +205,9 @@ PATHS = {
             "deleteKey",
             "Delete a key.",
             {
-                200: done("The key is gone, or did not exist.", "X-Replayed", *RAFT_HEADERS),
+                200: done(
+                    "The key is gone, or did not exist.", "X-Deleted", "X-Replayed", *RAFT_HEADERS
+                ),
                 412: _FAILED,
                 **common.SESSION_WRITE_ERRORS,
             },

@@ -142,6 +142,7 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
         from anchor.api.app import accounting_for, create_app, etcd_service  # noqa: PLC0415
         from anchor.api.etcd_gateway import UnaryGateway  # noqa: PLC0415
         from anchor.api.kv.single_key import SingleKeyHandler  # noqa: PLC0415
+        from anchor.api.sessions import Sessions  # noqa: PLC0415
 
         store, limits = self._start_node(), self.limits
         self.etcd = etcd_service(store, limits)
@@ -149,7 +150,8 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
         gateway = UnaryGateway(self.etcd, key_values.error_response, store.admin.load_meter)
         accounting = accounting_for(store, limits)
         tls = self.security.tls_acceptor
-        self.context = ServerContext(store, tls, key_values, gateway, accounting)
+        sessions = Sessions(store, limits)
+        self.context = ServerContext(store, tls, key_values, gateway, sessions, accounting)
         return create_app(
             store,
             limits,

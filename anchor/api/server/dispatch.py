@@ -46,7 +46,6 @@ from anchor.api.net.connection import DISCONNECTED, NEVER, RECEIVE_BYTES, SMALL_
 from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
 from anchor.api.net.streaming import ChunkedBody
 from anchor.api.server.fallback import GunicornFallback, GunicornWorker
-from anchor.api.sessions import Sessions
 from anchor.system.request_trace import (
     Trace,
     client_address,
@@ -66,6 +65,7 @@ if TYPE_CHECKING:
     from anchor.api.net.accounting import HttpAccounting
     from anchor.api.net.connections import Connections
     from anchor.api.net.tls_accept import TlsAcceptor
+    from anchor.api.sessions import Sessions
     from anchor.api.store import ApiStore
     from anchor.etcd.grpc import GrpcServer
 
@@ -103,7 +103,7 @@ class Dispatcher:
         self._gateway = context.gateway
         self.connections = connections
         self._limits = connections.limits
-        self._sessions = Sessions(context.store, self._limits)
+        self._sessions = context.sessions
         self._accounting = context.accounting
         self._grpc_server = grpc_server
         self._date_line = b""
@@ -284,10 +284,8 @@ class Dispatcher:
         def read_body() -> bytes:
             return complete_body(buffer[head_bytes:end], body_bytes)
 
-        is_gateway, is_session = (
-            target.startswith(GATEWAY_PREFIX),
-            target.startswith(SESSIONS_PREFIX),
-        )
+        is_gateway = target.startswith(GATEWAY_PREFIX)
+        is_session = target.startswith(SESSIONS_PREFIX)
         authorizer, rejection = self._authorizer, None
         if authorizer is not None:
             caller = authorizer.get_caller()
@@ -443,4 +441,5 @@ class ServerContext(NamedTuple):
     tls_acceptor: TlsAcceptor | None
     key_values: SingleKeyHandler
     gateway: UnaryGateway
+    sessions: Sessions
     accounting: HttpAccounting

@@ -143,6 +143,7 @@ _HEADER_NAMES = {
         "X-Applied-Index",
         "X-Consistency",
         "X-Content-Type-Options",
+        "X-Deleted",
         "X-Frame-Options",
         "X-Raft-Leader",
         "X-Raft-Term",

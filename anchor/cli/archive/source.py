@@ -24,12 +24,15 @@ from anchor.backup.replay.verify import verify
 from anchor.backup.restore import InitialMember
 from anchor.backup.timelines import timeline_id
 from anchor.cli.errors import fail, print_error, print_note
+from anchor.cli.history import note_expiring_keys
 from anchor.cli.output import ERROR, OK, table, write_json
 from anchor.cli.preflight import StartError
 from anchor.cli.progress import Progress
 from anchor.client import Entry
 from anchor.client.history.changes import logged_change_in
 from anchor.fsm import KEY_PREFIX, decode_value, export_entries, prefix_end
+from anchor.fsm.encoding.records import expires
+from anchor.node.reads.history import permanent_changes
 from anchor.storage import StorageError
 from anchor.storage.errors import translate_os
 from anchor.system.text import counted, printable
@@ -43,6 +46,7 @@ if TYPE_CHECKING:
     from anchor.cli.history import ArchiveOptions, LogQuery
     from anchor.client import HistoryChange
     from anchor.client.history.points import Point
+    from anchor.fsm.queries import LoggedChange
     from anchor.settings import Settings
 
 CHUNK_BYTES = 1 << 16
@@ -65,9 +69,12 @@ class ArchiveSource:
             (start, end),
             since,
             target_of(query.until),
-            with_values=query.with_values,
+            with_values=query.with_values or not query.with_expiring,
         )
-        documents = map(change_fields, self._resources.enter_context(closing(changes)))
+        selected: Iterable[LoggedChange] = self._resources.enter_context(closing(changes))
+        if not query.with_expiring:
+            selected = permanent_changes(selected, with_values=query.with_values)
+        documents = map(change_fields, selected)
         newest = documents if query.limit is None else _newest(documents, query.limit)
         return map(logged_change_in, newest)
 
@@ -75,7 +82,9 @@ class ArchiveSource:
         """Yield the keys that do not expire as JSON lines."""
         chunk: list[tuple[bytes, bytes]] = []
         size_bytes = 0
-        for key, value in export_entries(self._state_at(at).view(), prefix):
+        view = self._state_at(at).view()
+        note_expiring_keys(sum(expires(record) for _, record in view.iterate(KEY_PREFIX + prefix)))
+        for key, value in export_entries(view, prefix):
             chunk.append((key, value))
             size_bytes += len(key) + len(value)
             if size_bytes >= CHUNK_BYTES:

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from anchor.cli.commands.keys import check_key
 from anchor.cli.errors import fail, print_error
 from anchor.cli.options.options import MESSAGE_OPTION
-from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE, print_ok, write
+from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE, ask, may_ask, print_ok, write
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.client import Client, PreconditionFailed, Refused
 from anchor.client.connections import Request
@@ -73,6 +73,7 @@ def edit(client: Client, plan: RunSubcommand) -> int:
             return OK
         if not edited:
             raise _NotSavedError("the file is empty (to store an empty value, use put KEY '')")  # noqa: TRY301 - reported like the others
+        _confirm_broken_json(before, edited)
         _save(client, key, original, edited, plan.options.get("message"))
         is_saved = True
     except _NotSavedError as error:
@@ -138,6 +139,24 @@ def _edited_value(file: Path, before: bytes) -> bytes:
     if len(edited) > MAX_VALUE_BYTES_LIMIT:
         raise _NotSavedError("the value exceeds the maximum size of 3 MiB")
     return edited
+
+
+def _confirm_broken_json(before: bytes, edited: bytes) -> None:
+    """Ask before a JSON object or array is replaced by invalid JSON. A script gets a warning."""
+    if before.lstrip()[:1] not in {b"{", b"["} or _json_error(before):
+        return
+    if (error := _json_error(edited)) is not None:
+        print_error(f"warning: the value is no longer valid JSON: {error}")
+        if may_ask() and not ask("Save it anyway?"):
+            raise _NotSavedError("not confirmed")
+
+
+def _json_error(value: bytes) -> str | None:
+    try:
+        json.loads(value, parse_int=str)
+    except (ValueError, RecursionError) as error:
+        return str(error)
+    return None
 
 
 def _has_changes(file: Path, before: bytes) -> bool:

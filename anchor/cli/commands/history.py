@@ -53,7 +53,8 @@ def log(client: Client, plan: RunSubcommand) -> int:
     """Print changes, oldest first."""
     since, until, limit = map(plan.options.get, ("since", "until", "limit"))
     is_exact, with_values = "--exact" in plan.switches, "--values" in plan.switches
-    query = LogQuery(prefix_of(plan), is_exact, since, until, limit, with_values)
+    with_expiring = "--no-expiring" not in plan.switches
+    query = LogQuery(prefix_of(plan), is_exact, since, until, limit, with_values, with_expiring)
     with open_source(client, plan) as source:
         changes = source.log(query)
         if plan.as_json:
@@ -104,7 +105,11 @@ SUBCOMMANDS = {
         "and message. With --json, each line is an object with revision, time, author, type and "
         "key.",
         options=(*LOG_OPTIONS, *ARCHIVE_OPTIONS),
-        switches=(EXACT_SWITCH, switch("values", "also show how each value changed")),
+        switches=(
+            EXACT_SWITCH,
+            switch("values", "also show how each value changed"),
+            switch("no-expiring", "hide the keys with a TTL or lease, such as those of bench"),
+        ),
         check=_check, is_read=True, has_prefix=True,
     ),
     "diff": Subcommand(

@@ -1,9 +1,10 @@
 """The ``import`` and ``export`` subcommands, which transfer keys and values as JSON lines.
 
-``import`` validates the whole file first, so a file that it rejects changes nothing. It then sends
-blocks of lines. After any failure, every acknowledged block was applied, and the block in flight
-may have been applied in part. A block is resent only if a node responded that it stopped processing
-it; otherwise a delayed copy could overwrite later writes.
+``import`` validates the whole file first, so a file that it rejects changes nothing. Unless it has
+to compare the file with the cluster (:mod:`anchor.cli.planned_import`), it then sends blocks of
+lines. After any failure, every acknowledged block was applied, and the block in flight may have
+been applied in part. A block is resent only if a node responded that it stopped processing it;
+otherwise a delayed copy could overwrite later writes.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import re
 import shlex
 import sys
 from binascii import a2b_base64
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -24,11 +25,32 @@ from typing import TYPE_CHECKING, BinaryIO
 from anchor.cli.archive.selection import open_source
 from anchor.cli.coordination import COORDINATION_SWITCH, ImportGuard
 from anchor.cli.errors import fail, print_error, print_note
-from anchor.cli.history import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
-from anchor.cli.importers import ImportFormatError, ImportSource, read_source
-from anchor.cli.options.options import MESSAGE_OPTION, OWN, Option, switch
-from anchor.cli.output import ERROR, OK
+from anchor.cli.history import (
+    ARCHIVE_OPTIONS,
+    AT_OPTION,
+    REVISION_OPTION,
+    history_errors,
+    undo_command,
+)
+from anchor.cli.importers import (
+    FORMATS,
+    ImportFormatError,
+    ImportSource,
+    read_directory,
+    read_source,
+)
+from anchor.cli.options import value_types
+from anchor.cli.options.options import (
+    DRY_RUN_SWITCH,
+    MESSAGE_OPTION,
+    OWN,
+    YES_SWITCH,
+    Option,
+    switch,
+)
+from anchor.cli.output import ERROR, OK, ask, may_ask
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.cli.planned_import import import_changes
 from anchor.cli.progress import Progress
 from anchor.cli.streams import (
     STDIO,
@@ -38,13 +60,15 @@ from anchor.cli.streams import (
     open_output,
     open_seekable,
 )
+from anchor.cli.undo.plan import PlanFileError
 from anchor.client import Client, ClientError, PreconditionFailed, Refused
 from anchor.client.history.points import Point
 from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
+    from anchor.cli.importers.text import Findings
     from anchor.cli.parse.actions import RunSubcommand
 
 PREFIX_OPTION = Option(
@@ -54,7 +78,21 @@ EMPTY_VALUES_SWITCH = switch(
     "allow-empty-values", "accept an etcd export in which all values are empty"
 )
 
+IMPORT_OPTIONS = (
+    Option("prefix", "PREFIX", str, OWN,
+           "put this before every key, and write only the keys that differ"),
+    Option("format", "FORMAT", value_types.OneOf(FORMATS), OWN,
+           f"one of {', '.join(FORMATS)} (default: detected)"),
+    MESSAGE_OPTION,
+)  # fmt: skip
+IMPORT_SWITCHES = (
+    switch("flatten", "join nested names with /, and store lists as JSON"),
+    switch("prune", "also delete the keys with the prefix that the input lacks"),
+    *(DRY_RUN_SWITCH, YES_SWITCH, EMPTY_VALUES_SWITCH, COORDINATION_SWITCH),
+)
+
 BLOCK_BYTES = 1 << 20
+_HINT_SECONDS = 1.0
 _IMPOSSIBLE_INDEX = 10**18
 
 _ETCD_WARNING = (
@@ -67,26 +105,58 @@ _ETCD_WARNING = (
 def transfer(client: Client, plan: RunSubcommand) -> int:
     """Run ``import`` or ``export``, and report file errors."""
     try:
-        (import_lines if plan.subcommand == "import" else export_lines)(client, plan)
+        if plan.subcommand == "export":
+            export_lines(client, plan)
+        elif "prefix" in plan.options or plan.is_dry_run:
+            return _import_changes(client, plan)
+        else:
+            with _undo_hint(client, plan):
+                import_lines(client, plan)
     except BrokenPipeError:
         raise
     except OSError as error:
         prefix = f"{error.filename}: " if error.filename else ""
         return fail(plan.subcommand, f"{prefix}{error.strerror or error}", ERROR)
-    except ImportFormatError as error:
+    except (ImportFormatError, PlanFileError) as error:
         return fail(plan.subcommand, str(error), ERROR)
     return OK
 
 
+def _import_changes(client: Client, plan: RunSubcommand) -> int:
+    with _validated_source(client, plan) as (content, _):
+        try:
+            return import_changes(client, plan, content)
+        except ImportFormatError as error:
+            raise ImportFormatError(f"{error}; nothing was imported") from None
+        finally:
+            _print_findings(content.findings)
+
+
+@contextmanager
+def _undo_hint(client: Client, plan: RunSubcommand) -> Iterator[None]:
+    """Name the revisions of the block, if the node can tell and there are any."""
+
+    def revision() -> int:
+        try:
+            return client.revision_at("now", timeout=min(client.timeout, _HINT_SECONDS))
+        except ClientError:
+            return 0
+
+    before = revision()
+    yield
+    if before and (after := revision()) > before:
+        caveat = "with any changes that other clients made meanwhile"
+        print_note(f"to take it back {caveat}, run: {undo_command(plan, before + 1, after)}")
+
+
 def import_lines(client: Client, plan: RunSubcommand) -> None:
     """Import a file and print the count. Raises ClientError, OSError or ImportFormatError."""
-    name = plan.operands[0]
-    with open_seekable(name) as file:
-        content = _validated_source(client, plan, file)
+    with _validated_source(client, plan) as (source, size_bytes):
+        content = source
         guard = ImportGuard(client, content.findings.lock_keys)
         if "--include-coordination" not in plan.switches:
             content = replace(content, chunks=map(guard.filter, content.chunks))
-        with Progress("importing", content.total_bytes or file_size(file)) as progress:
+        with Progress("importing", content.total_bytes or size_bytes) as progress:
             applied = _send_blocks(client, plan, content, progress)
     summary, findings = _done(applied, content.unit), content.findings
     leased = findings.leased - (len(findings.lock_keys) if guard.skipped.count else 0)
@@ -97,32 +167,62 @@ def import_lines(client: Client, plan: RunSubcommand) -> None:
     print(summary, flush=True)
     if guard.skipped.count:
         print_note(guard.skipped.describe())
+    _print_findings(findings)
+
+
+def _print_findings(findings: Findings) -> None:
     for warning in findings.warnings:
         print_error(f"warning: {warning}")
     if findings.is_etcd:
         print_error(_ETCD_WARNING)
 
 
-def _validated_source(client: Client, plan: RunSubcommand, file: BinaryIO) -> ImportSource:
-    """Validate the whole file, and return its content from the start."""
+@contextmanager
+def _validated_source(
+    client: Client, plan: RunSubcommand
+) -> Iterator[tuple[ImportSource, int | None]]:
+    """Validate the whole input, and yield its content from the start, and its size if known."""
+    name = plan.operands[0]
+    if name != STDIO and Path(name).is_dir():
+        yield _validate(client, partial(read_directory, Path(name), BLOCK_BYTES), None), None
+        return
+    with open_seekable(name) as file:
+        start, size_bytes = file.tell(), file_size(file)
+
+        def read() -> ImportSource:
+            file.seek(start)
+            return read_source(
+                file,
+                BLOCK_BYTES,
+                name,
+                allow_empty_values="--allow-empty-values" in plan.switches,
+                kind=plan.options.get("format", ""),
+                flatten="--flatten" in plan.switches,
+            )
+
+        yield _validate(client, read, size_bytes), size_bytes
+
+
+def _validate(
+    client: Client, read: Callable[[], ImportSource], size_bytes: int | None
+) -> ImportSource:
     from anchor.cli.importers.validation import validate  # noqa: PLC0415 - imports the node's parser
 
-    start, allowed = file.tell(), "--allow-empty-values" in plan.switches
-    read = partial(read_source, file, BLOCK_BYTES, plan.operands[0], allow_empty_values=allowed)
     try:
         content = read()
         if content.unit == "key":  # a snapshot is validated when it is opened
             return content
-        with Progress("checking", file_size(file)) as progress:
+        with Progress("checking", size_bytes) as progress:
             large = validate(_with_progress(content.chunks, progress), content.unit)
         if large is not None and not _accepts(client, large.key, large.size_bytes):
+            is_file = content.unit == "file"
+            subject = os.fsdecode(large.key) if is_file else f"{content.unit} {large.number}"
             raise ImportFormatError(  # noqa: TRY301 - gets the same suffix
-                f"{content.unit} {large.number}: the value has {large.size_bytes} bytes, more than "
+                f"{subject}: the value has {large.size_bytes} bytes, more than "
                 "the node accepts; start the nodes with a higher --max-value-bytes"
             )
     except ImportFormatError as error:
         raise ImportFormatError(f"{error}; nothing was imported") from None
-    file.seek(start)
     return read()
 
 
@@ -199,6 +299,7 @@ def export_lines(client: Client, plan: RunSubcommand) -> None:
     os.umask(0o077)  # an export is as sensitive as a data directory
     prefix = plan.options.get("prefix")
     _check_target(name, prefix)
+    _check_kind_of_file(name)
     detector = PrefixDetector(name, prefix)
     with open_output(name) as output:
         count = _export(client, plan, output, detector)
@@ -215,9 +316,9 @@ def _export(client: Client, plan: RunSubcommand, output: BinaryIO, detector: Pre
         for chunk in source.export(os.fsencode(plan.options.get("prefix", "")), at):
             detector.inspect(chunk)
             output.write(chunk)
+            output.flush()
             count += chunk.count(b"\n")
             progress.add(len(chunk))
-    output.flush()
     return count
 
 
@@ -235,6 +336,22 @@ def _check_target(name: str, prefix: str | None) -> None:
     else:
         return
     raise OSError(code, reason if prefix is not None else f"{reason}; {_prefix_hint(name)}", name)
+
+
+def _check_kind_of_file(name: str) -> None:
+    """Warn if the name suggests another format, and ask before another kind of file is replaced."""
+    if is_standard_output(name):
+        return
+    path = Path(name)
+    if re.search(r"\.(csv|tsv|env|ini|cfg|conf|properties|toml|ya?ml|xml|xlsx?)$", name.lower()):
+        print_error(f"warning: export writes JSON lines, although the file is named {path.name}")
+    if path.is_file() and os.access(path, os.R_OK):
+        with path.open("rb") as file:
+            start = file.read(16)
+        if start and not start.startswith(b'{"key":'):
+            print_error(f"warning: {name} exists and is not an export")
+            if may_ask() and not ask("Replace it?"):
+                raise OSError(errno.EEXIST, "not confirmed; the file is unchanged", name)
 
 
 class PrefixDetector:
@@ -275,6 +392,16 @@ def _prefix_hint(name: str) -> str:
     return f"to export the keys with this prefix, use: export --prefix {prefix} [FILE]"
 
 
+def _check_import(line: CommandLine) -> Iterator[str]:
+    given = line.flags.options.get("prefix")
+    prefix = str(given.value or "") if given is not None else ""
+    if "--prune" in line.flags.switches and not prefix:
+        yield "--prune: requires --prefix PREFIX, which must not be empty"
+    elif "--prune" in line.flags.switches and prefix[-1].isalnum():
+        shown = printable(prefix, 80)
+        yield f"--prune: would also delete keys such as {shown}2/x; write --prefix {shown}/"
+
+
 def _check_export(line: CommandLine) -> Iterator[str]:
     for name in filter(looks_like_prefix, line.operands[:1]):
         prefix = line.flags.options.get("prefix")
@@ -287,12 +414,13 @@ def _check_export(line: CommandLine) -> Iterator[str]:
 SUBCOMMANDS = {
     "import": Subcommand(
         transfer, (1, 1),
-        'FILE has one JSON object per line, {"key": ..., "value": ...} or {"delete": ...}; \'-\' '
-        "reads standard input. Also accepts Consul exports, etcd snapshots and exports, .env "
-        "files, and CSV files with the columns key and value (see 'help importing'). The whole "
-        "file is checked first, and nothing is written if it is invalid or incomplete. If the "
-        "cluster fails during the import, it reports how many lines were applied.",
-        options=(MESSAGE_OPTION,), switches=(EMPTY_VALUES_SWITCH, COORDINATION_SWITCH),
+        "FILE is a directory, which gives one key for each file, or a file of JSON lines as export "
+        "writes them, JSON, YAML, TOML, INI, Java properties, .env or CSV, or an export of Consul "
+        "or etcd (see 'help importing'); '-' reads standard input. The whole input is checked "
+        "first, and nothing is written if it is invalid or incomplete. With --prefix, unchanged "
+        "keys are not written, and up to 128 keys and 3 MiB are one revision, which undo takes "
+        "back. --prune asks first, and spares locks, schedules and expiring keys.",
+        options=IMPORT_OPTIONS, switches=IMPORT_SWITCHES, check=_check_import,
         what_to_check="those keys",
     ),
     "export": Subcommand(

@@ -7,35 +7,60 @@ import os
 import shlex
 import sys
 from base64 import b64encode
-from itertools import takewhile
+from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.cli.errors import fail, print_note
-from anchor.cli.help import program_name
+from anchor.api.http.key_json import metadata_fields
+from anchor.cli.errors import fail, print_error, print_note
 from anchor.cli.history import (
     AT_OPTION,
     REVISION_OPTION,
     history_errors,
     prefix_of,
     revision_of,
+    undo_command,
 )
 from anchor.cli.options import value_types
-from anchor.cli.options.options import DRY_RUN_SWITCH, MESSAGE_OPTION, OWN, PREFIX_SWITCH, Option
-from anchor.cli.output import ERROR, NOT_FOUND, OK, USAGE, print_ok, write, write_keys
-from anchor.cli.parse.actions import DEFAULT_ENDPOINTS, RunSubcommand
+from anchor.cli.options.options import (
+    DRY_RUN_SWITCH,
+    MESSAGE_OPTION,
+    OWN,
+    PREFIX_SWITCH,
+    Option,
+    switch,
+)
+from anchor.cli.output import (
+    ERROR,
+    NOT_FOUND,
+    OK,
+    PRECONDITION_FAILED,
+    USAGE,
+    print_ok,
+    write,
+    write_keys,
+)
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.client import ClientError, PreconditionFailed
+from anchor.client.connections import Request
+from anchor.client.core.arguments import message_headers
+from anchor.client.entries import path_of
+from anchor.client.sync_io import run_sync
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client, Entry
-    from anchor.client.core.log_index import DeletedCount
 
 TTL_OPTION = Option(
     "ttl", "TIME", value_types.milliseconds(1000, 31_536_000_000, default_unit_ms=1000), OWN,
     "expire the key this long after the write, such as 15s (default: never)",
+)  # fmt: skip
+IF_REVISION_OPTION = Option(
+    "if-revision", "N", value_types.revision, OWN,
+    "write only if the key's mod_revision is N, as get --json shows it",
 )  # fmt: skip
 
 
@@ -45,17 +70,48 @@ def get(client: Client, plan: RunSubcommand) -> int:
         return _get_prefix(client, plan)
     key = os.fsencode(plan.operands[0])
     revision, at = plan.options.get("revision"), plan.options.get("at")
-    value = client.get(key, consistency=plan.consistency, revision=revision, at=at)
+    if plan.as_json:
+        value = _read_as_json(client, plan, revision or revision_of(client, at, plan.consistency))
+    else:
+        value = client.get(key, consistency=plan.consistency, revision=revision, at=at)
     if value is None:
-        return fail(f"get {plan.operands[0]}", "not found", NOT_FOUND)
-    write(value + b"\n" if sys.stdout.isatty() else value)
+        code = fail(f"get {plan.operands[0]}", "not found", NOT_FOUND)
+        suggest_prefix(client, plan)
+        return code
+    write(value + b"\n" if sys.stdout.isatty() and not plan.as_json else value)
     return OK
+
+
+def _read_as_json(client: Client, plan: RunSubcommand, revision: int | None) -> bytes | None:
+    """Return the node's own document, which unlike an ``Entry`` describes the expiry."""
+    path = path_of(os.fsencode(plan.operands[0]), f"revision={revision}" if revision else "")
+    headers = {"Accept": "application/json", "X-Consistency": plan.consistency}
+    response = client._call(Request("GET", path, None, headers), None)  # noqa: SLF001 - see above
+    return None if response.status == 404 else response.body
+
+
+def suggest_prefix(client: Client, plan: RunSubcommand) -> None:
+    """Mention ``--prefix`` if the operand is no key, but other keys start with it."""
+    name = plan.operands[0]
+    try:
+        first = [
+            each.key
+            for each in client.keys(os.fsencode(name), limit=1, consistency="stale").entries
+        ]
+    except ClientError:  # The user may be allowed only the key itself.
+        return
+    if first and first != [os.fsencode(name)]:
+        name += "/" * first[0].startswith(os.fsencode(f"{name}/"))  # app also matches apple
+        command = f"{plan.subcommand} --prefix {shlex.quote(printable(name, 200))}"
+        shown = printable(plan.operands[0], 100)
+        print_note(f"{shown} is not a key, but other keys start with it; use: {command}")
 
 
 def _get_prefix(client: Client, plan: RunSubcommand) -> int:
     """Print the keys with a prefix and their values: text on a terminal, otherwise JSON lines."""
     prefix = os.fsencode(plan.operands[0])
-    format_entry = _text_line if sys.stdout.isatty() else _json_line
+    is_text = sys.stdout.isatty() and not plan.as_json
+    format_entry = _text_line if is_text else partial(_json_line, with_metadata=plan.as_json)
     revision, at = plan.options.get("revision"), plan.options.get("at")
     for entry in client.items(prefix, revision=revision, at=at, consistency=plan.consistency):
         sys.stdout.buffer.write(format_entry(entry))
@@ -68,15 +124,17 @@ def _text_line(entry: Entry) -> bytes:
     return os.fsencode(f"{key}  {value}\n")
 
 
-def _json_line(entry: Entry) -> bytes:
+def _json_line(entry: Entry, *, with_metadata: bool) -> bytes:
     """Encode an entry as ``export`` does."""
-    fields = {"key": "", "value": ""}
+    fields: dict[str, object] = {"key": "", "value": ""}
     parts = (("key", "key_encoding", entry.key), ("value", "encoding", entry.value))
     for name, encoding_name, content in parts:
         try:
             fields[name] = content.decode()
         except UnicodeDecodeError:
             fields |= {name: b64encode(content).decode(), encoding_name: "base64"}
+    if with_metadata:
+        fields |= {**metadata_fields(entry), "expires": entry.expires}
     return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode() + b"\n"
 
 
@@ -90,9 +148,43 @@ def put(client: Client, plan: RunSubcommand) -> int:
         value = sys.stdin.buffer.read(MAX_VALUE_BYTES_LIMIT + 1)
         if len(value) > MAX_VALUE_BYTES_LIMIT:
             return fail("put", "the value exceeds the maximum size of 3 MiB", ERROR)
-    ttl, message = plan.seconds("ttl"), plan.options.get("message")
-    client.put(os.fsencode(plan.operands[0]), value, ttl=ttl, message=message)
+        if not value and len(plan.operands) == 1:
+            key, equals, rest = printable(plan.operands[0], 200).partition("=")
+            hint = f"; did you mean put {shlex.join((key, rest))}?" if equals else ""
+            cause = "no VALUE was given and standard input is empty, so the value is empty"
+            print_error(f"warning: put {printable(plan.operands[0], 200)}: {cause}{hint}")
+    if (reason := _write(client, plan, value)) is not None:
+        return fail(
+            f"put {plan.operands[0]}", f"{reason}; nothing was written", PRECONDITION_FAILED
+        )
     return print_ok()
+
+
+def _write(client: Client, plan: RunSubcommand, value: bytes) -> str | None:
+    """Return why the condition does not hold, or None if the value was written."""
+    key, ttl, message = (
+        os.fsencode(plan.operands[0]),
+        plan.seconds("ttl"),
+        plan.options.get("message"),
+    )
+    if "--if-absent" in plan.switches:
+        try:
+            client.put_if(key, value, 0, ttl=ttl, message=message)
+        except PreconditionFailed:
+            return "the key exists"
+    elif revision := plan.options.get("if-revision"):
+        entry = client.entry(key)
+        if entry is None or entry.mod_revision != revision:
+            return (
+                f"its mod_revision is {entry.mod_revision}" if entry else "the key does not exist"
+            )
+        try:
+            client.put_if(key, value, entry.mod_index, ttl=ttl, message=message)
+        except PreconditionFailed:
+            return "the key has just been changed"
+    else:
+        client.put(key, value, ttl=ttl, message=message)
+    return None
 
 
 def delete(client: Client, plan: RunSubcommand) -> int:
@@ -102,8 +194,15 @@ def delete(client: Client, plan: RunSubcommand) -> int:
         return _preview_deletion(client, plan)
     if "--prefix" in plan.switches:
         return _delete_prefix(client, plan)
-    client.delete(key, message=plan.options.get("message"))
-    return print_ok()
+    request = Request("DELETE", path_of(key), None, message_headers(plan.options.get("message")))
+    response = run_sync(client._operations._write(request, None))  # noqa: SLF001 - for its headers
+    print_ok()
+    if response.headers.get("X-Deleted") == "0":
+        print_error(
+            f"warning: del {printable(plan.operands[0], 200)}: no such key, so nothing was deleted"
+        )
+        suggest_prefix(client, plan)
+    return OK
 
 
 def _delete_prefix(client: Client, plan: RunSubcommand) -> int:
@@ -116,21 +215,9 @@ def _delete_prefix(client: Client, plan: RunSubcommand) -> int:
         result += f" at revision {count.revision}"
     write(f"{result}\n".encode())
     if count and count.revision:
-        print_note(
-            f"to restore {'it' if count == 1 else 'them'}, run: {_undo_command(plan, count)}"
-        )
+        command = undo_command(plan, count.first_revision, count.revision, plan.operands[0])
+        print_note(f"to restore {'it' if count == 1 else 'them'}, run: {command}")
     return OK
-
-
-def _undo_command(plan: RunSubcommand, count: DeletedCount) -> str:
-    words = ["undo", str(count.first_revision)]
-    if count.first_revision != count.revision:  # other clients may have written in between
-        words[-1] += f"-{count.revision}"
-        prefix = "".join(takewhile(str.isprintable, plan.operands[0]))
-        words.append(f"--prefix={prefix}")
-    if plan.endpoints != DEFAULT_ENDPOINTS:  # the same revision exists in other clusters too
-        words.append(f"--endpoints={','.join(plan.endpoints)}")
-    return f"{program_name(sys.argv[0])} {shlex.join(words)}"
 
 
 def _preview_deletion(client: Client, plan: RunSubcommand) -> int:
@@ -180,6 +267,12 @@ def _check_get(line: CommandLine) -> Iterator[str]:
     yield from history_errors(line)
 
 
+def _check_put(line: CommandLine) -> Iterator[str]:
+    yield from check_key(line)
+    if "--if-absent" in line.flags.switches and "if-revision" in line.flags.options:
+        yield "--if-absent: cannot be combined with --if-revision; specify one of them"
+
+
 def _check_delete(line: CommandLine) -> Iterator[str]:
     yield from check_key(line)
     if line.operands[:1] == ("",) and "--prefix" in line.flags.switches:
@@ -192,14 +285,18 @@ SUBCOMMANDS = {
         "Writes the value to standard output unchanged; on a terminal, control characters are "
         "escaped and a newline is added. "
         "--prefix prints all keys with the prefix and their values, at one revision and one per "
-        "line: as text on a terminal, otherwise as JSON in the format of export.",
+        "line: as text on a terminal, otherwise as JSON in the format of export. --json adds the "
+        "revisions, the version and the expiry.",
         options=(AT_OPTION, REVISION_OPTION), switches=(PREFIX_SWITCH,),
         check=_check_get, is_read=True,
     ),
     "put": Subcommand(
         put, (1, 2),
-        "Without VALUE, or with '-', the value is read from standard input.",
-        options=(TTL_OPTION, MESSAGE_OPTION), check=check_key, what_to_check="the key",
+        "Without VALUE, or with '-', the value is read from standard input. If a condition does "
+        "not hold, nothing is written and the exit code is 4.",
+        options=(TTL_OPTION, IF_REVISION_OPTION, MESSAGE_OPTION),
+        switches=(switch("if-absent", "write only if the key does not exist"),),
+        check=_check_put, what_to_check="the key",
     ),
     "del": Subcommand(
         delete, (1, 1),

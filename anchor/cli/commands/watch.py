@@ -24,32 +24,28 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.key_json import bytes_field, metadata_fields
 from anchor.cli.children import EventQueue, Reaper, describe_exit, signal_group
-from anchor.cli.commands.keys import check_key
+from anchor.cli.commands.keys import check_key, suggest_prefix
 from anchor.cli.errors import fail, print_error
-from anchor.cli.options import value_types
+from anchor.cli.history import history_errors, point_option
 from anchor.cli.options.options import (
-    OWN,
     PREFIX_SWITCH,
     WATCH_CHANGED,
     WATCH_KEY,
     WATCH_REVISION,
-    Option,
 )
 from anchor.cli.output import ERROR, OK, write
-from anchor.cli.parse.subcommands import Subcommand
+from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.client import Change, Client, ClientError, Compacted, Watch
 from anchor.system.text import printable
 
 if TYPE_CHECKING:
     import subprocess
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from anchor.cli.parse.actions import RunSubcommand
+    from anchor.client.history.points import Point
 
-SINCE_OPTION = Option(
-    "since", "N", value_types.revision, OWN,
-    "start after this revision (default: the current one)",
-)  # fmt: skip
+SINCE_OPTION = point_option("since", "start after this point in history (default: now)")
 
 MAX_CHANGED_KEYS_BYTES = 64 << 10
 """The size limit of ANCHOR_WATCH_CHANGED; operating systems limit a variable's size."""
@@ -61,6 +57,8 @@ _MAX_VALUE_CHARACTERS = 200
 
 def watch(client: Client, plan: RunSubcommand) -> int:
     """Watch for changes until interrupted."""
+    if "--prefix" not in plan.switches:
+        suggest_prefix(client, plan)
     if plan.command:
         # The command runs at the start, which covers all earlier changes, so --since is unused.
         return _run_on_changes(lambda: _open_watch(client, plan, None), plan)
@@ -68,7 +66,7 @@ def watch(client: Client, plan: RunSubcommand) -> int:
     format_change = _format_text if is_terminal else _format_json
     on_quiet = None if is_terminal else _print_progress
     try:
-        with _open_watch(client, plan, plan.options.get("since"), on_quiet) as changes:
+        with _open_watch(client, plan, _start_revision(client, plan), on_quiet) as changes:
             for change in changes:
                 write(format_change(change).encode() + b"\n")
     except Compacted as compacted:
@@ -76,6 +74,19 @@ def watch(client: Client, plan: RunSubcommand) -> int:
         reason = f"changes up to revision {oldest} were compacted; read the current state and"
         return fail(f"watch {plan.operands[0]}", f"{reason} resume with --since {oldest}", ERROR)
     return OK
+
+
+def _start_revision(client: Client, plan: RunSubcommand) -> int | None:
+    """Resolve ``--since`` as ``log`` does, for which a young cluster's history is complete."""
+    since: Point | None = plan.options.get("since")
+    if since is None or since.revision:
+        return None if since is None else since.revision
+    return client.log(os.fsencode(plan.operands[0]), since=since, readable=True).from_revision
+
+
+def _check(line: CommandLine) -> Iterator[str]:
+    yield from check_key(line)
+    yield from history_errors(line)
 
 
 def _open_watch(
@@ -265,6 +276,6 @@ SUBCOMMANDS = {
         "during a run trigger one more run. ANCHOR_WATCH_CHANGED lists the changed keys, one per "
         "line, and is empty if any key may have changed. ANCHOR_WATCH_REVISION is the revision of "
         "those changes. watch reconnects after failures and runs until it is stopped.",
-        options=(SINCE_OPTION,), switches=(PREFIX_SWITCH,), check=check_key,
+        options=(SINCE_OPTION,), switches=(PREFIX_SWITCH,), check=_check,
     ),
 }  # fmt: skip

@@ -5,10 +5,13 @@
 ``etcd_snapshot``  etcd's database
 ``csv_table``      a table with the columns ``key`` and ``value``
 ``env_file``       ``NAME=value``
+``properties``     Java's ``.properties``
+``documents``      a JSON object, YAML, TOML and INI, with one key for each member
+``directory``      one key for each file
 ``text``           decodes a file, and names a format that is not supported
 =================  =============================================================================
 
-Conversion is streaming, because a file may be larger than memory, so an error can follow any number
+Formats that may be larger than memory are converted as a stream, so an error can follow any number
 of valid lines. To write nothing in that case, read the file twice: pass the first conversion to
 ``validation.validate``, and send the second.
 """
@@ -16,29 +19,41 @@ of valid lines. To write nothing in that case, read the file twice: pass the fir
 from __future__ import annotations
 
 import json
+import re
+import tomllib
 from dataclasses import dataclass
 from itertools import chain
+from pathlib import Path, PurePath
 from typing import TYPE_CHECKING
 
-from anchor.cli.importers.csv_table import convert_csv, find_header
+from anchor.cli.importers.csv_table import Header, convert_csv, find_header
+from anchor.cli.importers.directory import convert_directory
+from anchor.cli.importers.documents import MAX_BYTES, convert_document
 from anchor.cli.importers.env_file import ASSIGNMENT, IGNORED_LINE, convert_env
-from anchor.cli.importers.json_exports import ETCD_START, JsonConverter, is_response
+from anchor.cli.importers.json_exports import ETCD_START, FIELDS, JsonConverter, is_response
+from anchor.cli.importers.properties import convert_properties
 from anchor.cli.importers.text import (
     SECTION,
     Findings,
     ImportFormatError,
     as_utf8,
+    decode_line,
     format_error,
     reject_binary,
 )
 from anchor.etcd.snapshot.bbolt import is_bbolt
+from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from typing import BinaryIO
 
-__all__ = ["ImportFormatError", "ImportSource", "read_source"]
+__all__ = ["FORMATS", "ImportFormatError", "ImportSource", "read_directory", "read_source"]
 
+FORMATS = ("csv", "env", "ini", "json", "jsonl", "properties", "toml", "yaml")
+"""``json`` is one object of names and values, and ``jsonl`` any sequence of keys in JSON."""
+
+_SUFFIXES = {".properties": "properties", ".toml": "toml", ".yaml": "yaml", ".yml": "yaml"}
 _MIN_HEAD_BYTES = 4096
 _MAX_TITLE_LINES = 20
 _EXAMINED_CHARACTERS = 2000  # of each line, to detect the format
@@ -59,35 +74,154 @@ class ImportSource:
     """The expected total size of the lines, if it differs much from the file size."""
 
 
-def read_source(
-    file: BinaryIO, size: int, name: str = "", *, allow_empty_values: bool = False
+def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
+    file: BinaryIO,
+    size: int,
+    name: str = "",
+    *,
+    allow_empty_values: bool = False,
+    kind: str = "",
+    flatten: bool = False,
 ) -> ImportSource:
-    """Detect a file's format and return its content in chunks of about ``size`` bytes.
+    """Return a file's content in chunks of about ``size`` bytes. Raises ImportFormatError.
 
-    The content decides the format; ``name`` only distinguishes formats that look alike. Raises
-    ImportFormatError.
+    Without a ``kind`` from FORMATS, the content decides the format, and ``name`` distinguishes
+    formats that look alike.
     """
     head = file.read(max(size, _MIN_HEAD_BYTES))
     if is_bbolt(head):
         return _read_snapshot(file, size)
     reject_binary(head)
     head, rest = as_utf8(head, iter(lambda: file.read(size), b""))
-    chunks = chain((head[at : at + size] for at in range(0, len(head), size)), rest)
+    chunks: Iterator[bytes] = chain(
+        (head[at : at + size] for at in range(0, len(head), size)), rest
+    )
     text, findings = head.decode(errors="replace"), Findings()
     lines = [line[:_EXAMINED_CHARACTERS] for line in text.split("\n")]
-    number, first = _first_significant(lines)
-    if not text.strip() or (first[:1] in {"{", "["} and not SECTION.match(first)):
+    is_named = bool(kind)
+    kind = kind or _detect(text, lines, name, flatten=flatten)
+    if kind == "jsonl" and not is_named and _may_be_one_object(text.strip()):
+        content, chunks = _peek(chunks)
+        kind = "json" if _is_object_of_names(content, flatten=flatten) else kind
+    if kind == "jsonl":
         converter = JsonConverter(findings, allow_empty_values=allow_empty_values)
         if _is_json_document(text.lstrip()):
             return ImportSource(_in_chunks(converter.documents(chunks), size), findings, "element")
         return ImportSource(converter.lines(chunks), findings, is_json_lines=True)
+    if kind == "csv":
+        if (header := _header_in(lines)) is None:
+            raise ImportFormatError("no line names the columns key and value; add such a header")
+        converted = convert_csv(chunks, header, findings)
+    elif kind == "env":
+        converted = convert_env(chunks, name)
+    elif kind == "properties":
+        converted = convert_properties(_whole_text(chunks, findings, may_be_latin_1=True))
+    else:
+        converted = convert_document(kind, _whole_text(chunks, findings), flatten=flatten)
+        return ImportSource(_in_chunks(converted, size), findings, "member")
+    return ImportSource(_in_chunks(converted, size), findings)
+
+
+def read_directory(path: Path, size: int) -> ImportSource:
+    """Return the files below a directory, like ``read_source``."""
+    findings = Findings()
+    return ImportSource(_in_chunks(convert_directory(path, findings), size), findings, "file")
+
+
+def _detect(text: str, lines: list[str], name: str, *, flatten: bool) -> str:
+    """Return the format of a file that starts with this text, or ``jsonl`` for any JSON."""
+    suffix = PurePath(name).suffix.lower()
+    number, first = _first_significant(lines)
     is_env = ASSIGNMENT.match(first) is not None
+    has_sections = any(SECTION.match(line.strip()) for line in lines)
+    if not text.strip() or (first[:1] in {"{", "["} and not SECTION.match(first)):
+        is_flow_yaml = _SUFFIXES.get(suffix) == "yaml" and not re.match(r'[\s{[]*("|$)', text)
+        return "yaml" if is_flow_yaml else "jsonl"
+    if suffix == ".toml" and is_env and not (has_sections or _is_toml(text)):
+        return "env"  # as released versions read it
+    if suffix in _SUFFIXES or re.match(r"---|%YAML", first):
+        return _SUFFIXES.get(suffix, "yaml")
+    if suffix in {".ini", ".cfg"} and (has_sections or flatten):
+        return "ini"
     may_be_table = _is_separator_line(first) if is_env else not first.startswith("```")
-    if may_be_table and (header := find_header(lines[: number + _MAX_TITLE_LINES])):
-        return ImportSource(_in_chunks(convert_csv(chunks, header, findings), size), findings)
+    if may_be_table and _header_in(lines):
+        return "csv"
     if is_env or not first:
-        return ImportSource(_in_chunks(convert_env(chunks, name), size), findings)
-    raise format_error(first, number, name)
+        return "env"
+    raise format_error(first, number)
+
+
+def _header_in(lines: list[str]) -> Header | None:
+    return find_header(lines[: _first_significant(lines)[0] + _MAX_TITLE_LINES])
+
+
+def _is_toml(text: str) -> bool:
+    try:
+        tomllib.loads(text)
+    except (ValueError, RecursionError):
+        return False
+    return True
+
+
+def _peek(chunks: Iterator[bytes]) -> tuple[bytes, Iterator[bytes]]:
+    """Return the content up to just beyond the size of a document, and all chunks again."""
+    read, size_bytes = [], 0
+    while size_bytes <= MAX_BYTES and (chunk := next(chunks, None)) is not None:
+        read.append(chunk)
+        size_bytes += len(chunk)
+    return b"".join(read), chain(read, chunks)
+
+
+def _whole_text(
+    chunks: Iterator[bytes], findings: Findings, *, may_be_latin_1: bool = False
+) -> str:
+    content, _ = _peek(chunks)
+    if len(content) > MAX_BYTES:
+        raise ImportFormatError(f"the file exceeds {MAX_BYTES >> 20} MiB; convert it to JSON lines")
+    try:
+        return content.decode()
+    except UnicodeDecodeError as error:
+        if not may_be_latin_1:
+            return decode_line(content, content.count(b"\n", 0, error.start) + 1)  # which raises
+    findings.warn("the file is not UTF-8, so it was read as ISO 8859-1, as Java reads it")
+    return content.decode("latin-1")
+
+
+def _may_be_one_object(head: str) -> bool:
+    """Return False if the start of a file rules out ``_is_object_of_names``, which reads it all."""
+    if not head.startswith("{") or re.match(r'\{\s*"header"\s*:\s*\{[^}]*\}\s*,\s*"kvs"', head):
+        return False
+    try:
+        return json.JSONDecoder().raw_decode(head)[1] == len(head)
+    except json.JSONDecodeError as error:  # The object may continue beyond the head.
+        return "\n" not in head[error.pos :]
+    except (ValueError, RecursionError):
+        return False
+
+
+def _is_object_of_names(content: bytes, *, flatten: bool) -> bool:
+    """Return whether JSON is one object whose members are keys, and no export or single key."""
+    try:
+        members = json.loads(content)
+    except (ValueError, RecursionError):
+        return False  # The reader of JSON lines reports it.
+    names = {name.lower() for name in members}
+    is_etcd = "kvs" in names or (
+        isinstance(members.get("header"), dict) and "revision" in members["header"]
+    )
+    if flatten or not names:
+        return not is_etcd
+    if is_etcd or {"action", "node"} <= names or names <= {"header", "count", "more"}:
+        return False
+    if names.isdisjoint({"key", "delete"}) and not {"name", "value"} <= names:
+        return True
+    if names <= FIELDS or not names.isdisjoint({"flags", "mod_revision", "create_revision"}):
+        return False
+    other = printable(min(names - FIELDS), 40)
+    raise ImportFormatError(
+        f'the object could describe one key, but there is no field "{other}"; remove that field, '
+        "or pass --format json to import each member as a key"
+    )
 
 
 def _first_significant(lines: Iterable[str]) -> tuple[int, str]:

@@ -35,8 +35,9 @@ class Header(NamedTuple):
 
     @property
     def names(self) -> list[str]:
-        """The normalized column names."""
-        return [cell.strip().strip('"').strip().lower() for cell in self.cells]
+        """The normalized column names. Without a column ``key``, ``name`` counts as that."""
+        names = [cell.strip().strip('"').strip().lower() for cell in self.cells]
+        return names if "key" in names else ["key" if each == "name" else each for each in names]
 
 
 def find_header(lines: Iterable[str]) -> Header | None:

@@ -35,7 +35,7 @@ _BLANKS = " \t\r\n\f\v"
 _COMMENT = re.compile(r"[ \t]#")
 _OTHER_KINDS = {
     suffix: f"{name} file, which is read as NAME=value lines"
-    for suffix, name in {".toml": "TOML", ".ini": "INI", ".properties": "properties"}.items()
+    for suffix, name in {".toml": "TOML", ".ini": "INI"}.items()
 }
 _USE_SINGLE_QUOTES = "put the value in single quotes to import it as it is written"
 
@@ -44,7 +44,7 @@ def convert_env(chunks: Iterable[bytes], file_name: str) -> Iterator[bytes]:
     """Yield one JSON line for each line of the file. Raises ImportFormatError."""
     # In these formats, a # after a value is part of the value for most parsers.
     suffix = "." + file_name.rpartition(".")[2].lower()
-    has_comments = suffix not in {".properties", ".ini", ".cfg"}
+    has_comments = suffix not in {".ini", ".cfg"}
     kind = _OTHER_KINDS.get(suffix, ".env file")
     lines = enumerate(split_lines(chunks), 1)
     for number, line in lines:
@@ -53,7 +53,7 @@ def convert_env(chunks: Iterable[bytes], file_name: str) -> Iterator[bytes]:
             continue
         text = decode_line(line, number).lstrip(_BLANKS)
         if SECTION.match(text):
-            raise sections_error(text, number, file_name)
+            raise sections_error(text, number)
         match = ASSIGNMENT.match(text)
         try:
             if match is None:
@@ -62,7 +62,8 @@ def convert_env(chunks: Iterable[bytes], file_name: str) -> Iterator[bytes]:
             value = _value(text[match.end() :], lines, has_comments=has_comments)
         except ValueError as error:
             name = f" ({printable(match['name'], 60)})" if match else ""
-            raise ImportFormatError(f"line {number} of this {kind}{name}: {error}") from None
+            hint = "; if it has another format, pass --format"
+            raise ImportFormatError(f"line {number} of this {kind}{name}: {error}{hint}") from None
         yield json_line({"key": match["name"], "value": value}) + b"\n" * value.count("\n")
 
 

@@ -6,10 +6,9 @@ each key's latest change, then to read the values.
 
 from __future__ import annotations
 
-from binascii import b2a_base64
 from typing import TYPE_CHECKING
 
-from anchor.cli.importers.text import ImportFormatError
+from anchor.cli.importers.text import ImportFormatError, binary_line
 from anchor.cli.progress import Progress
 from anchor.etcd.snapshot.bbolt import SnapshotError
 from anchor.etcd.snapshot.reader import OversizedKeys, SnapshotReader
@@ -21,7 +20,6 @@ if TYPE_CHECKING:
     from anchor.cli.importers.text import Findings
 
 _SIZE_BITS = 32
-_LINE = b'{"key":"%b","value":"%b","key_encoding":"base64","encoding":"base64"}\n'
 
 
 class Snapshot:
@@ -43,7 +41,7 @@ class Snapshot:
     def total_bytes(self) -> int:
         """The approximate total size of the JSON lines."""
         sizes = sum(location % (1 << _SIZE_BITS) for location in self._locations)
-        return sizes * 4 // 3 + len(_LINE) * len(self._locations)
+        return sizes * 4 // 3 + len(binary_line(b"", b"")) * len(self._locations)
 
     def lines(self, findings: Findings) -> Iterator[bytes]:
         """Yield one JSON line per key, in creation order."""
@@ -54,7 +52,7 @@ class Snapshot:
                 raise ImportFormatError(str(error)) from None
             if record.lease:
                 findings.add_leased(record.key, record.lease)
-            yield _LINE % (_base64(record.key), _base64(record.value))
+            yield binary_line(record.key, record.value)
 
 
 def _find_latest(reader: SnapshotReader) -> list[int]:
@@ -69,7 +67,3 @@ def _find_latest(reader: SnapshotReader) -> list[int]:
             latest[change.record.key] = (change.offset << _SIZE_BITS) + change.size_bytes
     oversized.check()
     return list(latest.values())
-
-
-def _base64(content: bytes) -> bytes:
-    return b2a_base64(content, newline=False)

@@ -30,7 +30,11 @@ ETCD_START = re.compile(r'\{\s*"(header|kvs|count|more)"\s*:')
 
 _RANGE_FIELDS = {"header", "kvs", "count", "more"}
 _ETCD_KEY_FIELDS = {"key", "value", "create_revision", "mod_revision", "version", "lease"}
-_FOREIGN_FIELD = re.compile(rb'"(?:flags|Flags|mod_revision|create_revision)"')
+FIELDS = {"key", "name", "value", "delete", "key_encoding", "encoding", "ttl", "session"}
+_FOREIGN_FIELD = re.compile(
+    rb'"(?:flags|Flags|mod_revision|create_revision|name|(?=[a-z_]*+[A-Z])(?i:%b))"'
+    % "|".join(sorted(FIELDS)).encode()
+)
 _EXPORT_AGAIN = "export the keys with `etcdctl get --prefix '' -w json`"
 
 
@@ -60,7 +64,7 @@ class JsonConverter:
         self._end_etcd_export()
 
     def lines(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
-        """Yield blocks of JSON lines, in which only the lines of etcd and Consul are changed."""
+        """Yield blocks of JSON lines, in which only the lines of other programs are changed."""
         for block in split_blocks(chunks):
             if _FOREIGN_FIELD.search(block):
                 yield b"".join(self._line(line) for line in block.split(b"\n")[:-1])
@@ -91,7 +95,7 @@ class JsonConverter:
             yield from self._etcd_response(element.items())
 
     def _convert(self, element: Json) -> Json:
-        """Convert a key of Consul or etcd; return any other element unchanged."""
+        """Convert a key of Consul or etcd, and field names such as ``Name``. Keep anything else."""
         if not isinstance(element, dict):
             return element
         for key, flags, value in (("key", "flags", "value"), ("Key", "Flags", "Value")):
@@ -102,7 +106,11 @@ class JsonConverter:
         has_revision = "mod_revision" in element or "create_revision" in element
         if has_revision and element.keys() <= _ETCD_KEY_FIELDS:
             return self._etcd_key(element)
-        return element
+        names = [name.lower() if name.lower() in FIELDS else name for name in element]
+        if "key" not in names and "delete" not in names:
+            names = ["key" if name == "name" else name for name in names]
+        is_renamed = names != list(element) and len(set(names)) == len(names)
+        return dict(zip(names, element.values(), strict=True)) if is_renamed else element
 
     def _etcd_key(self, element: Json) -> Json:
         self._findings.is_etcd = True

@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import json
 import re
+from base64 import b64encode
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import TYPE_CHECKING
@@ -92,6 +93,12 @@ def json_line(fields: Mapping[str, str]) -> bytes:
     return json.dumps(fields, ensure_ascii=False).encode() + b"\n"
 
 
+def binary_line(key: bytes, value: bytes) -> bytes:
+    """Encode one line of an import whose key and value need not be text."""
+    template = b'{"key":"%b","value":"%b","key_encoding":"base64","encoding":"base64"}\n'
+    return template % (b64encode(key), b64encode(value))
+
+
 # --------------------------------------------------------------------- findings
 # What a conversion reports besides the keys: an error, or findings that the user should know.
 
@@ -130,7 +137,6 @@ class Findings:
 
 SECTION = re.compile(r"""\[\[?[ \t]*(?!(?:true|false|null)\b)([^\W\d][^\]\n]*)\]""")
 
-_FULL_KEYS = "write one line KEY=value for each, with the full key"
 _ETCDCTL = "export it again with `etcdctl get --prefix '' -w json`"
 
 _MAGIC_NUMBERS = (
@@ -139,7 +145,10 @@ _MAGIC_NUMBERS = (
     (rb"PK\x03\x04|\xd0\xcf\x11\xe0", "a workbook or a zip archive; save the table as CSV"),
     (rb"\x89anchor", "a backup; restore it with `anchor.pyz snapshot restore`"),
 )
-_YAML = f"YAML or another list of NAME: value, whose types and nesting are ambiguous; {_FULL_KEYS}"
+_YAML = (
+    "YAML or Java properties, which read NAME: value differently; pass --format yaml or --format "
+    "properties"
+)
 _NO_HEADER = (
     "a CSV file whose first line does not name the columns key and value; add or correct the "
     "header, as in key,value"
@@ -155,7 +164,8 @@ _FIRST_LINES = (
     (r"<", "XML or HTML; convert it to CSV with the header key,value, or to JSON lines"),
     (r'"[A-Z]\w+" : ', f"the output of `etcdctl -w fields`; {_ETCDCTL}"),
     (r"//|/\*", "JSON with comments; remove the comments"),
-    (r"""---|%YAML|- |["']?[\w./-]+["']?:(\s|$)""", _YAML),
+    (r"""- |["']?[\w./-]+["']?:(\s|$)""", _YAML),
+    (r"!", "Java properties; pass --format properties"),
     (
         r"[\w./-]+/[\w.-]*:",
         "the output of `consul kv get`, in which values can span lines; use `consul kv export`",
@@ -172,10 +182,10 @@ def reject_binary(head: bytes) -> None:
             raise ImportFormatError(f"the file is {description}")
 
 
-def format_error(line: str, number: int, file_name: str) -> ImportFormatError:
+def format_error(line: str, number: int) -> ImportFormatError:
     """Return the error for a file whose first significant line is in no supported format."""
     if SECTION.match(line):
-        return sections_error(line, number, file_name)
+        return sections_error(line, number)
     accepted = "`anchor.pyz help importing` lists the accepted formats"
     if "\0" in line:
         return ImportFormatError(f"the file is not text; {accepted}")
@@ -183,15 +193,15 @@ def format_error(line: str, number: int, file_name: str) -> ImportFormatError:
     for pattern, description in _FIRST_LINES:
         if re.match(pattern, line):
             return ImportFormatError(f"the file looks like {description} ({found})")
-    return ImportFormatError(f"the file is not JSON, CSV or a .env file ({found}); {accepted}")
+    return ImportFormatError(
+        f"the file is not JSON, CSV or a .env file ({found}); pass --format; {accepted}"
+    )
 
 
-def sections_error(line: str, number: int, file_name: str) -> ImportFormatError:
-    """Return the error for a section heading of a TOML or INI file."""
-    suffix = file_name.rpartition(".")[2].lower()
-    kind = {"toml": "a TOML", "ini": "an INI", "cfg": "an INI"}.get(suffix, "a TOML or INI")
+def sections_error(line: str, number: int) -> ImportFormatError:
+    """Return the error for a section heading in a file whose name does not give its format."""
     section = printable(line.partition("]")[0].strip("[ \t"), 40)
     return ImportFormatError(
-        f"line {number}: this is {kind} file, and the keys of its section [{section}] could be "
-        f"named {section}/NAME or {section}.NAME; remove the section headings and {_FULL_KEYS}"
+        f"line {number}: the section [{section}] could be TOML or INI, which read quotes "
+        "differently; pass --format toml or --format ini, and --flatten"
     )

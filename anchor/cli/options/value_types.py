@@ -13,6 +13,7 @@ from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from anchor.durations import parse_milliseconds
 from anchor.security.names import canonical_host
 from anchor.settings import (
     S3_SCHEME,
@@ -23,7 +24,7 @@ from anchor.settings import (
     split_address,
 )
 from anchor.system.text import printable
-from anchor.system.units import MILLISECOND_UNITS, format_exact_duration
+from anchor.system.units import format_exact_duration
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -239,21 +240,20 @@ def directory(text: str) -> Path:
 
 
 def milliseconds(low: int, high: int, default_unit_ms: int = 1) -> Callable[[str], int]:
-    """Return a parser of durations (``250ms``, ``1.5s``, ``2m``) from ``low`` to ``high`` ms."""
+    """Return a parser of durations (``250ms``, ``1.5s``, ``1h30m``) from ``low`` to ``high`` ms."""
 
     def parse(text: str) -> int:
-        match = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,6})?) ?(ms|s|m|h)?", text.strip())
-        if not match:
+        text = text.strip()
+        if (exact := parse_milliseconds(text, default_unit_ms)) is None:
             plain = "1500 (milliseconds)" if default_unit_ms == 1 else "3 (seconds)"
-            raise ValueError(f"expected a duration such as 1500ms, 1.5s or {plain}")
-        unit = MILLISECOND_UNITS[match[2]] if match[2] else default_unit_ms
-        exact = Decimal(match[1]) * unit
+            raise ValueError(f"expected a duration such as 1500ms, 1.5s, 1h30m, 2d or {plain}")
         if not low <= exact <= high or exact != int(exact):
             limits = f"from {format_exact_duration(low)} to {format_exact_duration(high)}"
             message = f"must be whole milliseconds {limits}"
             other = "s" if default_unit_ms == 1 else "ms"
-            if not match[2] and low <= Decimal(match[1]) * MILLISECOND_UNITS[other] <= high:
-                message += f"; did you mean {match[1]}{other}?"
+            meant = parse_milliseconds(text + other) if text[-1].isdigit() else None
+            if meant is not None and low <= meant <= high:
+                message += f"; did you mean {text}{other}?"
             raise ValueError(message)
         return int(exact)
 

@@ -65,7 +65,7 @@ SUBCOMMANDS = _by_name(
     Entry("lock", "elect NAME -- COMMAND...", "run a command while elected"),
     Entry("cron", "cron NAME SCHEDULE -- COMMAND...", "run a command on a schedule"),
     Entry("txn", "txn [FILE]", "run an atomic, conditional transaction"),
-    Entry("import_export", "import FILE", "write many keys from a file"),
+    Entry("import_export", "import FILE", "write many keys from a file or a directory"),
     Entry("import_export", "export [FILE]", "write keys and values as JSON lines"),
     Entry("status", "status", "show the status of each endpoint"),
     Entry("status", "ready [--wait TIME]", "check that nodes are ready to serve"),
@@ -109,8 +109,8 @@ LOCAL_SUBCOMMANDS = _by_name(
 ALL_SUBCOMMANDS = SUBCOMMANDS | LOCAL_SUBCOMMANDS
 
 # The client subcommands that take --json. Usage errors list them in this order.
-WITH_JSON = ("log", "diff", "du", "top", "slow", "doctor", "bench", "witness status", "status",
-             "members", "leader")  # fmt: skip
+WITH_JSON = ("get", "log", "diff", "du", "top", "slow", "doctor", "bench", "witness status",
+             "status", "members", "leader")  # fmt: skip
 JSON_SUBCOMMANDS = f"{', '.join(WITH_JSON[:-1])} and {WITH_JSON[-1]}"
 
 

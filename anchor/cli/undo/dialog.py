@@ -1,14 +1,16 @@
-"""The steps that ``undo`` and ``revert`` share: preview, confirm, write and report."""
+"""The steps that ``undo``, ``revert`` and ``import`` share: preview, confirm, write and report."""
 
 from __future__ import annotations
 
+import os
 import sys
 from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.errors import fail, print_error, print_note
-from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE
+from anchor.cli.history import undo_command
+from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE, ask
 from anchor.cli.progress import Progress
 from anchor.cli.undo.plan import State
 from anchor.cli.undo.writer import Writer, batches
@@ -39,8 +41,14 @@ class Wording:
     resume_advice: str
 
 
-def carry_out(
-    client: Client, request: RunSubcommand, plan: Plan, checker: Checker, wording: Wording
+def carry_out(  # noqa: PLR0913 - the parts of a command
+    client: Client,
+    request: RunSubcommand,
+    plan: Plan,
+    checker: Checker,
+    wording: Wording,
+    *,
+    needs_confirmation: bool = True,
 ) -> int:
     """Preview a plan, and write it once it is confirmed. Returns the exit code."""
     if checker.has_conflicts():
@@ -48,7 +56,8 @@ def carry_out(
             checker, wording, "nothing was changed", lists_all=request.is_dry_run
         )
     print(wording.heading)
-    totals = print_preview(plan, is_complete=request.is_dry_run)
+    listed = MAX_PREVIEWED_KEYS if needs_confirmation else 0
+    totals = print_preview(plan, len(plan) if request.is_dry_run else listed)
     sys.stdout.flush()
     if not totals.keys:
         print(f"Nothing to {request.subcommand}.")
@@ -56,13 +65,19 @@ def carry_out(
     if request.is_dry_run:
         print_note("dry run: nothing was changed")
         return OK
-    is_confirmed = "--yes" in request.switches
+    is_confirmed = "--yes" in request.switches or not needs_confirmation
     if not is_confirmed and not sys.stdin.isatty():
         reason = "cannot ask for confirmation without a terminal; nothing was changed; pass --yes"
         return fail(wording.subject, reason, USAGE)
-    if not is_confirmed and not _ask(f"Change {counted(totals.keys, 'key')}?"):
+    if not is_confirmed and not ask(f"Change {counted(totals.keys, 'key')}?"):
         return fail(wording.subject, "not confirmed; nothing was changed", ERROR)
-    return _write(Writer(client, plan, checker, wording.message), totals, checker, wording)
+    writer = Writer(client, plan, checker, wording.message)
+    try:
+        return _write(writer, totals, checker, wording)
+    finally:
+        if writer.written and request.subcommand == "import":
+            command = undo_command(request, *writer.revisions, os.fsdecode(plan.common_prefix()))
+            print_note(f"to take it back, run: {command}")
 
 
 def _write(writer: Writer, totals: Totals, checker: Checker, wording: Wording) -> int:
@@ -82,12 +97,6 @@ def _write(writer: Writer, totals: Totals, checker: Checker, wording: Wording) -
     else:
         print("Another client has made the same changes.")
     return OK
-
-
-def _ask(question: str) -> bool:
-    """Ask on standard error, so that the question is seen when the preview is redirected."""
-    print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
-    return sys.stdin.buffer.readline(100).strip().lower() in {b"y", b"yes"}
 
 
 def _partial_outcome(writer: Writer, totals: Totals) -> str:
@@ -140,8 +149,8 @@ def show_origin(change: HistoryChange) -> str:
     return printable(f" ({show_time(change.time)}{author}{message})")
 
 
-def print_preview(plan: Plan, *, is_complete: bool) -> Totals:
-    """List the pending steps, or only the first few, and summarize them."""
+def print_preview(plan: Plan, max_listed: int) -> Totals:
+    """List the first pending steps, and summarize all."""
     actions: Counter[str] = Counter()
     count = size_bytes = transactions = 0
     for batch in batches(plan.steps(State.PENDING)):
@@ -149,10 +158,10 @@ def print_preview(plan: Plan, *, is_complete: bool) -> Totals:
         for step in batch:
             actions[step.action] += 1
             count, size_bytes = count + 1, size_bytes + step.size_bytes
-            if is_complete or count <= MAX_PREVIEWED_KEYS:
+            if count <= max_listed:
                 print(f"  {step.action}  {show_key(step.key)}  {step.description}")
-    if count > MAX_PREVIEWED_KEYS and not is_complete:
-        print(f"  and {count - MAX_PREVIEWED_KEYS} more; --dry-run lists all")
+    if count > max_listed > 0:
+        print(f"  and {count - max_listed} more; --dry-run lists all")
     if count:
         parts = [f"{actions[each]} to {each}" for each in ("create", "update", "delete")]
         summary = ", ".join(part for part in parts if not part.startswith("0"))

@@ -6,6 +6,7 @@ compacted. In memory, a plan has nine bytes for each key, and at most ``MEMORY_B
 
 from __future__ import annotations
 
+import json
 import struct
 import tempfile
 from array import array
@@ -22,13 +23,13 @@ from anchor.system.text import printable
 from anchor.system.units import format_size
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Mapping
 
     from anchor.client import Entry
 
 MEMORY_BYTES = 8 << 20
 
-_HEADER = struct.Struct(">IIiQ")  # the sizes of key, description and value (-1: none); mod_index
+_HEADER = struct.Struct(">IIiQ")  # the sizes of key, details and value (-1: none); mod_index
 
 
 class PlanFileError(Exception):
@@ -53,6 +54,7 @@ class Step(NamedTuple):
     value: bytes | None
     mod_index: int
     description: str
+    expiry: Mapping[str, str] = {}  # the ``ttl`` or ``session`` of an imported key
 
     @property
     def action(self) -> str:
@@ -120,7 +122,28 @@ class Plan:
             elif self.spares(difference.key, difference.old, difference.new):
                 self.skipped_schedules.add(difference.key)
             else:
-                self._append(_encode(difference))
+                old = difference.old
+                self.add(difference.key, None if old is None else old.value, difference.new)
+
+    def prune(self, entry: Entry) -> None:
+        """Add the step that deletes a key, unless it expires or is a schedule's."""
+        self.fill([Difference(entry.key, None, entry)])
+
+    def add(
+        self,
+        key: bytes,
+        value: bytes | None,
+        entry: Entry | None,
+        expiry: Mapping[str, str] | None = None,
+    ) -> None:
+        """Add the step that replaces ``entry``. The key must follow all earlier ones."""
+        text = describe_values(None if entry is None else entry.value, value)
+        if entry is not None and entry.expires and not expiry:
+            text += " (removes its TTL or lease)"
+        details = json.dumps([text, expiry or {}]).encode()
+        sizes = len(key), len(details), -1 if value is None else len(value)
+        header = _HEADER.pack(*sizes, 0 if entry is None else entry.mod_index)
+        self._append(b"".join((header, key, details, value or b"")))
 
     def spares(self, key: bytes, *states: Entry | None) -> bool:
         """Return whether a key with these states is left alone because it is a schedule's."""
@@ -149,9 +172,9 @@ class Plan:
     def __getitem__(self, number: int) -> Step:
         self._file.seek(self._offsets[number])
         key_size, text_size, value_size, mod_index = _HEADER.unpack(self._file.read(_HEADER.size))
-        key, description = self._file.read(key_size), self._file.read(text_size).decode()
+        key, details = self._file.read(key_size), json.loads(self._file.read(text_size))
         value = None if value_size < 0 else self._file.read(value_size)
-        return Step(number, key, value, mod_index, description)
+        return Step(number, key, value, mod_index, *details)
 
     def key(self, number: int) -> bytes:
         """Return the key of a step, without reading its value."""
@@ -171,19 +194,6 @@ class Plan:
     def common_prefix(self) -> bytes:
         """Return the longest prefix of all keys. The plan must not be empty."""
         return commonprefix((self.key(0), self.key(len(self) - 1))) or b""  # noqa: RUF071 - not paths
-
-
-def _encode(difference: Difference) -> bytes:
-    key, old, new = difference.key, difference.old, difference.new
-    value = None if old is None else old.value
-    text = describe_values(None if new is None else new.value, value)
-    if new is not None and new.expires:
-        text += " (removes its TTL or lease)"
-    description, mod_index = text.encode(), 0 if new is None else new.mod_index
-    header = _HEADER.pack(
-        len(key), len(description), -1 if value is None else len(value), mod_index
-    )
-    return b"".join((header, key, description, value or b""))
 
 
 # --------------------------------------------------------------------- excerpts

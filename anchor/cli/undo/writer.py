@@ -209,7 +209,8 @@ def operation(step: Step) -> Json:
     """Return the operation of a step."""
     if step.value is None:
         return deletion(step.key)
-    return {**_key("put", step.key), "value": b64encode(step.value).decode(), "encoding": "base64"}
+    value = {"value": b64encode(step.value).decode(), "encoding": "base64"}
+    return {**_key("put", step.key), **value, **step.expiry}
 
 
 def deletion(key: bytes, *, is_prefix: bool = False) -> Json:

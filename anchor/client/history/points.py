@@ -10,11 +10,11 @@ import re
 import time
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta, timezone
-from decimal import Decimal
 from typing import TypeAlias
 
 from anchor.client.core.arguments import to_revision, wrong_type
 from anchor.client.ticks.zones import MILLISECOND, to_datetime
+from anchor.durations import UNITS, parse_milliseconds
 
 CLOCK_SKEW_MS = 60_000
 """A time may be this far ahead, because it may have been read from another host's clock."""
@@ -28,17 +28,7 @@ _MAX_LENGTH = 64
 _MAX_REVISION = (1 << 63) - 1
 _MAX_AGE_MS = 50 * 365 * 86_400_000
 
-_UNITS = {
-    1: "ms",
-    1000: "s sec secs second seconds",
-    60_000: "m min mins minute minutes",
-    3_600_000: "h hr hrs hour hours",
-    86_400_000: "d day days",
-    604_800_000: "w week weeks",
-}
-_UNIT_MS = {name: unit_ms for unit_ms, names in _UNITS.items() for name in names.split()}
-_AGE_PART = r"([0-9]+(?:\.[0-9]+)?) ?([A-Za-z]+) ?"
-_AGE = rf"(?:{_AGE_PART})+"
+_AGE = r"(?:[0-9]+(?:\.[0-9]+)? ?[A-Za-z]+ ?)+"  # with any unit
 
 # ISO 8601 in the extended and in the basic format. The latter needs a time, or it is a revision.
 _FRACTION = r"(?:[.,]([0-9]+))?"
@@ -71,8 +61,8 @@ class Point:
             return format_time(_EPOCH + self.time_us * _MICROSECOND)
         if self.age_ms is None:
             return str(self.revision)
-        unit_ms = max(each for each in _UNITS if self.age_ms % each == 0) if self.age_ms else 1000
-        return f"{self.age_ms // unit_ms}{_UNITS[unit_ms].split()[0]}"
+        unit_ms = max(each for each in UNITS if self.age_ms % each == 0) if self.age_ms else 1000
+        return f"{self.age_ms // unit_ms}{UNITS[unit_ms].split()[0]}"
 
     @property
     def time_ms(self) -> float | None:
@@ -153,11 +143,10 @@ def _age(age_ms: int) -> Point:
 
 
 def _parse_age(text: str) -> Point:
-    parts = re.findall(_AGE_PART, text)
-    if any(unit not in _UNIT_MS for _, unit in parts):
+    if (age_ms := parse_milliseconds(text)) is None:
         units = "the units of an age are ms, s, m (minutes), h, d and w, as in 1h30m"
         raise ValueError(f"{units}; a time is written as '{_EXAMPLE}'")
-    return _age(int(sum(Decimal(number) * _UNIT_MS[unit] for number, unit in parts)))
+    return _age(int(age_ms))
 
 
 def _parse_time(match: re.Match[str], zone: str) -> Point:

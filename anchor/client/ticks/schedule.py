@@ -18,14 +18,13 @@ from functools import partial
 from typing import NamedTuple, TypeAlias
 
 from anchor.client.ticks.zones import find_zone, offset_ms
+from anchor.durations import parse_milliseconds
 
 _MINUTE_MS = 60_000
 _DAY_MS = 86_400_000
 _EPOCH_DAY = date(1970, 1, 1).toordinal()
 _MAX_INTERVAL_DAYS = 3660
 _SEARCH_DAYS = 41 * 366  # February 29 falls on a given weekday at least every 40 years
-_UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86_400}
-_DURATION_PART = r"([0-9]{1,9}(?:\.[0-9]{1,9})?)(ms|s|m|h|d)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,10 +118,9 @@ def make_schedule(every: object, cron: object, timezone: object) -> Schedule:
     if not cron.lstrip().lower().startswith("@every"):
         return Cron(parse_expression(cron), find_zone(timezone))
     duration = cron.strip().lower().removeprefix("@every").lstrip()
-    if not re.fullmatch(f"(?:{_DURATION_PART})+", duration):
+    if (period_ms := parse_milliseconds(duration)) is None:
         raise ValueError(f"{cron!r} needs a duration with a unit, such as 30s, 90m or 1h30m")
-    parts = re.findall(_DURATION_PART, duration)
-    return _interval(sum(float(count) * _UNIT_SECONDS[unit] for count, unit in parts), timezone)
+    return _interval(float(period_ms) / 1000, timezone)
 
 
 def _interval(seconds: float, timezone: object) -> Interval:

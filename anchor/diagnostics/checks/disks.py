@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.diagnostics.deployments import deployment_of
+from anchor.diagnostics.deployments import deployment_of, local_endpoint, word
 from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
 from anchor.storage.disk_space import UNLIMITED_BYTES
 from anchor.system.units import format_duration, format_size
@@ -71,7 +71,8 @@ def check_quota(cluster: Cluster) -> list[Finding]:
     """Fail if an alarm is activated or a member is over its quota; warn if it is close."""
     if alarms := {kind for each in cluster.documents.values() for kind in each.get("alarms", ())}:
         message = f"a client has activated the {listed(sorted(alarms))} alarm, which stops writes"
-        fix = Fix("Find out why, and then run this with your endpoints", "etcdctl alarm disarm")
+        advice = "Find out why, and then run this, with etcdctl's options for any credentials"
+        fix = Fix(advice, f"etcdctl --endpoints {word(local_endpoint(cluster))} alarm disarm")
         return [Finding(Result.FAIL, message, list(cluster.documents), fix)]
     disks = {i: cluster.documents[i]["status"]["disk"] for i in cluster.leader_last()}
     shares = {i: d["used_bytes"] / d["quota_bytes"] for i, d in disks.items() if d["quota_bytes"]}

@@ -9,10 +9,13 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from anchor.fsm import Timeline
+from anchor.fsm.encoding.records import expires
 from anchor.fsm.queries import ChangesQuery, DifferencesQuery, read_changes, read_differences
 from anchor.replica.errors import BeforeHistory, FutureRevision, NoTimes, ReversedRange
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
     from anchor.client.history.points import Point
     from anchor.fsm import KeyRange
     from anchor.fsm.queries import Difference, HistorySource, LoggedChange, Position
@@ -47,6 +50,7 @@ class HistoryRequest(NamedTuple):
     with_values: bool = False
     descending: bool = False
     readable_only: bool = False
+    with_expiring: bool = True
 
     @property
     def highest_revision(self) -> int:
@@ -80,6 +84,15 @@ def time_text(time_ms: float | None) -> str | None:
     return None if time_ms is None else str(points.Point(time_us=1000 * int(time_ms)))
 
 
+def permanent_changes(
+    changes: Iterable[LoggedChange], *, with_values: bool
+) -> Iterator[LoggedChange]:
+    """Yield the changes, which have their records, to keys that are or were permanent."""
+    for change in changes:
+        if any(each and not expires(each) for each in (change.record, change.previous)):
+            yield change if with_values else change._replace(record=None, previous=None)
+
+
 class HistoryView:
     """The history of a state that does not change. The methods raise NodeError."""
 
@@ -107,22 +120,20 @@ class HistoryView:
             unread = since if request.descending else max(since, cursor.position[0] - 1)
             self._check(unread, oldest)
             self._check(until, 0)
-        options = request.limit, request.with_values, request.descending, cursor and cursor.position
+        with_values = request.with_values or not request.with_expiring
+        options = request.limit, with_values, request.descending, cursor and cursor.position
         items, resume = read_changes(
             source, ChangesQuery(request.key_ranges, since, until, *options)
         )
+        if not request.with_expiring:
+            items = list(permanent_changes(items, with_values=request.with_values))
         return HistoryPage(items, since, until, resume and Cursor(since, until, resume))
 
     def differences(self, request: HistoryRequest) -> HistoryPage[Difference]:
         """Return a page of differences."""
         source, cursor = self._source, request.cursor
         if cursor is None:
-            # Only a new store is known to have been empty before its first time. A restored one had
-            # other states, and changes without a time may have been made before the point.
-            was_empty = source.compacted == 1 and (
-                source.revision == 1 or source.time_of(2) is not None
-            )
-            old, new = self._range(request, source.compacted, may_clamp=was_empty)
+            old, new = self._range(request, source.compacted, may_clamp=self._was_empty)
         else:
             old, new = (self._check(each, source.compacted) for each in cursor[:2])
         position = cursor and cursor.position
@@ -143,6 +154,15 @@ class HistoryView:
                 "give the earlier point first"
             )
         return start, end
+
+    @property
+    def _was_empty(self) -> bool:
+        """Whether the store is known to have been empty before its first time.
+
+        A restored one had other states, and changes without a time may be older.
+        """
+        source = self._source
+        return source.compacted == 1 and (source.revision == 1 or source.time_of(2) is not None)
 
     @cached_property
     def _timeline(self) -> Timeline:
@@ -169,7 +189,8 @@ class HistoryView:
             raise self._with_range(FutureRevision, f"{time_text(time_ms)} is in the future")
         revision = self._timeline.revision_at(time_ms) or if_earlier
         if revision is None:
-            raise self._with_range(BeforeHistory, f"{time_text(time_ms)} is too early")
+            reason = ": the cluster is younger than that" if self._was_empty else ""
+            raise self._with_range(BeforeHistory, f"{time_text(time_ms)} is too early{reason}")
         return revision
 
     def _check(self, revision: int, oldest: int) -> int:

@@ -74,7 +74,7 @@ def test_a_key_is_read_at_an_earlier_revision(client: TestClient) -> None:
         ("wait=1&since=0", 400, "bad_request"),
         ("wait=1&since=2", 410, "compacted"),
         ("wait=1&since=9", 400, "future_revision"),
-        ("wait=5%20minutes", 400, "bad_request"),
+        ("wait=5%20moments", 400, "bad_request"),
         ("wait=-1", 400, "bad_request"),
         ("ttl=5", 400, "bad_request"),
         ("revision=3&revision=3", 400, "bad_request"),

@@ -92,7 +92,7 @@ def test_a_write_without_a_ttl_removes_the_expiry(client: TestClient) -> None:
 
 @pytest.mark.usefixtures("shared_node")
 @pytest.mark.parametrize(
-    "ttl", ["0", "0s", "-5", "-5s", "5 minutes", "8761h", "1e9", "", "500ms", "1d", "99999999999s"]
+    "ttl", ["0", "0s", "-5", "-5s", "5 moments", "8761h", "1e9", "", "500ms", "1y", "99999999999s"]
 )
 def test_an_invalid_ttl_is_rejected_with_the_valid_range(client: TestClient, ttl: str) -> None:
     line = json.dumps({"key": "k", "value": "v", "ttl": ttl})
@@ -287,7 +287,7 @@ def test_a_real_server_accepts_a_ttl_between_plain_writes(server: Server) -> Non
             fast_request("GET", "k", None, "Accept: application/json")
         ).problem
         assert document["ends"] == {"ttl_seconds": 15, "seconds_left": 15.0}
-        rejected = client.exchange(fast_request("PUT", "k?ttl=5%20minutes", b"no"))
+        rejected = client.exchange(fast_request("PUT", "k?ttl=5%20moments", b"no"))
         assert (rejected.status, rejected.problem["code"]) == (400, "bad_request")
 
 

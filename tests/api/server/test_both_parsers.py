@@ -69,8 +69,7 @@ def test_both_parsers_give_the_same_write_response(
     payload = fast_request(method, "w", None if method == "DELETE" else b"some value", *conditions)
     client.exchange(fast_request("PUT", "w", b"before"))
     fast = client.exchange(payload)
-    if conditions:
-        client.exchange(fast_request("PUT", "w", b"before"))
+    client.exchange(fast_request("PUT", "w", b"before"))
     other = client.exchange(rewrite(payload))
     assert (fast.status, is_fast_path(fast), is_fast_path(other)) == (200, True, False)
     index = int(fast.headers["x-applied-index"])

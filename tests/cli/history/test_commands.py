@@ -185,7 +185,7 @@ def test_the_dashboard_follows_changes_over_tls_and_shows_their_author(store):
         ("log --exact", "--exact: requires a key"),
         ("log --limit 0", "--limit 0: must be a number"),
         ("diff app/", "--from is required"),
-        ("watch a --since 1h", "a revision must be"),
+        ("watch a --since soon", "--since soon"),
     ],
 )
 def test_usage_errors(line, expected):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from base64 import b64encode
+from base64 import b64decode, b64encode
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
@@ -33,6 +33,18 @@ def run_workload(etcd: Stubs, rng: random.Random, keys: int) -> None:
     etcd.call(pb.PutRequest(key=b"large", value=rng.randbytes(1 << 20)))
     revision = etcd.call(pb.DeleteRangeRequest(key=b"\x05", range_end=b"\x07")).header.revision  # type: ignore[attr-defined]
     etcd.call(pb.CompactionRequest(revision=revision - rng.randrange(10), physical=True))
+
+
+def parse_lines(lines: bytes) -> dict[str, str]:
+    """Parse JSON lines as a node does."""
+    return {
+        _text(line["key"], line.get("key_encoding")): _text(line["value"], line.get("encoding"))
+        for line in map(json.loads, filter(None, lines.splitlines()))
+    }
+
+
+def _text(text: str, encoding: str | None) -> str:
+    return b64decode(text).decode() if encoding == "base64" else text
 
 
 def in_base64(text: str) -> str:

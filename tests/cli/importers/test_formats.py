@@ -6,7 +6,6 @@ import contextlib
 import io
 import json
 import re
-from base64 import b64decode
 
 import pytest
 from hypothesis import given
@@ -14,21 +13,9 @@ from hypothesis import strategies as st
 
 from anchor.cli.importers import ImportFormatError, json_exports, read_source
 from anchor.cli.importers import text as text_files
-from tests.cli.importers.samples import ENTRIES, FILES, TEXTS
+from tests.cli.importers.samples import ENTRIES, FILES, TEXTS, parse_lines
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, json_reply
-
-
-def parse_lines(lines: bytes) -> dict[str, str]:
-    """Parse JSON lines as a node does."""
-    return {
-        _text(line["key"], line.get("key_encoding")): _text(line["value"], line.get("encoding"))
-        for line in map(json.loads, filter(None, lines.splitlines()))
-    }
-
-
-def _text(text: str, encoding: str | None) -> str:
-    return b64decode(text).decode() if encoding == "base64" else text
 
 
 def convert(content: bytes, size: int = 1 << 20) -> bytes:
@@ -279,9 +266,10 @@ def test_invalid_csv_row_is_rejected(row: bytes) -> None:
 
 @pytest.mark.system
 def test_import_reads_a_consul_export_from_stdin() -> None:
-    with FakeNode(lambda _: json_reply({"lines_done": 3, "deleted": 0})) as node:
+    replies = [json_reply({"locks": [], "next": None}), json_reply({"lines_done": 3, "deleted": 0})]
+    with FakeNode(replies) as node:
         content = FILES["Consul"].encode()
         result = run("import", "-", "--endpoints", node.endpoint, stdin=content)
-        (seen,) = node.seen
+        _, seen = node.seen
     assert (result.returncode, result.stdout) == (0, b"3 elements are done\n")
     assert parse_lines(seen.body) == TEXTS

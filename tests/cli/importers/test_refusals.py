@@ -69,13 +69,13 @@ def test_complete_exports_that_look_incomplete_are_accepted():
 @pytest.mark.parametrize(
     ("name", "content", "cause"),
     [
-        ("a.toml", b'[db]\nhost = "x"\n', r"line 1: this is a TOML file, .* db/NAME or db\.NAME"),
-        ("-", b'title = "x"\n[[servers]]\n', "line 2: this is a TOML or INI file"),
-        ("a.ini", b"; comment\n[my db]\nhost=x\n", "line 2: this is an INI file"),
-        ("a.toml", b'hosts = ["a", "b"]\n', "line 1 of this TOML file"),
+        ("a.toml", b'[db]\nhost = "x"\n', "'db' has members of its own; pass --flatten"),
+        ("-", b'title = "x"\n[[servers]]\n', "line 2: .* could be TOML or INI"),
+        ("a.ini", b"; comment\n[my db]\nhost=x\n", "'my db' has members of its own"),
+        ("a.toml", b'hosts = ["a", "b"]\n', "'hosts' is a list; pass --flatten"),
         ("-", b"key,\tvalue\na,\tb\n", "line 1 of this CSV file: .* padded with tabs"),
         ("-", "key,\xa0value\na,\xa0b\n".encode(), "special spaces"),
-        ("a.properties", b"a=b # c\n", "may start a comment"),
+        ("a.ini", b"a=b # c\n", "may start a comment"),
         ("-", b"db:\n  host: x\n", "YAML"),
         ("-", b"---\n- key: a\n", "YAML"),
         ("-", b"<?xml?>", "XML"),

@@ -156,7 +156,7 @@ def test_help_flag_shows_the_subcommand_help(subcommand: str) -> None:
         assert all(len(line) <= 80 for line in parsed.text.splitlines())
     overview = plan("--help")
     assert isinstance(overview, Show)
-    assert f"\n  {subcommand} " in overview.text
+    assert subcommand in overview.text
 
 
 def test_recover_flags_are_rejected_for_a_node() -> None:

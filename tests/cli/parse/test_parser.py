@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tomllib
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -14,6 +15,7 @@ from anchor.cli.local_cluster import node_arguments
 from anchor.cli.options.options import NODE_OPTIONS
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunCluster, RunNode, RunSubcommand, Show, UsageErrors
+from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS
 from anchor.settings import VERSION, Settings
 from tests.cli.parse.support import node, plan, usage_errors
 
@@ -147,7 +149,7 @@ def test_errors_from_all_sources_are_reported_together(tmp_path: Path) -> None:
         "--max-value-bytes: requires a value: --max-value-bytes SIZE",
         "extra: unknown subcommand",
         (
-            "ANCHOR_REQUEST_TIMEOUT=soon: expected a duration such as 1500ms, 1.5s or "
+            "ANCHOR_REQUEST_TIMEOUT=soon: expected a duration such as 1500ms, 1.5s, 1h30m, 2d or "
             "1500 (milliseconds)"
         ),
         f"{path}: http-port = x: a port must be a number from 1 to 65535",
@@ -466,8 +468,8 @@ def test_arguments_after_double_dash_are_operands() -> None:
         ("status x", "status: usage: status"),
         ("del a --consistency stale", "--consistency: applies to reads such as get"),
         (
-            "get a --json",
-            "--json: applies to log, diff, du, top, slow, doctor, bench, witness status, status",
+            "ls a --json",
+            "--json: applies to get, log, diff, du, top, slow, doctor, bench, witness status,",
         ),
         ("member add n4", "member add: usage: member add ID ADDR"),
         ("member add n4 h", "member add: h: has no port"),
@@ -478,12 +480,12 @@ def test_arguments_after_double_dash_are_operands() -> None:
         ("leader n2", "leader: usage: leader"),
         (
             "leader transfer n2 --json",
-            "--json: applies to log, diff, du, top, slow, doctor, bench, witness status,",
+            "--json: applies to get, log, diff, du, top, slow, doctor, bench, witness status,",
         ),
         ("get a --port 3", "--port: is a node option; use --endpoints with get"),
         ("--port 3 status", "--port: is a node option; use --endpoints with status"),
         ("get a --prot 3", "--prot: unknown flag"),
-        ("get a --timeout abc", "--timeout abc: expected a duration such as 1500ms, 1.5s or 3 (s"),
+        ("get a --timeout abc", "--timeout abc: expected a duration such as 1500ms, 1.5s, 1h30m, "),
         ("get a --timeout 0", "--timeout 0: must be whole milliseconds"),
         ("get a --endpoints x", "--endpoints x: x: has no port"),
     ],
@@ -522,11 +524,19 @@ def test_empty_key_is_a_usage_error() -> None:
     assert isinstance(parsed, UsageErrors)
 
 
+def test_the_overview_has_at_most_60_lines_and_names_every_subcommand() -> None:
+    lines = plan("--help").text.splitlines()
+    assert (len(lines) <= 60, max(map(len, lines)) <= 80) == (True, True)
+    tasks = " ".join(lines).partition("Subcommands")[2].partition("Exit codes")[0]
+    assert {name.split()[0] for name in ALL_SUBCOMMANDS} - {"help"} <= set(
+        re.findall(r"\w+", tasks)
+    )
+
+
 def test_help_lists_every_option_and_fits_80_columns() -> None:
-    parsed = plan("--help")
+    parsed = plan("help flags")
     assert isinstance(parsed, Show)
     assert all(f"  {option.flag} {option.metavar}" in parsed.text for option in NODE_OPTIONS)
-    assert max(map(len, parsed.text.splitlines())) <= 80
     for subcommand in ("get", "put", "del", "watch", "txn", "status", "members"):
         subcommand_help = plan(f"{subcommand} --help")
         assert isinstance(subcommand_help, Show)

@@ -196,3 +196,38 @@ def test_a_prefix_is_deleted_only_as_it_was_listed(tabs, node):
     submit(page, "Delete")
     expect(row(page, "gone/")).to_have_count(0)
     assert (value_of(node, "gone/new"), value_of(node, "gone0")) == (None, b"v")
+
+
+def test_cancel_asks_before_it_discards_an_edit(tabs, node):
+    put(node, "cancel/k", "stored")
+    page = tabs.open(node, "keys")
+    start_editing(page, "cancel/k")
+    submit(page, "Cancel")
+    press(page, "Edit")
+    editor(page).fill("typed")
+    press(page, "Cancel")
+    press(page.get_by_role("dialog", name="Discard your changes?"), "Cancel")
+    expect(editor(page)).to_have_value("typed")
+    expect(page.get_by_role("dialog")).to_have_count(1)
+    press(page, "Cancel")
+    submit(page, "Discard")
+    assert value_of(node, "cancel/k") == b"stored"
+
+
+def test_another_clients_change_is_shown_in_the_editor_with_its_author(tabs, node):
+    put(node, "live/k", "base")
+    page = tabs.open(node, "keys")
+    start_editing(page, "live/k")
+    editor(page).fill("mine")
+    put(node, "live/k", "theirs")
+    expect(page.get_by_role("dialog")).to_contain_text("This key was changed by 127.0.0.1")
+    expect(page.get_by_role("dialog").locator("td .line")).to_contain_text(["theirs", "mine"])
+    expect(editor(page)).to_have_value("mine")
+
+
+def test_whitespace_around_keys_and_values_is_visible(tabs, node):
+    put(node, "space/k ", "  v\n"), put(node, "space/k", "v")
+    page = tabs.open(node, r"keys?key=space/k\x20")
+    expect(row(page, r"space/k\x20")).to_contain_text(r"k\x20")
+    expect(page.get_by_text("Starts with 2 spaces. Ends with a newline.")).to_be_visible()
+    expect(page.locator(".keys-space")).to_have_count(2)

@@ -162,3 +162,13 @@ def test_undo_never_overwrites_a_later_change(tabs, node):
     press(dialog, "Change 1 key")
     expect(dialog.get_by_role("listitem")).to_contain_text("clash/awritten at")
     assert value_of(node, "clash/a") == b"at the last moment"
+
+
+def test_expiring_keys_can_be_hidden(tabs, cluster):
+    node = cluster.nodes[0]
+    put(node, "hide/kept"), put(node, "hide/ttl", query="?ttl=1h")
+    page = tabs.open(node, "history?prefix=hide/")
+    expect(page.locator(".history-entry")).to_have_count(2)
+    page.get_by_label("Hide expiring keys").check()
+    expect(page.locator(".history-entry")).to_contain_text(["hide/kept"])
+    expect(page.locator(".history-entry")).to_have_count(1)

@@ -17,7 +17,7 @@ from tests.waiting import eventually
 
 EXPECTED = {"tls", "backups"}  # the warnings of a healthy cluster without either
 VARIABLES = {
-    "BACKUP_THEN": "true", "BACKUP_TO": "/backups", "CA": "ca.crt", "CHART": "chart",
+    "BACKUP_THEN": "true", "BACKUP_TO": "/backups", "CA": "ca.crt", "CHART": "chart", "DIR": "/d",
     "ENDPOINTS": "localhost:1", "NEW_HOST": "host9", "RELEASE": "anchor", "VOLUME": "/volume",
     "WITNESS": "/nas/other",
 }  # fmt: skip

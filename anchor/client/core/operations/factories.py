@@ -66,6 +66,7 @@ class Factories(Operations[WatchT], Generic[WatchT, ItemsT, LogT, DiffT, LockT, 
         until: PointLike | None = None,
         limit: int | None = None,
         values: bool = False,
+        expiring: bool = True,
         readable: bool = False,
         consistency: str | None = None,
         timeout: float | None = None,
@@ -74,11 +75,14 @@ class Factories(Operations[WatchT], Generic[WatchT, ItemsT, LogT, DiffT, LockT, 
 
         It yields the retained changes after the point ``since``, up to and including ``until``, or
         the newest ``limit`` of those. ``values`` adds each key's new and previous entry.
-        ``readable`` omits the keys that the user may not read, instead of raising Refused. Changes
-        are read in pages, the first one by this call; ``timeout`` applies to each page.
+        ``readable`` omits the keys that the user may not read, instead of raising Refused.
+        ``expiring=False`` omits the keys with a TTL or lease. Changes are read in pages, the first
+        one by this call; ``timeout`` applies to each page.
         """
         call = self.page_reads(consistency, timeout)
-        keys = selection(prefix, key, readable=readable)
+        keys = selection(prefix, key, readable=readable) | (
+            {} if expiring else {"expiring": "false"}
+        )
         return self._make_log(log_reader(call, keys, since, until, limit, values=values))
 
     def diff(  # noqa: PLR0913 - the query's options

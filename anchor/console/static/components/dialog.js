@@ -23,18 +23,24 @@ export class InputError extends Error {}
  * @param {function(): Promise} [options.action] Runs on confirmation. The dialog stays open if it
  *     returns false, or if it throws an ApiError or an InputError, which the dialog then shows.
  * @param {function(): boolean} [options.isUnsaved] Whether the dialog has something that exists
- *     nowhere else. It then outlasts the Back button, and the browser asks before it leaves.
+ *     nowhere else. It then outlasts the Back button, and Cancel and the browser ask first.
  */
 export function dialog({ title, body, confirmLabel, danger, wide, action, isUnsaved }) {
   const failure = h(".dialog-failure");
   const cancel = button(confirmLabel ? "Cancel" : "Close", {
     autofocus: Boolean(danger),
-    onclick: () => isBusy || element.close(),
+    onclick: () => isBusy || discard(),
   });
   const submit = confirmLabel &&
     button(confirmLabel, { type: "submit", kind: danger ? "danger" : "primary" });
   let isBusy = false;
   let isConfirmed = false;
+
+  async function discard() {
+    const question = { title: "Discard your changes?", body: "They have not been saved." };
+    const isAtRisk = confirmLabel && isUnsaved?.();
+    if (!isAtRisk || await confirm({ ...question, confirmLabel: "Discard" })) element.close();
+  }
 
   async function onsubmit(event) {
     event.preventDefault();

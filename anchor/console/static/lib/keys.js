@@ -10,6 +10,7 @@ const ESCAPE = /\\x([0-9a-fA-F]{2})/g;
 const UTF8_SEQUENCE = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}/;
 const NOT_PLAIN = new RegExp(`\\\\(?=x[0-9a-fA-F]{2})|${UTF8_SEQUENCE.source}|[^ -~]`, "g");
 const INVISIBLE = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}\u200b\ufeff]/u;
+const OUTER_SPACES = /^\p{Zs}+|(?<!\p{Zs})\p{Zs}+(?=\/?$)/gu;
 const CHUNK_BYTES = 8192;
 
 /** Return bytes as a byte string. */
@@ -39,14 +40,17 @@ export function keyFields(name, key) {
   return { [name]: btoa(key), key_encoding: "base64" };
 }
 
-/** Return the spelling of a byte string. The control characters in `kept` are not escaped. */
+/** Return the spelling of a byte string. The characters in `kept` are not escaped. */
 export function spell(key, kept = "") {
-  return key.replace(NOT_PLAIN, (match) => {
+  const text = key.replace(NOT_PLAIN, (match) => {
     if (kept.includes(match)) return match;
     const character = match.length > 1 ? toText(bytesOf(match)) : null;
     if (character && !INVISIBLE.test(character)) return character;
     return match.replace(/./gs, (byte) => `\\x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`);
   });
+  // A space at either end of a name would be invisible.
+  const escape = (spaces) => Array.from(toBytes(spaces), (byte) => `\\x${byte.toString(16)}`);
+  return kept ? text : text.replace(OUTER_SPACES, (spaces) => escape(spaces).join(""));
 }
 
 /** Return the byte string that a text spells. */
@@ -67,7 +71,7 @@ export function prefixHref(text, encoding) {
 /** Return a byte string as one word for bash or zsh. */
 export function shellWord(key) {
   if (/^[\w/.:@%+,-]+$/.test(key)) return key;
-  const text = spell(key);
+  const text = spell(key, " ");
   if (text === toText(bytesOf(key))) return `'${text.replaceAll("'", "'\\''")}'`;
   return `$'${text.replace(/\\(?!x[0-9a-f]{2})|'/g, "\\$&")}'`;
 }

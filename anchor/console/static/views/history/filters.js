@@ -15,6 +15,7 @@ const LOCAL_TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?$/
  * @property {object} scope The same two as parameters of /history and /diff.
  * @property {string} text To be found in the author or the message.
  * @property {string} type
+ * @property {boolean} hidesExpiring Whether keys with a TTL or lease are left out.
  * @property {string|null} until A point in history.
  */
 
@@ -24,7 +25,8 @@ export function parseFilter(params) {
   const name = parseSpelling(params.get(isExact ? "key" : "prefix") ?? "");
   const scope = name ? { [isExact ? "key" : "prefix"]: bytesOf(name) } : {};
   const [text, type, until] = ["text", "type", "until"].map((each) => params.get(each) ?? "");
-  return { name, isExact, scope, text, type, until: withZone(until.trim()) || null };
+  const hidesExpiring = params.get("expiring") === "false";
+  return { name, isExact, scope, text, type, hidesExpiring, until: withZone(until.trim()) || null };
 }
 
 /** Return an `element`, and `show(params)` to fill it. `onChange` gets the parameters to set. */
@@ -33,7 +35,8 @@ export function filterBar(onChange) {
   const report = () => {
     clearTimeout(typing);
     const [key, prefix] = exact.checked ? [name.value, ""] : ["", name.value];
-    onChange({ key, prefix, text: text.value, type: type.value, until: until.value });
+    const expiring = hide.checked ? "false" : "";
+    onChange({ key, prefix, text: text.value, type: type.value, until: until.value, expiring });
   };
   const oninput = () => {
     clearTimeout(typing);
@@ -42,7 +45,8 @@ export function filterBar(onChange) {
   const labelled = (label, props) => input({ "aria-label": label, placeholder: label, ...props });
   const search = searchInput("Key prefix", { oninput });
   const toggle = checkbox("Exact key", { onchange: report });
-  const [name, exact] = [search, toggle].map((each) => each.querySelector("input"));
+  const hiding = checkbox("Hide expiring keys", { onchange: report });
+  const [name, exact, hide] = [search, toggle, hiding].map((each) => each.querySelector("input"));
   const text = labelled("Author or message", { oninput });
   const until = labelled("Until", {
     placeholder: "Until: 10m, a date or a revision",
@@ -51,10 +55,11 @@ export function filterBar(onChange) {
   const type = h("select.input", { "aria-label": "Type of change", onchange: report },
     Object.entries(TYPES).map(([value, label]) => h("option", { value }, label)));
   return {
-    element: h(".history-filters", { role: "search" }, search, toggle, text, type, until),
+    element: h(".history-filters", { role: "search" }, search, toggle, text, type, until, hiding),
     show(params) {
       clearTimeout(typing);
       name.value = params.get("key") || (params.get("prefix") ?? "");
+      hide.checked = params.get("expiring") === "false";
       exact.checked = Boolean(params.get("key"));
       for (const [each, control] of Object.entries({ text, type, until })) {
         control.value = params.get(each) ?? "";

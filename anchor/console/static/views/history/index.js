@@ -1,6 +1,7 @@
 // The History view: a timeline of revisions, beside what the selected one changed.
 //
-// Its parameters are `revision`, and the filters `key` or `prefix`, `text`, `type` and `until`.
+// Its parameters are `revision`, and the filters `key` or `prefix`, `text`, `type`, `until` and
+// `expiring`.
 
 import { button } from "../../components/controls.js";
 import { emptyState } from "../../components/states.js";

@@ -22,8 +22,10 @@ const SAMPLE_KEYS = 2;
  * @param {object} filter Has a `scope` for /history, and optionally `until`, `text` and `type`.
  */
 export async function readRevisions(filter, since, signal) {
-  const limit = filter.text || filter.type ? FILTERED_PAGE_CHANGES : PAGE_CHANGES;
-  const base = { ...filter.scope, since, limit, order: "desc", readable: true };
+  const isFiltered = filter.text || filter.type || filter.hidesExpiring;
+  const limit = isFiltered ? FILTERED_PAGE_CHANGES : PAGE_CHANGES;
+  const expiring = filter.hidesExpiring ? false : null;
+  const base = { ...filter.scope, since, limit, expiring, order: "desc", readable: true };
   const result = { revisions: [], until: null, older: null };
   let position = { until: filter.until };
   let [oldest, oldestCount] = [null, 0];

@@ -26,11 +26,16 @@ export function showKeys(container, search, { user, signal, select, create }) {
   const [warning, empty] = [h(".keys-warning"), h(".keys-empty")];
   let changed = []; // null if any key may have changed
   let target = null; // the selection that is to be revealed
+  let wantsEnd = false;
 
   const list = new TreeList(tree, search, {
     signal,
     select,
     onMove: () => tree.wanted(list.visibleRows()) && loader.now(),
+    onEnd(isWanted) {
+      wantsEnd = isWanted;
+      if (isWanted) loader.now();
+    },
   });
 
   async function load() {
@@ -47,6 +52,12 @@ export function showKeys(container, search, { user, signal, select, create }) {
   }
 
   function nextListing() {
+    if (wantsEnd) {
+      const last = tree.rows.at(-1);
+      if (last?.type === "more") return { folder: last.parent, after: last.parent.next };
+      wantsEnd = false;
+      list.draw(last);
+    }
     if (target) {
       const { listing, row } = tree.reveal(target.name, target.isPrefix);
       if (listing) return listing;

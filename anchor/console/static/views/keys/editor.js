@@ -14,16 +14,21 @@ import { describeEnds } from "./expiry.js";
 import { writeKey } from "./requests.js";
 import { valueField } from "./value-field.js";
 
-/** Edit the `entry` of a `key`. If it `isNew`, the key is only the initial text of its field. */
+/**
+ * Edit the `entry` of a `key`. If it `isNew`, the key is only the initial text of its field.
+ * Return a function to call with the key's later entries, and the changes that made them.
+ */
 export function openEditor({ key, entry = null, isNew }, { user, wrote }) {
   const name = input({ class: "mono", value: spell(key), required: true, autofocus: true });
   const value = valueField(entry?.bytes ?? new Uint8Array(), { autofocus: !isNew });
   const expiry = expiryField(entry);
   const message = messageField();
   const conflict = h(".stack", { hidden: true });
+  const author = h("span");
   let base = entry;
   let isUncertain = false; // whether an earlier attempt may have been applied
   let isDirty = false;
+  let isSaving = false;
 
   async function save() {
     const [target, bytes] = [isNew ? parseSpelling(name.value) : key, value.read()];
@@ -31,7 +36,9 @@ export function openEditor({ key, entry = null, isNew }, { user, wrote }) {
       throw new InputError(`You need read and write permission for ${spell(target)}.`);
     }
     const writing = writeKey(target, base, bytes, expiry.read(), message.read());
-    const { succeeded, current } = await writing.catch((error) => {
+    isSaving = true;
+    const settled = writing.finally(() => (isSaving = false));
+    const { succeeded, current } = await settled.catch((error) => {
       isUncertain ||= error.status === 0 || error.status >= 500;
       throw explainFailure(error);
     });
@@ -42,26 +49,45 @@ export function openEditor({ key, entry = null, isNew }, { user, wrote }) {
     }
     if (isNew) throw new InputError("This key already exists. Choose another name, or edit it.");
     showConflict(current, bytes);
+    wrote(key);
     return false;
   }
 
-  function showConflict(current, bytes) {
+  /** Writes of the same value, which renew a TTL, wait until the user saves. */
+  function onChange(current, change) {
+    if (isNew || isSaving || isUncertain || !conflict.isConnected) return;
+    if (current && base && current.mod_index < base.mod_index) return;
+    const isSameValue = current && base ? isSame(current.bytes, base.bytes) : current === base;
+    if (isSameValue && (conflict.hidden || current?.mod_index !== base?.mod_index)) return;
+    let bytes = null;
+    try {
+      bytes = value.read();
+    } catch (error) {
+      if (!(error instanceof InputError)) throw error;
+    }
+    if (isSameValue) author.textContent = change?.author ? ` by ${change.author}` : "";
+    else showConflict(current, bytes, change);
+  }
+
+  function showConflict(current, bytes, change) {
+    author.textContent = change?.author ? ` by ${change.author}` : "";
     const expires = (each) => (each?.ends ? `with ${describeEnds(each.ends)}` : "never");
     const remark = expires(current) === expires(base) ? "" : `It now expires ${expires(current)}. `;
     base = current;
     expiry.rebase(current);
     const explanation = current
-      ? `This key was changed at revision ${current.mod_revision}, while you were editing it. ` +
-        `${remark}Nothing was saved. Merge the change into your value, or overwrite it.`
+      ? ["This key was changed", author, ` at revision ${current.mod_revision}, while you were ` +
+        `editing it. ${remark}Nothing was saved. Merge the change into your value, or ` +
+        "overwrite it."]
       : "This key was deleted or has expired while you were editing it. Nothing was saved.";
-    const diff = current ? [diffView(current.bytes, bytes, ["Stored now", "Yours"])] : [];
+    const labels = ["Stored now", "Yours"];
+    const diff = current && bytes ? [diffView(current.bytes, bytes, labels)] : [];
     // Without this, the second half of a double click could overwrite what the first has found.
     const consent = checkbox(current ? "Overwrite the stored value" : "Create the key again",
       { required: true });
     conflict.replaceChildren(notice("bad", explanation), ...diff, consent);
     conflict.hidden = false;
     conflict.scrollIntoView();
-    wrote(key);
   }
 
   dialog({
@@ -89,4 +115,5 @@ export function openEditor({ key, entry = null, isNew }, { user, wrote }) {
       form.querySelector("footer button").focus();
     }
   });
+  return onChange;
 }

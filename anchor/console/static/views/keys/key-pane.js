@@ -24,6 +24,7 @@ export function showKey(container, key, context) {
   let entry; // null if the key does not exist
   let change = null;
   let failure = null;
+  let notifyEditor = null;
 
   async function load() {
     const loaded = await readKey(key, signal);
@@ -32,6 +33,7 @@ export function showKey(container, key, context) {
       value.show(loaded.bytes);
     }
     [entry, failure] = [loaded, null];
+    notifyEditor?.(entry, change);
     draw();
   }
 
@@ -42,7 +44,7 @@ export function showKey(container, key, context) {
   }
 
   function draw() {
-    const edit = () => openEditor({ key, entry, isNew: !entry }, context);
+    const edit = () => (notifyEditor = openEditor({ key, entry, isNew: !entry }, context));
     const remove = () => confirmDeletion(key, entry, context);
     const controls = [
       user.mayRead(bytesOf(key)) && viewLink("History", "history", { key: spell(key) }),

@@ -14,6 +14,7 @@ import { heading, viewLink } from "./heading.js";
 import { listKeys, recentChanges } from "./requests.js";
 
 const SHOWN_CHANGES = 12;
+const MAX_PAGES = 50; // of 1,000 keys
 
 /** Show a prefix in `container`. Return `changed(keys)` and `reload()` to keep it up to date. */
 export function showPrefix(container, prefix, context) {
@@ -29,9 +30,9 @@ export function showPrefix(container, prefix, context) {
   const body = h(".keys-summary", loadingState());
 
   async function load() {
-    const page = await listKeys({ prefix }, signal);
+    const totals = await countKeys(prefix, signal);
     const changes = await recentChanges(prefix, SHOWN_CHANGES, signal);
-    patch(body, figures(page, mayRead), changes.length > 0 && changeTable(changes, prefix));
+    patch(body, figures(totals, mayRead), changes.length > 0 && changeTable(changes, prefix));
   }
 
   container.replaceChildren(heading(prefix, controls), body);
@@ -43,14 +44,26 @@ export function showPrefix(container, prefix, context) {
   };
 }
 
-/** The figures are those of one page, because the Usage view counts a large prefix. */
-function figures({ items, next }, mayRead) {
-  const more = next === null ? "" : "+";
-  const bytes = items.reduce((sum, item) => sum + item.size, 0);
+/** A count that `isPartial` ends after MAX_PAGES, because the Usage view counts a huge prefix. */
+async function countKeys(prefix, signal) {
+  const totals = { keys: 0, bytes: 0, expiring: 0 };
+  let after = "";
+  for (let pages = 0; after !== null && pages < MAX_PAGES; pages++) {
+    const { items, next } = await listKeys({ prefix, after }, signal);
+    totals.keys += items.length;
+    totals.bytes += items.reduce((sum, item) => sum + item.size, 0);
+    totals.expiring += items.filter((item) => item.ends).length;
+    after = next;
+  }
+  return { ...totals, isPartial: after !== null };
+}
+
+function figures({ keys, bytes, expiring, isPartial }, mayRead) {
+  const more = isPartial ? "+" : "";
   return h(".stats",
-    stat(mayRead ? "Keys" : "Readable keys", formatCount(items.length) + more),
+    stat(mayRead ? "Keys" : "Readable keys", formatCount(keys) + more),
     stat("Size of the values", formatBytes(bytes) + more),
-    stat("Expiring keys", formatCount(items.filter((item) => item.ends).length) + more));
+    stat("Expiring keys", formatCount(expiring) + more));
 }
 
 function changeTable(changes, prefix) {

@@ -33,6 +33,12 @@ function label({ name, parent }, { text, match }) {
   const end = start + text.length;
   let first = Math.max(0, start - LEADING_BYTES);
   while (first && first < start && /[\x80-\xbf]/.test(name[first])) first++;
-  const marked = h("mark", spell(name.slice(start, end)));
-  return [first > 0 && "…", spell(name.slice(first, start)), marked, spell(name.slice(end))];
+  // Only the ends of the whole name count as ends, at which spaces are escaped.
+  const part = (from, to) => {
+    const [before, after] = [from > 0 ? "." : "", to < name.length ? "." : ""];
+    const spelled = spell(before + name.slice(from, to) + after);
+    return spelled.slice(before.length, spelled.length - after.length);
+  };
+  const marked = h("mark", part(start, end));
+  return [first > 0 && "…", part(first, start), marked, part(end, name.length)];
 }

@@ -23,7 +23,10 @@ export class TreeList {
   #cursorId = null;
   #selectedId = null;
 
-  /** `handlers` has `signal`, `select(selection)`, and `onMove()` for new visible rows. */
+  /**
+   * `handlers` has `signal`, `select(selection)`, `onMove()` for new visible rows, and
+   * `onEnd(isWanted)` for a move to a last row that is not loaded yet.
+   */
   constructor(tree, search, handlers) {
     [this.#tree, this.#search, this.#handlers] = [tree, search, handlers];
     this.element = h(".keys-tree", {
@@ -175,7 +178,7 @@ export class TreeList {
       PageDown: () => go(index + count - 2),
       PageUp: () => go(index - count + 2),
       Home: () => go(0),
-      End: () => go(Infinity),
+      End: () => (rows.at(-1).type === "more" ? this.#handlers.onEnd(true) : go(Infinity)),
       ArrowRight: () => row.type === "folder" && (tree.isOpen(row) ? go(index + 1) : setOpen(true)),
       ArrowLeft: () => (tree.isOpen(row) ? setOpen(false) : goToParent()),
       Enter: () => this.#activate(row),
@@ -183,6 +186,7 @@ export class TreeList {
     }[event.key];
     if (!action) return;
     event.preventDefault();
+    this.#handlers.onEnd(false);
     action();
   }
 }

@@ -9,6 +9,7 @@ const FIRST_CHARACTERS = 32 << 10; // only these are highlighted
 const CHARACTERS_PER_HEX_BYTE = 5;
 const GROWTH = 4;
 const DOWNLOAD_MS = 60_000;
+const WHITESPACE = { " ": "a space", "\t": "a tab", "\n": "a newline", "\r\n": "CRLF" };
 const NARROW = matchMedia("(max-width: 1100px)"); // has room for 8 bytes per line, not 16
 
 /** Return an `element`, and `show(bytes)` to fill it. The chosen format survives new values. */
@@ -34,7 +35,8 @@ export function valueView(key, signal) {
     };
     const [nodes, isCut] = RENDERERS[format]({ bytes, text }, limit);
     const options = { kind: "ghost", icon: "download", iconOnly: true, small: true };
-    patch(toolbar, segmented("Format", formats, format, choose), h(".spacer"),
+    patch(toolbar, segmented("Format", formats, format, choose),
+      h("span.small.muted", describeWhitespace(text ?? "")), h(".spacer"),
       copyButton(text ?? toHex(bytes), "Copy the value"),
       button("Download the value", { ...options, onclick: () => download(key, bytes) }));
     content.className = `keys-${format}`;
@@ -55,7 +57,13 @@ export function valueView(key, signal) {
 
 /** Each returns the nodes for about `limit` characters, and whether the value has more. */
 const RENDERERS = {
-  text: ({ text }, limit) => [text.slice(0, limit), text.length > limit],
+  text({ text }, limit) {
+    const mark = (spaces) => spaces && h("span.keys-space", spaces);
+    const [leading, inner, trailing] = splitWhitespace(text);
+    const isCut = text.length > limit;
+    const shown = inner.slice(0, Math.max(0, limit - leading.length));
+    return [[mark(leading.slice(0, limit)), shown, !isCut && mark(trailing)], isCut];
+  },
   binary({ bytes }, limit) {
     const width = NARROW.matches ? 8 : 16;
     const count = width * Math.ceil(limit / CHARACTERS_PER_HEX_BYTE / width);
@@ -74,6 +82,21 @@ const RENDERERS = {
     return [[nodes, rest], length > limit];
   },
 };
+
+function splitWhitespace(text) {
+  const start = text.length - text.trimStart().length;
+  const end = Math.max(start, text.trimEnd().length);
+  return [text.slice(0, start), text.slice(start, end), text.slice(end)];
+}
+
+/** Return a sentence about the whitespace around a text, which is otherwise easy to miss. */
+function describeWhitespace(text) {
+  const [leading, , trailing] = splitWhitespace(text);
+  const name = (spaces) => WHITESPACE[spaces] ??
+    (/^ +$/.test(spaces) ? `${spaces.length} spaces` : `${spaces.length} whitespace characters`);
+  return [leading && `Starts with ${name(leading)}.`, trailing && `Ends with ${name(trailing)}.`]
+    .filter(Boolean).join(" ");
+}
 
 function download(key, bytes) {
   // The type keeps a browser from showing the value as a page in the console's origin.

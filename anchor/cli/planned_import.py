@@ -1,0 +1,152 @@
+"""``import`` with ``--prefix``, ``--dry-run`` or ``--prune``: writes only what differs.
+
+The input is compared with the cluster at one revision. The differences become a plan, which is
+previewed, checked for conflicts and written like that of ``revert`` (:mod:`anchor.cli.undo`).
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import tempfile
+from os.path import commonprefix
+from typing import TYPE_CHECKING, NamedTuple
+
+from anchor.cli.coordination import ImportGuard
+from anchor.cli.errors import print_error
+from anchor.cli.importers import ImportFormatError
+from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
+from anchor.cli.undo.dialog import Wording, carry_out
+from anchor.cli.undo.plan import MEMORY_BYTES, Plan
+from anchor.client.entries import bytes_of
+from anchor.reports.lines import show_key
+from anchor.settings import MAX_KEY_BYTES
+from anchor.system.text import counted, printable
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from typing import IO
+
+    from anchor.cli.importers import ImportSource
+    from anchor.cli.parse.actions import RunSubcommand
+    from anchor.client import Client, Entry
+
+_MAX_EXPIRING_BYTES = 2 << 20  # A larger value may not fit a transaction.
+
+
+class Wanted(NamedTuple):
+    """The state that the input gives a key. ``expiry`` has a line's ``ttl`` or ``session``."""
+
+    value: bytes | None
+    expiry: dict[str, str]
+
+
+class Input:
+    """The last line of each key. Only the keys are in memory; the lines are in ``spool``."""
+
+    def __init__(self, content: ImportSource, prefix: bytes, spool: IO[bytes]) -> None:
+        self._spool = spool
+        self._offsets: dict[bytes, int] = {}
+        for line in (each for chunk in content.chunks for each in chunk.split(b"\n")):
+            if text := line.decode("utf-8-sig").strip():
+                fields = json.loads(text)
+                name = fields.get("key", fields.get("delete"))
+                key = prefix + bytes_of(name, fields.get("key_encoding", "utf-8"))
+                if len(key) > MAX_KEY_BYTES:
+                    shown = printable(show_key(key), 60)
+                    raise ImportFormatError(f"the key {shown} exceeds {MAX_KEY_BYTES} bytes")
+                self._offsets[key] = spool.tell()
+                spool.write(text.encode() + b"\n")
+        self.keys = sorted(self._offsets)
+
+    def __getitem__(self, key: bytes) -> Wanted:
+        self._spool.seek(self._offsets[key])
+        fields = json.loads(self._spool.readline())
+        if "delete" in fields:
+            return Wanted(None, {})
+        value = bytes_of(fields["value"], fields.get("encoding", "utf-8"))
+        expiry = {name: fields[name] for name in ("ttl", "session") if name in fields}
+        if expiry and len(value) > _MAX_EXPIRING_BYTES:
+            raise ImportFormatError(f"{show_key(key)} is too large to expire; use put --ttl")
+        return Wanted(value, expiry)
+
+    def beside(
+        self, entries: Iterable[Entry]
+    ) -> Iterator[tuple[bytes, Wanted | None, Entry | None]]:
+        """Yield the keys of the input and of a listing in order, each with both of its states."""
+        remaining = self.keys[::-1]
+        for entry in entries:
+            while remaining and remaining[-1] < entry.key:
+                yield (key := remaining.pop()), self[key], None
+            is_wanted = remaining[-1:] == [entry.key]
+            yield entry.key, self[remaining.pop()] if is_wanted else None, entry
+        for key in reversed(remaining):
+            yield key, self[key], None
+
+
+def import_changes(client: Client, request: RunSubcommand, content: ImportSource) -> int:
+    """Return the exit code. Raises ClientError, OSError, ImportFormatError or PlanFileError."""
+    prefix, prunes = os.fsencode(request.options.get("prefix", "")), "--prune" in request.switches
+    includes_all = "--include-coordination" in request.switches
+    with (
+        tempfile.SpooledTemporaryFile(MEMORY_BYTES) as spool,
+        Plan(includes_schedules=includes_all) as plan,
+    ):
+        wanted = Input(content, prefix, spool)
+        _check_keys(wanted.keys, prefix, prunes=prunes)
+        scope = prefix if prunes else commonprefix(wanted.keys) or prefix  # noqa: RUF071 - not paths
+        entries = client.items(scope)
+        guard = ImportGuard(client, {prefix + each for each in content.findings.lock_keys})
+        unchanged = 0
+        for key, state, entry in wanted.beside(entries):
+            if state is None:
+                if entry is not None and prunes:
+                    plan.prune(entry)
+            elif _is_current(state, entry):
+                unchanged += 1
+            elif not includes_all and guard.protects(key, state.value):
+                plan.skipped_schedules.add(key)
+            else:
+                plan.add(key, state.value, entry, state.expiry)
+        wording = _wording(request, prefix, unchanged)
+        checker = (
+            RevertChecker(client, plan, entries.revision, prefix)
+            if prunes
+            else UndoChecker(client, plan, entries.revision, wording.message)
+        )
+        return carry_out(client, request, plan, checker, wording, needs_confirmation=prunes)
+
+
+def _is_current(state: Wanted, entry: Entry | None) -> bool:
+    """A key with a TTL is always written, which restarts the TTL."""
+    if entry is None:
+        return state.value is None
+    return entry.value == state.value and not (entry.expires or state.expiry)
+
+
+def _check_keys(keys: list[bytes], prefix: bytes, *, prunes: bool) -> None:
+    if prunes and not keys:
+        raise ImportFormatError(
+            "the input has no keys, so --prune would delete all; use del --prefix if you mean that"
+        )
+    if not (keys and prefix):
+        return
+    example = printable(show_key(keys[0]), 100)
+    if keys[0].startswith(2 * prefix) and keys[-1].startswith(2 * prefix):
+        print_error(f"warning: the input's keys have the prefix already, and become like {example}")
+    elif prefix[-1:].isalnum() and keys[0][len(prefix) : len(prefix) + 1].isalnum():
+        print_error(f"warning: the prefix does not end with /, so the keys become like {example}")
+
+
+def _wording(request: RunSubcommand, prefix: bytes, unchanged: int) -> Wording:
+    name = printable(request.operands[0], 100)
+    title = f"Import {'standard input' if name == '-' else name}"
+    title += f" into {printable(show_key(prefix), 100)}" if prefix else ""
+    return Wording(
+        f"import {request.operands[0]}",
+        title + (f"\n{counted(unchanged, 'key is', 'keys are')} unchanged." if unchanged else ""),
+        request.options.get("message") or title,
+        conflict="keys were changed during the import",
+        conflict_advice="run it again",
+        resume_advice="run the same command again to finish",
+    )

@@ -1,0 +1,145 @@
+"""Everyday mistakes get a warning or a question, while standard output and exit codes stay."""
+
+import json
+import os
+import pty
+import subprocess
+from itertools import count
+
+import pytest
+
+from anchor.client import Client
+from tests.cli.processes import COMMAND, environment, run
+from tests.cluster.processes import running_cluster
+
+pytestmark = pytest.mark.system
+
+_numbers = count()
+
+
+@pytest.fixture(scope="module")
+def endpoint(tmp_path_factory):
+    with running_cluster(tmp_path_factory.mktemp("cluster"), 1) as cluster:
+        yield cluster.leader().url
+
+
+@pytest.fixture
+def client(endpoint):
+    with Client(endpoint) as connected:
+        yield connected
+
+
+@pytest.fixture
+def app(client):
+    """A prefix of its own, with a permanent and an expiring key."""
+    prefix = f"app{next(_numbers)}/"
+    client.put(f"{prefix}name", '{"a": 1}')
+    client.put(f"{prefix}alive", "1", ttl=600)
+    return prefix
+
+
+@pytest.fixture
+def anchor(endpoint):
+    def call(*words, **environ):
+        done = run(*map(str, words), ANCHOR_ENDPOINTS=endpoint, **environ)
+        return done.returncode, done.stdout.decode(), done.stderr.decode()
+
+    return call
+
+
+def answering(answer, endpoint, *words, **environ):
+    """Run the program on a terminal at which the answer has been typed. Return its exit code."""
+    terminal, child = pty.openpty()
+    try:
+        os.write(terminal, answer)
+        variables = environment(ANCHOR_ENDPOINTS=endpoint, **environ)
+        streams = dict.fromkeys(("stdin", "stdout", "stderr"), child)
+        code = subprocess.call([*COMMAND, *map(str, words)], env=variables, timeout=60, **streams)
+        assert b"[y/N]" in os.read(terminal, 9000)
+        return code
+    finally:
+        os.close(terminal), os.close(child)
+
+
+def test_put_warns_if_the_value_is_missing(anchor, app):
+    code, out, err = anchor("put", f"{app}a=b")
+    assert (code, out) == (0, "OK\n")
+    assert f"the value is empty; did you mean put {app}a b?" in err
+    assert anchor("put", f"{app}k", "") == anchor("put", f"{app}k", "-") == (0, "OK\n", "")
+
+
+@pytest.mark.parametrize("flags", [(), ("--timeout=30s",)])
+def test_a_prefix_that_is_used_as_a_key_gets_a_hint(anchor, client, app, flags):
+    code, out, err = anchor("del", app, *flags)
+    assert (code, out, len(client.keys(app).entries)) == (0, "OK\n", 2)
+    assert "nothing was deleted" in err
+    assert f"del --prefix {app}" in err
+    code, out, err = anchor("get", app[:-1], *flags)
+    assert (code, out, f"get --prefix {app}\n" in err) == (3, "", True)
+    assert "--prefix" not in anchor("get", f"{app}none", *flags)[2]
+    assert anchor("del", f"{app}name", *flags) == (0, "OK\n", "")
+
+
+def first_line(stream, endpoint, *words):
+    variables = environment(ANCHOR_ENDPOINTS=endpoint)
+    with subprocess.Popen(
+        [*COMMAND, *words], env=variables, **{stream: subprocess.PIPE}
+    ) as process:
+        try:
+            return getattr(process, stream).readline().decode()
+        finally:
+            process.kill()
+
+
+def test_watch_suggests_a_prefix_and_starts_at_an_age(endpoint, app):
+    assert f"watch --prefix {app}" in first_line("stderr", endpoint, "watch", app)
+    line = first_line("stdout", endpoint, "watch", "--prefix", app, "--since", "10m")
+    assert json.loads(line)["key"] == f"{app}name"
+
+
+def test_export_warns_of_the_format_and_counts_expiring_keys(anchor, app, tmp_path):
+    code, _, err = anchor("export", "--prefix", app, tmp_path / "out.csv")
+    assert (code, "export writes JSON lines" in err) == (0, True)
+    assert "skipped 1 key with a TTL or lease" in err
+    assert "not an export" not in anchor("export", "--prefix", app, tmp_path / "out.csv")[2]
+
+
+def test_export_asks_before_it_replaces_another_kind_of_file(endpoint, app, tmp_path):
+    (file := tmp_path / ".env").write_text("A=1\n")
+    assert answering(b"n\n", endpoint, "export", "--prefix", app, file) == 1
+    assert file.read_text() == "A=1\n"
+    assert answering(b"y\n", endpoint, "export", "--prefix", app, file) == 0
+    assert json.loads(file.read_text())["key"] == f"{app}name"
+
+
+def test_get_json_has_the_revision_for_a_conditional_put(anchor, client, app):
+    key = f"{app}new"
+    assert anchor("put", key, "1", "--if-absent", "--ttl", "1d2h")[0] == 0
+    assert anchor("put", key, "2", "--if-absent")[0] == 4
+    entry = json.loads(anchor("get", key, "--json")[1])
+    assert (entry["key"], entry["value"], entry["ends"]["ttl_seconds"]) == (key, "1", 26 * 3600)
+    assert anchor("put", key, "3", "--if-revision", entry["mod_revision"])[0] == 0
+    assert anchor("put", key, "4", "--if-revision", entry["mod_revision"])[0] == 4
+    assert client.get(key) == b"3"
+    lines = anchor("get", "--prefix", app, "--json")[1].splitlines()
+    assert [json.loads(each)["version"] for each in lines] == [1, 1, 2]
+
+
+def test_edit_asks_before_it_saves_broken_json(endpoint, client, app, tmp_path):
+    editor = {"VISUAL": "sed -i s/}//", "TMPDIR": str(tmp_path)}
+    assert answering(b"n\n", endpoint, "edit", f"{app}name", **editor) == 1
+    assert client.get(f"{app}name") == b'{"a": 1}'
+    assert answering(b"y\n", endpoint, "edit", f"{app}name", **editor) == 0
+    assert client.get(f"{app}name") == b'{"a": 1'
+
+
+def test_a_point_before_the_first_write_says_that_the_cluster_is_younger(anchor, app):
+    code, _, err = anchor("revert", app, "--to", "1h30m", "--yes")
+    assert (code, "the cluster is younger" in err, "compacted" in err) == (1, True, False)
+
+
+def test_log_can_hide_expiring_keys(anchor, client, app):
+    client.delete(f"{app}alive")
+    lines = anchor("log", app, "--no-expiring", "--json")[1].splitlines()
+    assert [json.loads(each)["key"] for each in lines] == [f"{app}name"]
+    assert anchor("log", app, "--json")[1].count("\n") == 3

@@ -1,0 +1,99 @@
+"""``import`` with ``--prefix``, ``--dry-run`` and ``--prune``, and the ``undo`` that it names."""
+
+import re
+import shlex
+
+import pytest
+
+from tests.cli.undo.keys import agreeing_after, newest, state
+
+pytestmark = pytest.mark.system
+
+
+@pytest.fixture
+def config(tmp_path):
+    (tmp_path / "db").mkdir()
+    for name, value in {"db/host": b"new", "logo": b"\xff\0", "same": b"1"}.items():
+        (tmp_path / name).write_bytes(value)
+    return tmp_path
+
+
+@pytest.fixture
+def before(client, app):
+    for name in ("db/host", "same", "extra"):
+        client.put(app + name, "1")
+    return state(client, app)
+
+
+def take_back(anchor, result):
+    words = shlex.split(re.search(r"run: .*?(undo .*)", result.err)[1])
+    assert anchor(*(each for each in words if "--endpoints" not in each), "--yes").code == 0
+
+
+def test_an_import_is_one_revision_that_undo_takes_back(anchor, client, app, config, before):
+    revision, same = newest(client), client.entry(f"{app}same")
+    result = anchor("import", config, "--prefix", app)
+    assert state(client, app) == {**before, b"db/host": b"new", b"logo": b"\xff\0"}
+    assert (result.code, newest(client), client.entry(same.key)) == (0, revision + 1, same)
+    for count in ("1 to create", "1 to update", "1 key is unchanged"):
+        assert count in result.out
+    assert (anchor("import", config, "--prefix", app).code, newest(client)) == (0, revision + 1)
+    take_back(anchor, result)
+    assert state(client, app) == before
+
+
+@pytest.mark.parametrize("has_prefix", [False, True])
+def test_a_large_import_names_its_undo_too(anchor, client, app, tmp_path, has_prefix):
+    file, prefix = tmp_path / "many.env", "" if has_prefix else app
+    file.write_text("".join(f"{prefix}k{number}=v\n" for number in range(300)))
+    result = anchor("import", file, *(["--prefix", app] * has_prefix))
+    assert len(state(client, app)) == 300
+    take_back(anchor, result)
+    assert state(client, app) == {}
+
+
+def test_a_dry_run_shows_the_changes_and_writes_nothing(anchor, client, app, config, before):
+    result = anchor("import", config, "--prefix", app, "--prune", "--dry-run")
+    listed = re.findall(rf"^  (\w+)  {app}(\S+)", result.out, re.MULTILINE)
+    assert listed == [("update", "db/host"), ("delete", "extra"), ("create", "logo")]
+    assert (result.code, state(client, app)) == (0, before)
+
+
+def test_prune_needs_a_confirmation(anchor, client, app, config, before):
+    words = "import", config, "--prefix", app, "--prune"
+    assert "--yes" in anchor(*words).err
+    assert anchor(*words, answer=lambda: b"n\n").code != 0
+    assert state(client, app) == before
+    result = anchor(*words, answer=lambda: b"y\n")
+    assert state(client, app).keys() == {b"db/host", b"logo", b"same"}
+    take_back(anchor, result)
+    assert state(client, app) == before
+
+
+@pytest.mark.usefixtures("before")
+def test_prune_spares_locks_schedules_and_expiring_keys(anchor, client, app, config):
+    client.put(f"{app}service", "up", ttl=600)
+    with client.ticks(f"{app}job", every=0.02) as ticks, client.lock(f"{app}lock") as lock:
+        next(ticks)
+        assert anchor("import", config, "--prefix", app, "--prune", "--yes").code == 0
+        assert client.txn(if_=[lock.condition]).succeeded
+    assert state(client, app).keys() == {b"db/host", b"logo", b"same", b"service", b"job.ticks"}
+
+
+def test_a_change_during_the_confirmation_stops_the_import(anchor, client, app, config, before):
+    answer = agreeing_after(lambda: client.put(f"{app}extra", "wanted"))
+    assert anchor("import", config, "--prefix", app, "--prune", answer=answer).code == 4
+    assert state(client, app) == {**before, b"extra": b"wanted"}
+
+
+def test_prune_rejects_an_empty_input(anchor, client, app, tmp_path, before):
+    result = anchor("import", tmp_path, "--prefix", app, "--prune", "--yes")
+    assert (result.code, state(client, app)) == (1, before)
+    assert "the input has no keys" in result.err
+
+
+def test_the_prefix_applies_to_deletions_and_keys_with_a_ttl(anchor, client, app, tmp_path, before):
+    (file := tmp_path / "lines").write_text('{"delete":"extra"}\n{"key":"t","value":"","ttl":"1h"}')
+    assert anchor("import", file, "--prefix", app).code == 0
+    assert state(client, app).keys() == before.keys() - {b"extra"} | {b"t"}
+    assert client.entry(f"{app}t").expires
