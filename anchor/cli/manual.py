@@ -23,6 +23,9 @@ _MAX_INDENT = 38  # maximum indent of a table's wrapped last column
 _FENCE = re.compile(r"^ *```.*\n", re.MULTILINE)
 _HIDDEN = re.compile(r"^ *(?:!\[|<!--).*\n", re.MULTILINE)  # images and comments
 _LINK = re.compile(r"\[([^]]+)\]\(([^)#]*)(?:#[^)]*)?\)")
+_PARAGRAPH = re.compile(
+    r"^( *(?:- |\d+\. )?)[^|#\s].*(?:\n *(?!- |\d+\. )[^|#\s].*)*", re.MULTILINE
+)
 _TABLE = re.compile(r"(?:^\|.*\n)+", re.MULTILINE)
 
 
@@ -64,7 +67,18 @@ def _code(text: str) -> str:
 
 
 def _prose(text: str) -> str:
-    return _TABLE.sub(_format_table, _LINK.sub(_format_link, _HIDDEN.sub("", text)))
+    text = _LINK.sub(_format_link, _HIDDEN.sub("", text))
+    return _TABLE.sub(_format_table, _PARAGRAPH.sub(_wrap, text))
+
+
+def _wrap(paragraph: re.Match[str]) -> str:
+    """Wrap a paragraph or a list item again if a line is too long, as a link can make it."""
+    text, marker = paragraph[0], paragraph[1]
+    if max(map(len, text.split("\n"))) <= WIDTH:
+        return text
+    words, indent = " ".join(text[len(marker) :].split()), " " * len(marker)
+    wrapper = textwrap.TextWrapper(WIDTH, marker, indent, break_on_hyphens=False)
+    return wrapper.fill(words)
 
 
 def _format_link(link: re.Match[str]) -> str:

@@ -24,7 +24,7 @@ from anchor.settings import MAX_KEY_BYTES
 from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
     from typing import IO
 
     from anchor.cli.importers import ImportSource
@@ -84,8 +84,13 @@ class Input:
             yield key, self[key], None
 
 
-def import_changes(client: Client, request: RunSubcommand, content: ImportSource) -> int:
-    """Return the exit code. Raises ClientError, OSError, ImportFormatError or PlanFileError."""
+def import_changes(
+    client: Client, request: RunSubcommand, content: ImportSource, on_read: Callable[[], None]
+) -> int:
+    """Return the exit code. Raises ClientError, OSError, ImportFormatError or PlanFileError.
+
+    ``on_read`` is called once the findings of the content are complete, before any question.
+    """
     prefix, prunes = os.fsencode(request.options.get("prefix", "")), "--prune" in request.switches
     includes_all = "--include-coordination" in request.switches
     with (
@@ -93,14 +98,16 @@ def import_changes(client: Client, request: RunSubcommand, content: ImportSource
         Plan(includes_schedules=includes_all) as plan,
     ):
         wanted = Input(content, prefix, spool)
+        on_read()
+        skipped = tuple(prefix + each + b"/" for each in content.findings.skipped_paths)
         _check_keys(wanted.keys, prefix, prunes=prunes)
         scope = prefix if prunes else commonprefix(wanted.keys) or prefix  # noqa: RUF071 - not paths
         entries = client.items(scope)
         guard = ImportGuard(client, {prefix + each for each in content.findings.lock_keys})
-        unchanged = 0
+        unchanged = made_permanent = 0
         for key, state, entry in wanted.beside(entries):
             if state is None:
-                if entry is not None and prunes:
+                if entry is not None and prunes and not (key + b"/").startswith(skipped):
                     plan.prune(entry)
             elif _is_current(state, entry):
                 unchanged += 1
@@ -108,6 +115,12 @@ def import_changes(client: Client, request: RunSubcommand, content: ImportSource
                 plan.skipped_schedules.add(key)
             else:
                 plan.add(key, state.value, entry, state.expiry)
+                made_permanent += bool(entry and entry.expires and not state.expiry)
+        if made_permanent:
+            keys = counted(made_permanent, "key")
+            print_error(
+                f"warning: the input replaces {keys} with a TTL or lease; undo cannot restore that"
+            )
         wording = _wording(request, prefix, unchanged)
         checker = (
             RevertChecker(client, plan, entries.revision, prefix)
@@ -133,7 +146,10 @@ def _check_keys(keys: list[bytes], prefix: bytes, *, prunes: bool) -> None:
         return
     example = printable(show_key(keys[0]), 100)
     if keys[0].startswith(2 * prefix) and keys[-1].startswith(2 * prefix):
-        print_error(f"warning: the input's keys have the prefix already, and become like {example}")
+        cause = f"the input's keys have the prefix already, and become like {example}"
+        if prunes:
+            raise ImportFormatError(f"{cause}; import an export without --prefix and --prune")
+        print_error(f"warning: {cause}")
     elif prefix[-1:].isalnum() and keys[0][len(prefix) : len(prefix) + 1].isalnum():
         print_error(f"warning: the prefix does not end with /, so the keys become like {example}")
 

@@ -37,7 +37,7 @@ RELEASED_NAMES = {
 SUBCOMMANDS = (
     "get", "put", "del", "ls", "import", "export", "status", "members", "leader", "dashboard",
     "snapshot", "recover", "watch", "txn", "lock", "elect", "ready", "token", "user", "secure",
-    "install", "uninstall",
+    "install", "uninstall", "cron",
 )  # fmt: skip
 
 # Node flags, each with a value that is not the default.
@@ -153,6 +153,7 @@ def flags_in_help() -> set[str]:
         plan_for([*subcommand, "--help"], {})
         for subcommand in ([], *([each] for each in SUBCOMMANDS))
     ]
+    plans.append(plan_for(["help", "flags"], {}))
     return {flag for plan in plans for flag in re.findall(r"--[a-z][a-z-]+", str(plan))}
 
 

@@ -125,11 +125,9 @@ def transfer(client: Client, plan: RunSubcommand) -> int:
 def _import_changes(client: Client, plan: RunSubcommand) -> int:
     with _validated_source(client, plan) as (content, _):
         try:
-            return import_changes(client, plan, content)
+            return import_changes(client, plan, content, partial(_print_findings, content.findings))
         except ImportFormatError as error:
             raise ImportFormatError(f"{error}; nothing was imported") from None
-        finally:
-            _print_findings(content.findings)
 
 
 @contextmanager
@@ -184,6 +182,11 @@ def _validated_source(
     """Validate the whole input, and yield its content from the start, and its size if known."""
     name = plan.operands[0]
     if name != STDIO and Path(name).is_dir():
+        if "format" in plan.options or "--flatten" in plan.switches:
+            raise ImportFormatError(
+                "the files of a directory are stored as they are; for --format or --flatten, "
+                "import each file separately"
+            )
         yield _validate(client, partial(read_directory, Path(name), BLOCK_BYTES), None), None
         return
     with open_seekable(name) as file:
@@ -198,6 +201,7 @@ def _validated_source(
                 allow_empty_values="--allow-empty-values" in plan.switches,
                 kind=plan.options.get("format", ""),
                 flatten="--flatten" in plan.switches,
+                is_strict="prefix" in plan.options,
             )
 
         yield _validate(client, read, size_bytes), size_bytes
@@ -343,12 +347,14 @@ def _check_kind_of_file(name: str) -> None:
     if is_standard_output(name):
         return
     path = Path(name)
-    if re.search(r"\.(csv|tsv|env|ini|cfg|conf|properties|toml|ya?ml|xml|xlsx?)$", name.lower()):
+    if re.search(
+        r"\.(csv|tsv|env|ini|cfg|conf|properties|toml|ya?ml|xml|xlsx?)$|\.env\.", name.lower()
+    ):
         print_error(f"warning: export writes JSON lines, although the file is named {path.name}")
     if path.is_file() and os.access(path, os.R_OK):
         with path.open("rb") as file:
-            start = file.read(16)
-        if start and not start.startswith(b'{"key":'):
+            start = file.readline(1 << 16)
+        if start and not re.match(rb'\{"key": ?"([^"\\]|\\.)*+", ?"(value|key_encoding)":', start):
             print_error(f"warning: {name} exists and is not an export")
             if may_ask() and not ask("Replace it?"):
                 raise OSError(errno.EEXIST, "not confirmed; the file is unchanged", name)

@@ -20,7 +20,6 @@ from __future__ import annotations
 
 import json
 import re
-import tomllib
 from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path, PurePath
@@ -28,7 +27,7 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.importers.csv_table import Header, convert_csv, find_header
 from anchor.cli.importers.directory import convert_directory
-from anchor.cli.importers.documents import MAX_BYTES, convert_document
+from anchor.cli.importers.documents import MAX_BYTES, check_ini_is_unambiguous, convert_document
 from anchor.cli.importers.env_file import ASSIGNMENT, IGNORED_LINE, convert_env
 from anchor.cli.importers.json_exports import ETCD_START, FIELDS, JsonConverter, is_response
 from anchor.cli.importers.properties import convert_properties
@@ -53,7 +52,8 @@ __all__ = ["FORMATS", "ImportFormatError", "ImportSource", "read_directory", "re
 FORMATS = ("csv", "env", "ini", "json", "jsonl", "properties", "toml", "yaml")
 """``json`` is one object of names and values, and ``jsonl`` any sequence of keys in JSON."""
 
-_SUFFIXES = {".properties": "properties", ".toml": "toml", ".yaml": "yaml", ".yml": "yaml"}
+_SUFFIXES = {f".{each}": each for each in ("ini", "properties", "toml", "yaml")}
+_SUFFIXES |= {".cfg": "ini", ".yml": "yaml"}
 _MIN_HEAD_BYTES = 4096
 _MAX_TITLE_LINES = 20
 _EXAMINED_CHARACTERS = 2000  # of each line, to detect the format
@@ -67,7 +67,7 @@ class ImportSource:
     findings: Findings
     """Complete once all chunks were read."""
     unit: str = "line"
-    """What one JSON line represents in the file: a "line", an "element" or a snapshot's "key"."""
+    """What one JSON line represents in the file: such as a "line", or a snapshot's "key"."""
     is_json_lines: bool = False
     """Whether the file can be cut at any line."""
     total_bytes: int | None = None
@@ -82,11 +82,13 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
     allow_empty_values: bool = False,
     kind: str = "",
     flatten: bool = False,
+    is_strict: bool = False,
 ) -> ImportSource:
     """Return a file's content in chunks of about ``size`` bytes. Raises ImportFormatError.
 
     Without a ``kind`` from FORMATS, the content decides the format, and ``name`` distinguishes
-    formats that look alike.
+    formats that look alike. Released versions read every file of ``NAME=value`` lines as ``.env``,
+    which stays so unless ``is_strict``.
     """
     head = file.read(max(size, _MIN_HEAD_BYTES))
     if is_bbolt(head):
@@ -99,8 +101,9 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
     text, findings = head.decode(errors="replace"), Findings()
     lines = [line[:_EXAMINED_CHARACTERS] for line in text.split("\n")]
     is_named = bool(kind)
-    kind = kind or _detect(text, lines, name, flatten=flatten)
-    if kind == "jsonl" and not is_named and _may_be_one_object(text.strip()):
+    kind = kind or _detect(text, lines, name, flatten=flatten, is_strict=is_strict or flatten)
+    is_named_json_lines = is_named or name.lower().endswith((".jsonl", ".ndjson"))
+    if kind == "jsonl" and not is_named_json_lines and _may_be_one_object(text.strip()):
         content, chunks = _peek(chunks)
         kind = "json" if _is_object_of_names(content, flatten=flatten) else kind
     if kind == "jsonl":
@@ -117,8 +120,11 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
     elif kind == "properties":
         converted = convert_properties(_whole_text(chunks, findings, may_be_latin_1=True))
     else:
-        converted = convert_document(kind, _whole_text(chunks, findings), flatten=flatten)
-        return ImportSource(_in_chunks(converted, size), findings, "member")
+        text = _whole_text(chunks, findings)
+        if kind == "ini" and not is_named:
+            check_ini_is_unambiguous(text)
+        converted = convert_document(kind, text, flatten=flatten)
+        return ImportSource(_in_chunks(converted, size), findings, "value")
     return ImportSource(_in_chunks(converted, size), findings)
 
 
@@ -128,25 +134,27 @@ def read_directory(path: Path, size: int) -> ImportSource:
     return ImportSource(_in_chunks(convert_directory(path, findings), size), findings, "file")
 
 
-def _detect(text: str, lines: list[str], name: str, *, flatten: bool) -> str:
+def _detect(text: str, lines: list[str], name: str, *, flatten: bool, is_strict: bool) -> str:
     """Return the format of a file that starts with this text, or ``jsonl`` for any JSON."""
-    suffix = PurePath(name).suffix.lower()
+    named = _SUFFIXES.get(PurePath(name).suffix.lower())
     number, first = _first_significant(lines)
     is_env = ASSIGNMENT.match(first) is not None
     has_sections = any(SECTION.match(line.strip()) for line in lines)
     if not text.strip() or (first[:1] in {"{", "["} and not SECTION.match(first)):
-        is_flow_yaml = _SUFFIXES.get(suffix) == "yaml" and not re.match(r'[\s{[]*("|$)', text)
-        return "yaml" if is_flow_yaml else "jsonl"
-    if suffix == ".toml" and is_env and not (has_sections or _is_toml(text)):
-        return "env"  # as released versions read it
-    if suffix in _SUFFIXES or re.match(r"---|%YAML", first):
-        return _SUFFIXES.get(suffix, "yaml")
-    if suffix in {".ini", ".cfg"} and (has_sections or flatten):
-        return "ini"
+        return named if named and text.strip() and not _starts_with_keys(text) else "jsonl"
+    is_list_of_assignments = is_env and not has_sections
+    if named == "ini":
+        named = named if has_sections or flatten else None
+    elif named in {"toml", "yaml"} and is_list_of_assignments and not is_strict:
+        named = None
+    if named or re.match(r"---|%YAML", first):
+        return named or "yaml"
     may_be_table = _is_separator_line(first) if is_env else not first.startswith("```")
     if may_be_table and _header_in(lines):
         return "csv"
     if is_env or not first:
+        if is_strict and "env" not in PurePath(name).name.lower():
+            _check_env_is_unambiguous(lines)
         return "env"
     raise format_error(first, number)
 
@@ -155,12 +163,24 @@ def _header_in(lines: list[str]) -> Header | None:
     return find_header(lines[: _first_significant(lines)[0] + _MAX_TITLE_LINES])
 
 
-def _is_toml(text: str) -> bool:
+def _starts_with_keys(text: str) -> bool:
+    """Return whether text starts with JSON that may hold keys, whatever the file is named."""
     try:
-        tomllib.loads(text)
+        first = json.JSONDecoder().raw_decode(text.lstrip())[0]
     except (ValueError, RecursionError):
-        return False
-    return True
+        return re.match(r'[\s[]*\{\s*"(key|delete|header)"', text, re.IGNORECASE) is not None
+    return isinstance(first, dict) or all(isinstance(each, dict) for each in first)
+
+
+def _check_env_is_unambiguous(lines: list[str]) -> None:
+    for number, line in enumerate(lines, 1):
+        if line.startswith("export "):
+            return
+        if ASSIGNMENT.match(line) and re.search(r"""^[^=]*=\s*["']|[ \t]\r?$""", line):
+            raise ImportFormatError(
+                f"line {number}: a .env file drops quotes and trailing spaces, and Java properties "
+                "keep them; pass --format env or --format properties"
+            )
 
 
 def _peek(chunks: Iterator[bytes]) -> tuple[bytes, Iterator[bytes]]:
@@ -209,18 +229,24 @@ def _is_object_of_names(content: bytes, *, flatten: bool) -> bool:
     is_etcd = "kvs" in names or (
         isinstance(members.get("header"), dict) and "revision" in members["header"]
     )
-    if flatten or not names:
+    is_nested = any(isinstance(each, dict | list) for each in members.values())
+    if not names or (flatten and is_nested):
         return not is_etcd
-    if is_etcd or {"action", "node"} <= names or names <= {"header", "count", "more"}:
+    if is_etcd or {"action", "node"} <= names or ("header" in names and is_nested):
         return False
     if names.isdisjoint({"key", "delete"}) and not {"name", "value"} <= names:
         return True
-    if names <= FIELDS or not names.isdisjoint({"flags", "mod_revision", "create_revision"}):
+    is_one_key = names <= FIELDS and not names.isdisjoint({"value", "delete"})
+    if is_one_key or not names.isdisjoint({"flags", "mod_revision", "create_revision"}):
         return False
-    other = printable(min(names - FIELDS), 40)
+    fault = (
+        f'there is no field "{printable(min(others), 40)}"'
+        if (others := names - FIELDS)
+        else 'it has no "value"'
+    )
     raise ImportFormatError(
-        f'the object could describe one key, but there is no field "{other}"; remove that field, '
-        "or pass --format json to import each member as a key"
+        f"the object could describe one key, but {fault}; correct that, or pass --format json to "
+        "import each member as a key"
     )
 
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 def convert_directory(root: Path, findings: Findings) -> Iterator[bytes]:
     """Yield one line for each file, with its exact bytes. Raises ImportFormatError or OSError."""
-    for path in _files(root, (root.resolve(),), findings):
+    for path in _files(root, root, (root.resolve(),), findings):
         with path.open("rb") as file:
             value = file.read(MAX_VALUE_BYTES_LIMIT + 1)
         if len(value) > MAX_VALUE_BYTES_LIMIT:
@@ -26,7 +26,9 @@ def convert_directory(root: Path, findings: Findings) -> Iterator[bytes]:
         yield binary_line(os.fsencode(path.relative_to(root)), value)
 
 
-def _files(directory: Path, ancestors: tuple[Path, ...], findings: Findings) -> Iterator[Path]:
+def _files(
+    root: Path, directory: Path, ancestors: tuple[Path, ...], findings: Findings
+) -> Iterator[Path]:
     """Yield the files in order. ``ancestors`` are the real paths from the root on."""
     for path in sorted(directory.iterdir()):
         if path.name == ".git":
@@ -38,10 +40,11 @@ def _files(directory: Path, ancestors: tuple[Path, ...], findings: Findings) -> 
         elif real in ancestors:
             reason = "it is a link to a directory that contains it"
         elif path.is_dir():
-            yield from _files(path, (*ancestors, real), findings)
+            yield from _files(root, path, (*ancestors, real), findings)
         elif path.is_file():
             yield path
         else:
             reason = "it is not a regular file"
         if reason:
+            findings.skipped_paths.add(os.fsencode(path.relative_to(root)))
             findings.warn(f"{printable(str(path), 200)} was skipped: {reason}")

@@ -147,11 +147,25 @@ def _parse_toml(text: str) -> Tree:
         raise ValueError(error) from None
 
 
+def check_ini_is_unambiguous(text: str) -> None:
+    """Raise ImportFormatError for a value that the programs that read INI files disagree about."""
+    for number, line in enumerate(text.splitlines(), 1):
+        if re.match(r"""\s*[^\s;#\[][^=:]*[=:](\s*(["']).*\2\s*$|.*\s[;#])""", line):
+            raise ImportFormatError(
+                f"line {number}: programs disagree about quotes around an INI value, and about a "
+                "comment after it; remove them, or pass --format ini to keep them in the value"
+            )
+
+
 def _parse_ini(text: str) -> Tree:
     """Parse as ``configparser`` does, without a special [DEFAULT] section or expansion."""
     top = "\0"  # the section of the names before the first heading
     parser = configparser.ConfigParser(interpolation=None, default_section="")
     parser.optionxform = str  # type: ignore[assignment, method-assign]  # keeps the case
+    if found := re.search(r"^\[[^\]\n]*\][ \t]*[^\s;#]", text, re.MULTILINE):
+        raise ValueError(
+            f"line {text.count(chr(10), 0, found.start()) + 1}: text follows a heading"
+        )
     try:
         parser.read_string(f"[{top}]\n{text}", "file")
     except configparser.Error as error:
@@ -159,7 +173,7 @@ def _parse_ini(text: str) -> Tree:
         raise ValueError(message) from None
     sections = {name: dict(parser[name]) for name in parser.sections()}
     for name, value in (each for section in sections.values() for each in section.items()):
-        if re.search(r"\n.*=", value):
+        if re.search(r"\n(.*=|\[.*\]|[\w.-]+:\s)", value):
             raise ValueError(f"the lines after {name!r} may continue its value; indent all alike")
     members: list[tuple[Tree, Tree]] = [*sections.pop(top).items()]
     return _mapping(members + [(name, dict(each)) for name, each in sections.items() if each])

@@ -118,6 +118,8 @@ class Findings:
     lock_keys: set[bytes] = field(default_factory=set)
     """Those of them that are named after their lease, as the keys of locks and elections are."""
     is_etcd: bool = False
+    skipped_paths: set[bytes] = field(default_factory=set)
+    """The entries of a directory that gave no key, so that ``--prune`` must not act on them."""
     warnings: list[str] = field(default_factory=list)
 
     def add_leased(self, key: bytes, lease: int) -> None:

@@ -132,7 +132,7 @@ def is_transient(error: ClientError) -> bool:
 
 
 def _is_outage(status: int) -> bool:
-    return status >= 500 or status in _BUSY_STATUSES
+    return (status >= 500 and status != 501) or status in _BUSY_STATUSES  # 501 is permanent
 
 
 def more_informative(last: ClientError | None, latest: ClientError) -> ClientError:

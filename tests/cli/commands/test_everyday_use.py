@@ -104,10 +104,11 @@ def test_export_warns_of_the_format_and_counts_expiring_keys(anchor, app, tmp_pa
     assert "not an export" not in anchor("export", "--prefix", app, tmp_path / "out.csv")[2]
 
 
-def test_export_asks_before_it_replaces_another_kind_of_file(endpoint, app, tmp_path):
-    (file := tmp_path / ".env").write_text("A=1\n")
+@pytest.mark.parametrize("text", ["A=1\n", '{"key": "abc", "region": "eu"}\n'])
+def test_export_asks_before_it_replaces_another_kind_of_file(endpoint, app, tmp_path, text):
+    (file := tmp_path / ".env").write_text(text)
     assert answering(b"n\n", endpoint, "export", "--prefix", app, file) == 1
-    assert file.read_text() == "A=1\n"
+    assert file.read_text() == text
     assert answering(b"y\n", endpoint, "export", "--prefix", app, file) == 0
     assert json.loads(file.read_text())["key"] == f"{app}name"
 

@@ -90,8 +90,8 @@ SAMPLES = {
     "nested.yaml": (YAML, YAML_KEYS),
     "app.toml": (TOML, TOML_KEYS),
     "APP.INI": (
-        '; settings\ntop=1\n[DEFAULT]\nRate = 5%\n[db]\nHost: "dö1"\n',
-        {"top": "1", "DEFAULT/Rate": "5%", "db/Host": '"dö1"'},
+        "; settings\ntop=1\n[DEFAULT]\nRate = 5%\n[db]\nHost: dö1\n",
+        {"top": "1", "DEFAULT/Rate": "5%", "db/Host": "dö1"},
     ),
     "nested.json": (
         '{\n  "db": {"ratio": 1.10, "big": 1E400},\n  "on": false,\n  "l": [1.0, "ö"]\n}\n',
@@ -143,6 +143,11 @@ def test_properties_keep_trailing_spaces_and_may_be_latin_1():
         ("a.json", '{"db": {"host": "x"}}', {"flatten": True}, {"db/host": "x"}),
         ("a.yaml", "l: [1]", {"flatten": True}, {"l": "[1]"}),
         ("a.ini", "[db]\nhost=x", {"flatten": True}, {"db/host": "x"}),
+        ("a.ini", "[a]\nb=1 ; c", {"kind": "ini", "flatten": True}, {"a/b": "1 ; c"}),
+        ("a.ini", '[a]\nb = "x"', {"kind": "ini", "flatten": True}, {"a/b": '"x"'}),
+        ("-", 'a="x"', {"kind": "properties"}, {"a": '"x"'}),
+        ("a.txt", "a=x \n", {"kind": "env"}, {"a": "x"}),
+        ("a.json", '{"key": "k", "ttl": 30}', {"kind": "json"}, {"key": "k", "ttl": "30"}),
         ("-", "a: 'x'", {"kind": "yaml"}, {"a": "x"}),
         ("-", "a: 'x'", {"kind": "properties"}, {"a": "'x'"}),
         ("a.conf", '[db]\nh="x"', {"kind": "toml", "flatten": True}, {"db/h": "x"}),
@@ -152,8 +157,28 @@ def test_properties_keep_trailing_spaces_and_may_be_latin_1():
 def test_an_ambiguous_file_names_the_flag_that_settles_it(name, text, options, expected):
     flag = f"--format {options['kind']}" if "kind" in options else "--flatten"
     with pytest.raises(ImportFormatError, match=flag):
-        keys_of(name, text)
+        keys_of(name, text, is_strict=True)
     assert keys_of(name, text, **options) == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "expected"),
+    [
+        ("a.toml", '["a.b"]\nc = 1', {"a.b/c": "1"}),
+        ("a.ini", "[2024]\nc = 1", {"2024/c": "1"}),
+        ("a.yaml", '{"a": 1, b: 2}', {"a": "1", "b": "2"}),
+        ("a.json", '{"count": 5}', {"count": "5"}),
+        ("one", '{"key":"a","value":"b"}\n', {"a": "b"}),
+        ("prod.env", 'a="x"', {"a": "x"}),
+    ],
+)
+def test_a_file_that_starts_like_another_format_is_read_as_its_own(name, text, expected):
+    assert keys_of(name, text, flatten=True) == expected
+
+
+@pytest.mark.parametrize("name", ["a.toml", "a.yaml", "a.ini", "-"])
+def test_assignments_are_read_as_released_versions_did_without_the_new_flags(name):
+    assert keys_of(name, 'a="x"\nb=[1,2]\n') == {"a": "x", "b": "[1,2]"}
 
 
 def aliases(levels):
@@ -177,6 +202,9 @@ def aliases(levels):
         pytest.param("a.json", '{"a":' * 100 + "1" + "}" * 100, "nested more than", id="deep"),
         pytest.param("a.yaml", "a: " + "x" * (8 << 20), "exceeds 8 MiB", id="large"),
         ("a.toml", "[a]\nb = ", "line 2"),
+        ("a.toml", "port = 05432", "line 1"),
+        ("a.ini", "[a] b=1", "line 1: text follows a heading"),
+        ("a.ini", "[a]\nb=1\n  [c]\n  d: 2", "may continue its value"),
         ("a.ini", "[a]\nb=1\nb=2", "line 3"),
         ("a.properties", "a=1\npath=C:\\users", "line 2 .* four hexadecimal digits"),
     ],

@@ -72,7 +72,7 @@ def test_complete_exports_that_look_incomplete_are_accepted():
         ("a.toml", b'[db]\nhost = "x"\n', "'db' has members of its own; pass --flatten"),
         ("-", b'title = "x"\n[[servers]]\n', "line 2: .* could be TOML or INI"),
         ("a.ini", b"; comment\n[my db]\nhost=x\n", "'my db' has members of its own"),
-        ("a.toml", b'hosts = ["a", "b"]\n', "'hosts' is a list; pass --flatten"),
+        ("a.toml", b'hosts = ["a", "b"]\n', "line 1 of this TOML file"),
         ("-", b"key,\tvalue\na,\tb\n", "line 1 of this CSV file: .* padded with tabs"),
         ("-", "key,\xa0value\na,\xa0b\n".encode(), "special spaces"),
         ("a.ini", b"a=b # c\n", "may start a comment"),

@@ -97,3 +97,28 @@ def test_the_prefix_applies_to_deletions_and_keys_with_a_ttl(anchor, client, app
     assert anchor("import", file, "--prefix", app).code == 0
     assert state(client, app).keys() == before.keys() - {b"extra"} | {b"t"}
     assert client.entry(f"{app}t").expires
+
+
+@pytest.mark.usefixtures("before")
+def test_prune_spares_the_keys_of_skipped_links(anchor, client, app, config):
+    client.put(f"{app}out/k", "1")
+    (config / "extra").symlink_to(__file__), (config / "out").symlink_to(config.parent)
+    result = anchor("import", config, "--prefix", app, "--prune", "--yes")
+    assert {b"extra", b"out/k"} <= state(client, app).keys()
+    assert "extra was skipped" in result.err
+
+
+def test_prune_rejects_an_export_that_has_the_prefix(anchor, client, app, tmp_path, before):
+    (file := tmp_path / "export").write_text(f'{{"key":"{app}same","value":"1"}}\n')
+    result = anchor("import", file, "--prefix", app, "--prune", "--yes")
+    assert (result.code, state(client, app)) == (1, before)
+    assert "have the prefix already" in result.err
+
+
+def test_a_directory_is_not_flattened(anchor, app, config):
+    assert "stored as they are" in anchor("import", config, "--prefix", app, "--flatten").err
+
+
+def test_replacing_an_expiring_key_gives_a_warning(anchor, client, app, config):
+    client.put(f"{app}same", "1", ttl=600)
+    assert "replaces 1 key with a TTL" in anchor("import", config, "--prefix", app).err

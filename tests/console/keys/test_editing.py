@@ -128,7 +128,8 @@ def test_a_conflict_is_shown_and_overwritten_only_on_request(tabs, node):
     page.keyboard.type("k")
     press(page, "Create")
     expect(page.get_by_role("alert")).to_contain_text("already exists")
-    submit(page, "Cancel")
+    press(page, "Cancel")
+    submit(page, "Discard")
 
     expect(shown_value(page)).to_have_text("mine")
     press(page, "Delete")

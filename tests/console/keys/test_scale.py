@@ -118,6 +118,7 @@ def test_the_views_recover_from_a_restart(tabs, lone_cluster):
 def test_a_folder_of_20000_keys_is_counted_and_end_goes_to_its_last_key(tabs, tmp_path):
     with running_cluster(tmp_path, 1) as cluster:
         put_all(cluster.nodes[0], (f"big/{number:05}" for number in range(20_000)))
+        put_all(cluster.nodes[0], (f"later{number}" for number in range(50)))
         page = tabs.open(cluster.nodes[0], "keys")
         row(page, "big/").click()
         expect(page.locator(".stats")).to_contain_text("20,000")

@@ -8,6 +8,7 @@ import subprocess
 import sys
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 
@@ -26,6 +27,7 @@ from tests.diagnostics.doctor.fixing import (
     doctor,
     examine,
     failing,
+    plans_of,
     problems_in,
     wait_for,
 )
@@ -78,6 +80,9 @@ def test_too_few_voters(tmp_path):
             for name in ("node2", "node3")
         )
         cluster.nodes += [two, three]
+        (plan,) = plans_of(finding["command"])
+        assert not Path(plan.settings.directory).exists()
+        assert {plan.settings.port, plan.settings.http_port}.isdisjoint({one.port, one.http_port})
         # The suggested ports may belong to another test.
         ports = f"--port {two.port} --http-port {two.http_port}"
         finding["command"], count = re.subn(

@@ -26,15 +26,15 @@ export function showKeys(container, search, { user, signal, select, create }) {
   const [warning, empty] = [h(".keys-warning"), h(".keys-empty")];
   let changed = []; // null if any key may have changed
   let target = null; // the selection that is to be revealed
-  let wantsEnd = false;
+  let endOf = null; // the folder whose last row is to be revealed
 
   const list = new TreeList(tree, search, {
     signal,
     select,
     onMove: () => tree.wanted(list.visibleRows()) && loader.now(),
-    onEnd(isWanted) {
-      wantsEnd = isWanted;
-      if (isWanted) loader.now();
+    onEnd(folder) {
+      endOf = folder;
+      if (folder) loader.now();
     },
   });
 
@@ -52,11 +52,10 @@ export function showKeys(container, search, { user, signal, select, create }) {
   }
 
   function nextListing() {
-    if (wantsEnd) {
-      const last = tree.rows.at(-1);
-      if (last?.type === "more") return { folder: last.parent, after: last.parent.next };
-      wantsEnd = false;
-      list.draw(last);
+    if (endOf) {
+      if (endOf.next !== null) return { folder: endOf, after: endOf.next };
+      list.draw(endOf.items.at(-1));
+      endOf = null;
     }
     if (target) {
       const { listing, row } = tree.reveal(target.name, target.isPrefix);

@@ -8,6 +8,7 @@ import { rowContent } from "./row.js";
 
 const ROW_PIXELS = matchMedia("(pointer: coarse)").matches ? 36 : 28;
 const SPARE_ROWS = 12; // drawn above and below the visible ones
+const LONG_FOLDER_ITEMS = 500;
 const LOOKAHEAD_ROWS = 100; // loaded below the visible ones
 const MAX_INDENT = 12;
 
@@ -25,7 +26,7 @@ export class TreeList {
 
   /**
    * `handlers` has `signal`, `select(selection)`, `onMove()` for new visible rows, and
-   * `onEnd(isWanted)` for a move to a last row that is not loaded yet.
+   * `onEnd(folder)` for a move to a folder's last row, which null cancels.
    */
   constructor(tree, search, handlers) {
     [this.#tree, this.#search, this.#handlers] = [tree, search, handlers];
@@ -172,13 +173,22 @@ export class TreeList {
       const parent = rows.findIndex((each) => each.id === `folder:${row.parent.prefix}`);
       if (parent >= 0) go(parent);
     };
+    // In a long folder, End stops at its last row first.
+    const goToEnd = () => {
+      const folder = tree.isOpen(row) ? (rows[index + 1] ?? row).parent : row.parent;
+      const isLong = folder.next !== null || folder.items.length > LONG_FOLDER_ITEMS;
+      const isAtEnd = folder.next === null && row === folder.items.at(-1);
+      if (isLong && !isAtEnd && folder.depth) this.#handlers.onEnd(folder);
+      else if (rows.at(-1).type === "more") this.#handlers.onEnd(rows.at(-1).parent);
+      else go(Infinity);
+    };
     const action = {
       ArrowDown: () => go(found < 0 ? index : index + 1),
       ArrowUp: () => go(index - 1),
       PageDown: () => go(index + count - 2),
       PageUp: () => go(index - count + 2),
       Home: () => go(0),
-      End: () => (rows.at(-1).type === "more" ? this.#handlers.onEnd(true) : go(Infinity)),
+      End: goToEnd,
       ArrowRight: () => row.type === "folder" && (tree.isOpen(row) ? go(index + 1) : setOpen(true)),
       ArrowLeft: () => (tree.isOpen(row) ? setOpen(false) : goToParent()),
       Enter: () => this.#activate(row),
@@ -186,7 +196,7 @@ export class TreeList {
     }[event.key];
     if (!action) return;
     event.preventDefault();
-    this.#handlers.onEnd(false);
+    this.#handlers.onEnd(null);
     action();
   }
 }
