@@ -10,6 +10,7 @@ from __future__ import annotations
 import sys
 
 from anchor.client import connections, sync_io
+from anchor.client.core import lock_queue
 
 _PREFIX = "anchor.client."
 
@@ -124,3 +125,4 @@ def install() -> None:
     for names in map(vars, modules.values()):
         names.update({old: names[new] for old, new in RENAMED.items() if new in names})
     vars(connections)["connect"] = sync_io.connect
+    vars(modules[_PREFIX + "core.lock_protocol"])["Line"] = lock_queue.QueueSnapshot

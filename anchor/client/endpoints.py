@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
     from collections.abc import Set as AbstractSet
 
-    from anchor.client.connections import Response
 
 _DEFAULT_PORTS = {"http://": 80, "https://": 443}
 _SEGMENT = re.compile(r"(?:[A-Za-z0-9._~@:+=-]|%[0-9A-Fa-f]{2})+")
@@ -84,9 +83,8 @@ class Endpoints:
         with self._lock:
             self._last_successful = endpoint
 
-    def record_leader(self, response: Response) -> None:
+    def record_leader(self, leader_id: str | None) -> None:
         """Record the leader named in a response under ``/kv``."""
-        leader_id = response.headers.get("X-Raft-Leader")
         if leader_id:
             self._leader_id = leader_id
 

@@ -72,7 +72,7 @@ def _lend(request: pytest.FixtureRequest, size: int) -> Iterator[Cluster]:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Record the environment, now that ``conftest.py`` has set it up."""
+    """Record the environment, now that the application's conftest has set it up."""
     session.config.stash[_ENVIRONMENT] = dict(os.environ)
 
 

@@ -354,7 +354,7 @@ def _check_kind_of_file(name: str) -> None:
     if path.is_file() and os.access(path, os.R_OK):
         with path.open("rb") as file:
             start = file.readline(1 << 16)
-        if start and not re.match(rb'\{"key": ?"([^"\\]|\\.)*+", ?"(value|key_encoding)":', start):
+        if start and not re.match(rb'\{"key": ?"([^"\\]|\\.)*", ?"(value|key_encoding)":', start):
             print_error(f"warning: {name} exists and is not an export")
             if may_ask() and not ask("Replace it?"):
                 raise OSError(errno.EEXIST, "not confirmed; the file is unchanged", name)

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 _BLANKS = " \t\f"
-_ENTRY = re.compile(r"((?:[^\\:= \t\f]|\\.)*+)[ \t\f]*+[:=]?[ \t\f]*+(.*)", re.DOTALL)
+_ENTRY = re.compile(r"((?:[^\\:= \t\f]|\\.)*)[ \t\f]*[:=]?[ \t\f]*(.*)", re.DOTALL)
 _ESCAPE = re.compile(r"\\(u[0-9A-Fa-f]{4}|.)", re.DOTALL)
 _CONTROLS = {"t": "\t", "n": "\n", "f": "\f", "r": "\r"}
 

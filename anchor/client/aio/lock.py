@@ -24,28 +24,28 @@ if TYPE_CHECKING:
 
 
 MAX_JOINING = 32
-"""So many tasks of an event loop join the lock queues of a cluster at a time.
+"""So many tasks of an event loop join a cluster's lock queues at a time, and so many open a stream.
 
-Thousands at once would saturate the loop and the node, so that they and the keep-alives time out.
+Thousands at once, as after a failover, would saturate the loop and the node, so that their requests
+and the keep-alives time out.
 """
 
-_MAX_JOIN_SECONDS = 1.0  # then the next task starts, so that an outage does not stop all others
+_MAX_SLOT_SECONDS = 1.0  # then the next task starts, so that an outage does not stop all others
 
-_join_slots: WeakValueDictionary[object, asyncio.Semaphore] = WeakValueDictionary()
+_slots: WeakValueDictionary[object, asyncio.Semaphore] = WeakValueDictionary()
 
 
 @asynccontextmanager
-async def _pace(endpoints: tuple[str, ...], deadline: float) -> AsyncIterator[Callable[[], None]]:
-    """Wait for a slot until the deadline, and yield a function that releases it early."""
+async def _pace(kind: object, deadline: float) -> AsyncIterator[None]:
     loop = asyncio.get_running_loop()
-    slots = _join_slots.setdefault((id(loop), endpoints), asyncio.Semaphore(MAX_JOINING))
+    slots = _slots.setdefault((id(loop), kind), asyncio.Semaphore(MAX_JOINING))
     with ExitStack() as slot:
-        with suppress(TimeoutError):  # The task still makes its one attempt.
+        with suppress(TimeoutError):
             async with asyncio.timeout(None if deadline == math.inf else deadline - clock()):
                 await slots.acquire()
                 slot.callback(slots.release)
-        slot.callback(loop.call_later(_MAX_JOIN_SECONDS, slot.close).cancel)
-        yield slot.close
+        slot.callback(loop.call_later(_MAX_SLOT_SECONDS, slot.close).cancel)
+        yield
 
 
 class Lock(Held):

@@ -46,11 +46,8 @@ if TYPE_CHECKING:
     from anchor.client.core.retry import Backoff, Caller
     from anchor.client.transactions import Condition, Outcome
 
-    Pace = Callable[
-        [tuple[str, ...], float], contextlib.AbstractAsyncContextManager[Callable[[], None]]
-    ]
-    """Delays a join at these endpoints, at most until a deadline. It yields a function that the
-    client calls once it is queued."""
+    Pace = Callable[[object, float], contextlib.AbstractAsyncContextManager[None]]
+    """Limits how many requests of one kind run at once, but delays none beyond a deadline."""
 
 TTL_SECONDS = 15.0
 """The default time from a holder's death until its lock is released."""
@@ -85,8 +82,8 @@ class QueueEntryLost(Exception):  # noqa: N818 - control flow, not an error
     """This client's queue entry may be gone, so others may now be ahead of it."""
 
 
-def _unpaced(*_: object) -> contextlib.nullcontext[Callable[[], None]]:
-    return contextlib.nullcontext(lambda: None)
+def _unpaced(*_: object) -> contextlib.nullcontext[None]:
+    return contextlib.nullcontext()
 
 
 class LockProtocol:
@@ -112,6 +109,7 @@ class LockProtocol:
         check_seconds(ttl_seconds, "ttl")
         self._ttl_seconds = ttl_seconds
         self._limit = limit
+        self._pace: Pace = _unpaced
         self._acquiring = threading.Lock()  # never waited for
         self._session: Session | None = None
         self._lost_session: Session | None = None  # the last session that lost the lock
@@ -147,7 +145,7 @@ class LockProtocol:
             return 0.0
         return max(0.0, session.used_at + fraction * session.ttl_seconds - clock())
 
-    async def acquire(self, wait_seconds: float | None, pace: Pace | None = None) -> None:
+    async def acquire(self, wait_seconds: float | None, pace: Pace = _unpaced) -> None:
         """Wait for the lock. Raises Locked after ``wait_seconds``, or another ClientError."""
         acquiring = self._acquiring
         if self._session is not None or self.token or not acquiring.acquire(blocking=False):
@@ -155,12 +153,10 @@ class LockProtocol:
                 "this lock is already held or being acquired; release it first, or call lock() or "
                 "semaphore() separately in each thread or task"
             )
+        self._pace = pace
         deadline = math.inf if wait_seconds is None else clock() + wait_seconds
         try:
-            while True:
-                async with (pace or _unpaced)(self._caller.configured_endpoints, deadline) as done:
-                    if await self._wait_in_queue(deadline, done):
-                        return
+            while not await self._wait_in_queue(deadline):
                 await self.release()  # then queue again
         except BaseException:
             await self.release()
@@ -168,14 +164,15 @@ class LockProtocol:
         finally:
             acquiring.release()
 
-    async def _wait_in_queue(self, deadline: float, on_waiting: Callable[[], None]) -> bool:
+    async def _wait_in_queue(self, deadline: float) -> bool:
         """Join the queue and wait to become a holder; return False if the entry was lost."""
         try:
-            session, token = await self._enqueue()
+            async with self._pace(("join", self._caller.configured_endpoints), deadline):
+                session, token = await self._enqueue()
             backoff = self._caller.backoff(TimeBudget.start(math.inf, math.inf))
             max_age = _FRESH_FRACTION
             while not self.token:
-                state = await self._await_turn(session, deadline, backoff, on_waiting)
+                state = await self._await_turn(session, deadline, backoff)
                 if state == GONE:
                     return False
                 if state == HOLDING:
@@ -212,21 +209,21 @@ class LockProtocol:
     def _queue_key(self, session: Session) -> bytes:
         return self._queue.prefix + session.id[:16].encode()
 
-    async def _await_turn(
-        self, session: Session, deadline: float, backoff: Backoff, on_waiting: Callable[[], None]
-    ) -> str | None:
+    async def _await_turn(self, session: Session, deadline: float, backoff: Backoff) -> str | None:
         """Wait on one node, and renew meanwhile. Return the last state, or None if it is unknown.
 
         Raises QueueEntryLost, Locked or another ClientError.
         """
         heartbeat = min(_HEARTBEAT_FRACTION * session.ttl_seconds, MAX_HEARTBEAT_SECONDS)
         silence = _SILENT_HEARTBEATS * heartbeat
+        latest = min(deadline, session.used_at + _FRESH_FRACTION * session.ttl_seconds)
         try:
-            turn = await self._queue.open_turn(self._key, heartbeat, self._waiter_budget(session))
+            async with self._pace(("wait", self._caller.configured_endpoints), latest):
+                budget = self._waiter_budget(session)
+                turn = await self._queue.open_turn(self._key, heartbeat, budget)
             with contextlib.closing(turn):
                 if (state := await turn.next_state(silence)) is not None:
                     while state == WAITING and clock() < deadline:
-                        on_waiting()
                         await self._keep_position(session, deadline, backoff, 0.8 * heartbeat)
                         state = await turn.next_state(max(0.001, min(silence, deadline - clock())))
                     return state

@@ -22,7 +22,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from anchor.client.clock import clock
-from anchor.client.connections import ConnectionBroken, NotHTTP, NotSent, Request, RetrySafety
+from anchor.client.connections import (
+    SILENCE_SECONDS,
+    ConnectionBroken,
+    NotHTTP,
+    NotSent,
+    Request,
+    RetrySafety,
+)
 from anchor.client.core.responses import (
     SessionLost,
     TryAgain,
@@ -160,6 +167,7 @@ class RetryingCaller:
         self._sleep = sleep
         self._discovers_members = discovers_members
         self._discovery_request = STATUS
+        self._responded_at: dict[str, float] = {}
         self._paused: dict[str, tuple[float, ClientError]] = {}  # until when, and why
 
     def backoff(self, budget: TimeBudget) -> Backoff:
@@ -241,13 +249,19 @@ class RetryingCaller:
             await self.call_once(endpoint, MEMBERS, seconds)
 
     async def check_alive(self, endpoint: str) -> None:
-        """Raise ConnectionBroken unless the endpoint responds, as even a busy node does."""
+        """Raise ConnectionBroken unless the endpoint responds, as even a busy node does.
+
+        A recent response is proof enough. A check for each slow request would add to the load.
+        """
+        if clock() < self._responded_at.get(endpoint, -math.inf) + SILENCE_SECONDS:
+            return
         try:
             await self._fetch_members(endpoint, DISCOVERY_TIMEOUT_SECONDS)
         except (NotSent, ConnectionBroken):
             raise ConnectionBroken(f"{endpoint} does not respond") from None
         except (TryAgain, ClientError):
-            return  # an error response still shows that it is alive
+            pass  # an error response still shows that it is alive
+        self._responded_at[endpoint] = clock()
 
     async def _attempt(self, endpoint: str, request: Request, attempts: _Attempts) -> Response:
         share = ATTEMPT_FRACTION * attempts.budget.remaining
@@ -276,8 +290,9 @@ class RetryingCaller:
             unreachable = Unreachable(str(error))
             raise TryAgain(unreachable, connected=connected, outcome_unknown=is_write) from None
         attempts.responded.append(endpoint)
+        self._responded_at[endpoint] = clock()
         if request.path.startswith("/kv/"):
-            self._endpoints.record_leader(response)
+            self._endpoints.record_leader(response.headers.get("X-Raft-Leader"))
         try:
             return check_response(request, response)
         except TryAgain as retry:

@@ -50,10 +50,15 @@ async def serve_crowd(cluster, count, client_count, fault):
 @pytest.mark.parametrize(
     ("count", "client_count", "fault"),
     [
-        (1500, 1, "kill"),
+        (300, 1, "kill"),  # Larger crowds need more CPU time than parallel tests leave them.
         *(
             pytest.param(*each, marks=[pytest.mark.extended, pytest.mark.long])
-            for each in ((1500, 1500, "kill"), (1500, 1, "pause"), (5000, 1, "kill"))
+            for each in (
+                (1500, 1, "kill"),
+                (1500, 1500, "kill"),
+                (1500, 1, "pause"),
+                (5000, 1, "kill"),
+            )
         ),
     ],
 )
@@ -67,7 +72,7 @@ def test_every_waiter_is_served_from_its_position(tmp_path, request, count, clie
 
         async def fail_leader():
             getattr(leader, fault)()
-            await asyncio.sleep(0 if count * client_count == 1500 and fault == "kill" else 20)
+            await asyncio.sleep(0 if count * client_count <= 1500 and fault == "kill" else 20)
 
         asyncio.run(serve_crowd(cluster, count, client_count, fail_leader))
 

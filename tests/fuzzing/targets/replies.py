@@ -113,7 +113,7 @@ def _read_watch(response: Response) -> object:
 def _discover(response: Response) -> object:
     endpoints = Endpoints((ENDPOINT,))
     endpoints.record_status(ENDPOINT, json_object(response))
-    endpoints.record_leader(response)
+    endpoints.record_leader(response.headers.get("X-Raft-Leader"))
     return endpoints.next(set()), endpoints.all()
 
 
