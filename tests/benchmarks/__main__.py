@@ -1,9 +1,9 @@
 """``python -m tests.benchmarks``: compare anchor with etcd, with etcd's Go client on both.
 
-Each member runs in its own network namespace, which needs root. Runs alternate between the stores,
-every response is checked, and the medians are printed: the rate, the CPU time per request of all
-three members and of the client, and the latencies. Use a quiet machine. The data is stored below
-TMPDIR, which should be on a real disk. Set FILE_UNDER_TEST to measure a built file.
+Each member runs in its own network namespace, which needs root. After a warm-up, runs alternate
+between the stores. Every response is checked, and the medians are printed: the rate, the CPU time
+per request of all three members and of the client, and the latencies. Use a quiet machine. The data
+is stored below TMPDIR, which should be on a real disk. Set FILE_UNDER_TEST to measure a built file.
 
 Without a NAME, all workloads are measured. These names select the other sections:
 
@@ -23,7 +23,6 @@ import signal
 import sys
 from functools import partial
 from pathlib import Path
-from statistics import geometric_mean
 
 from tests.benchmarks import page
 from tests.benchmarks.comparison import client
@@ -32,12 +31,13 @@ from tests.benchmarks.comparison.clusters import Anchor, Etcd, Store
 from tests.benchmarks.comparison.failover import failover
 from tests.benchmarks.comparison.runs import Plan, compare
 from tests.benchmarks.comparison.scale import footprint, growth
-from tests.benchmarks.comparison.workloads import ROWS
-from tests.benchmarks.publishing import saved
+from tests.benchmarks.comparison.workloads import ROWS, draw
+from tests.benchmarks.publishing import saved, tables
 from tests.debian import NotFoundError
 from tests.released.versions import NoHistoryError, sources_of
 
 SECTIONS = {section.__name__: section for section in (apiserver, failover, growth, footprint)}
+MIN_SAVED_RUNS, MIN_SAVED_SECONDS = 5, 5.0  # for the workloads
 SIZES = {
     "clients": "requests in flight",
     "value_bytes": "the size of the values that a workload writes",
@@ -46,6 +46,7 @@ SIZES = {
     "page_keys": "the limit of a page",
     "watchers": "the watchers of the row `watch`",
     "listers": "the clients that list in the row `mixed`",
+    "changes": "puts per second to the keys of a page or list",
     "connections": "the connections that the clients share",
 }
 
@@ -61,6 +62,9 @@ def main() -> int:
     sections = {name: SECTIONS[name] for name in arguments.names if name in SECTIONS}
     if workloads := [name for name in arguments.names if name in ROWS]:
         sections = {"workloads": partial(compare, names=workloads), **sections}
+    if arguments.seed is not None:
+        drawn = draw(arguments.seed)
+        sections["drawn"] = partial(compare, names=list(drawn), rows_by_name=drawn)
     plan = Plan(stores, arguments.runs, arguments.seconds, arguments.sizes, arguments.hook)
     setup = saved.Setup.current(etcd, plan.runs, plan.seconds)
     print(f"anchor at {setup.commit}" + (f", etcd {etcd}" if etcd else ""))
@@ -71,7 +75,8 @@ def main() -> int:
             print(row, flush=True)
             rows.append(row)
         if name == "workloads" and len(rows) > 1 and len(stores) > 1:
-            print(f"geometric mean {geometric_mean(row.ratio() for row in rows):.2f}")
+            for group, mean in tables.means(rows).items():
+                print(f"geometric mean of the {group}: {mean:.2f}")
         if arguments.save:
             saved.save(name, rows, setup)
             page.write()
@@ -98,8 +103,9 @@ def parse() -> argparse.Namespace:
     )
     add = parser.add_argument
     add("names", nargs="*", metavar="NAME", help=f"a section, or a workload: {', '.join(ROWS)}")
-    add("--runs", type=int, default=3, help="per row and store (3)")
-    add("--seconds", type=float, default=2, help="per run (2)")
+    add("--runs", type=int, default=MIN_SAVED_RUNS, help="per row and store (%(default)s)")
+    add("--seconds", type=float, default=MIN_SAVED_SECONDS, help="per run (%(default)s)")
+    add("--seed", type=int, help="measure workloads whose sizes and clients are drawn from this")
     other = parser.add_mutually_exclusive_group().add_argument
     other("--etcd", type=Path, metavar="PROGRAM", help="instead of the etcd of Debian unstable")
     other("--without-etcd", action="store_true", help="measure only anchor")
@@ -122,7 +128,9 @@ def parse() -> argparse.Namespace:
     for size, meaning in SIZES.items():
         add(f"--{size.replace('_', '-')}", type=int, metavar="N", help=meaning)
     arguments = parser.parse_intermixed_args()
-    arguments.names = list(dict.fromkeys(arguments.names or ROWS))
+    arguments.names = list(
+        dict.fromkeys(arguments.names or (ROWS if arguments.seed is None else ()))
+    )
     given = vars(arguments)
     arguments.sizes = {size: given[size] for size in SIZES if given[size] is not None}
     if problem := problem_with(arguments):
@@ -145,6 +153,9 @@ def problem_with(arguments: argparse.Namespace) -> str | None:
     changes = sizes, arguments.without_etcd, arguments.against, arguments.node_flag, arguments.hook
     if arguments.save and (any(changes) or arguments.backup_continuous):
         return "--save publishes the standard comparison: leave out the flags that change it"
+    is_short = arguments.runs < MIN_SAVED_RUNS or arguments.seconds < MIN_SAVED_SECONDS
+    if arguments.save and is_short and (names & ROWS.keys() or arguments.seed is not None):
+        return f"--save needs at least {MIN_SAVED_RUNS} runs of {MIN_SAVED_SECONDS:g} s"
     return None
 
 

@@ -20,6 +20,7 @@ PAGES = ROOT / "anchor/manual/performance.md", ROOT / "README.md"
 CHART = ROOT / "examples/speed.svg"
 TABLES = {
     "workloads": tables.rates,
+    "drawn": tables.rates,
     "apiserver": tables.rates_and_costs,
     "failover": tables.values,
     "footprint": tables.values,

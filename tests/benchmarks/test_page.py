@@ -6,6 +6,7 @@ import re
 
 from tests.benchmarks import page
 from tests.benchmarks.comparison.results import ETCD, OURS, Row
+from tests.benchmarks.comparison.workloads import draw as draw_workloads
 from tests.benchmarks.publishing import saved, tables
 from tests.benchmarks.publishing.chart import draw
 
@@ -36,14 +37,15 @@ def test_the_table_shows_medians_and_the_geometric_mean():
     assert tables.rates(ROWS).splitlines()[2:] == [
         "| Put | 4 | 12,300 | 1,540 | 8.00 | 8.00 to 56.00 |",
         "| List | 4 | 1.00 | 2.00 | 0.50 | 0.50 to 3.50 |",
-        "| **Geometric mean** | | | | **2.00** | |",
+        "| **Mean of the writes** | | | | **8.00** | |",
+        "| **Mean of the reads** | | | | **0.50** | |",
     ]
 
 
 def test_the_headline_and_the_chart_show_where_etcd_is_ahead():
     headline = " ".join(tables.headline(ROWS, [SETUP]).split())
-    assert "2.00 times the throughput of etcd 3.5.0" in headline
-    assert headline.endswith("etcd is ahead on 1 of them: list, 4 clients (0.50).")
+    assert "etcd 3.5.0 is 8.00 for writes and 0.50 for reads" in headline
+    assert headline.endswith("is 0.50 (List, 4 clients).")
     bars = re.findall(r'class="(bar[^"]*)".*>([\d.]+)</text>', draw(ROWS))
     assert bars == [("bar", "8.00"), ("bar less", "0.50")]
 
@@ -53,4 +55,11 @@ def test_saving_one_workload_keeps_the_others_with_their_commit(tmp_path, monkey
     saved.save("workloads", ROWS, SETUP)
     saved.save("workloads", [compared("put", 3, 1)], SETUP._replace(commit="def5678"))
     assert [row.ratio() for row, _ in saved.load("workloads")] == [3, 0.5]
-    assert "at `def5678` and `abc1234` and etcd 3.5.0" in page.blocks()["workloads"]
+    assert [setup.commit for _, setup in saved.load("workloads")] == ["def5678", "abc1234"]
+
+
+def test_a_seed_decides_the_drawn_workloads_within_their_bounds():
+    assert draw_workloads(1) == draw_workloads(1) != draw_workloads(2)
+    for each in (workload for seed in range(100) for workload in draw_workloads(seed).values()):
+        assert 100 <= each.value_bytes <= 1 << 20
+        assert 1 <= each.clients <= min(256, each.keys)

@@ -121,10 +121,10 @@ class Member:
         """Return the ID of the process that runs Raft."""
         return self.pids()[:2][-1]
 
-    def memory_mebibytes(self) -> float:
-        """Return the resident memory of all processes."""
-        pages = sum(int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in self.pids())
-        return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
+    def memory_mebibytes(self, kind: str) -> float:
+        """Return the ``Rss`` or ``Pss`` of all processes. The latter divides shared pages."""
+        texts = (Path(f"/proc/{pid}/smaps_rollup").read_text() for pid in self.pids())
+        return sum(int(text.partition(f"\n{kind}:")[2].split()[0]) for text in texts) / 1024
 
     def freeze(self) -> None:
         """Send SIGSTOP and wait until it has taken effect."""

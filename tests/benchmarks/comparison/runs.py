@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from tests.benchmarks.comparison.workloads import Workload
 
 HOOK_SECONDS = 30
+WARM_UP_SECONDS = 2.0  # at most, on each cluster before the first run of a row
 
 
 class Plan(NamedTuple):
@@ -41,9 +42,11 @@ def alternating(clusters: Sequence[Cluster], runs: int) -> Iterator[Cluster]:
         yield from clusters[:: -1 if run % 2 else 1]
 
 
-def compare(plan: Plan, names: Sequence[str]) -> Iterator[Row]:
+def compare(
+    plan: Plan, names: Sequence[str], rows_by_name: Mapping[str, Workload] = ROWS
+) -> Iterator[Row]:
     """Measure these rows. Each that writes gets new clusters, so that no row depends on another."""
-    rows = [(name, ROWS[name]._replace(**plan.sizes)) for name in names]
+    rows = [(name, rows_by_name[name]._replace(**plan.sizes)) for name in names]
     for _, group in groupby(rows, lambda row: row[1].is_read_only or row[0]):
         workloads = dict(group)
         first = next(iter(workloads.values()))
@@ -58,6 +61,8 @@ def measure(plan: Plan, clusters: Sequence[Cluster], workload: Workload) -> Samp
     """Measure a workload on running clusters."""
     samples: Samples = {cluster.name: [] for cluster in clusters}
     for cluster in clusters:
+        with prepared(cluster.endpoints(), workload, min(plan.seconds, WARM_UP_SECONDS)) as load:
+            load.run()
         cluster.settle()
     for cluster in alternating(clusters, plan.runs):
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 from statistics import median
 from typing import TYPE_CHECKING
 
@@ -62,10 +63,15 @@ def footprint(plan: Plan) -> Iterator[Row]:
             }
             return Row(name, title, 0, samples)
 
+        def memory_rows(name: str, when: str) -> Iterator[Row]:
+            for kind in ("Rss", "Pss"):
+                title = f"{kind.upper()} {when} (MiB)"
+                yield row(f"{name}-{kind.lower()}", title, partial(_memory_mebibytes, kind))
+
         yield row("idle-cpu", "CPU when idle (% of a core)", _idle_percent)
-        yield row("idle-memory", "Memory when empty (MiB)", _memory_mebibytes)
+        yield from memory_rows("idle", "when empty")
         yield row("load", "Loading in transactions (keys/s)", load_rate)
-        yield row("memory", f"Memory with {keys} (MiB)", _memory_mebibytes)
+        yield from memory_rows("loaded", f"with {keys}")
         yield row("restart", f"Restart with {keys} (s)", _restart_seconds, plan.runs)
 
 
@@ -76,8 +82,8 @@ def _idle_percent(cluster: Cluster) -> float:
     return 100 * (cluster.cpu_seconds() - before) / IDLE_SECONDS / len(cluster.members)
 
 
-def _memory_mebibytes(cluster: Cluster) -> float:
-    return median(member.memory_mebibytes() for member in cluster.members)
+def _memory_mebibytes(kind: str, cluster: Cluster) -> float:
+    return median(member.memory_mebibytes(kind) for member in cluster.members)
 
 
 def _restart_seconds(cluster: Cluster) -> float:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from typing import NamedTuple
 
 KIB = 1024
@@ -18,6 +19,7 @@ class Workload(NamedTuple):
     page_keys: int = 500
     watchers: int = 100
     listers: int = 2
+    changes: int = 0  # puts per second to the keys of a page or list
     connections: int = 6
     first_key: int = 0  # where loading starts
 
@@ -28,19 +30,20 @@ class Workload(NamedTuple):
 
     @property
     def is_read_only(self) -> bool:
-        """Whether the workload leaves the data unchanged."""
+        """Whether the workload leaves the keys and values unchanged."""
         return self.kind in {"get", "page", "list", "count"}
 
     @property
     def title(self) -> str:
         """The description in tables."""
         written, stored = _size(self.value_bytes), _size(self.stored_bytes)
+        changing = f", {self.changes} puts/s" if self.changes else ""
         return {
             "put": f"Put, {written}",
             "update": f"Kubernetes update, {written}",
             "get": f"Linearizable get, {stored}",
-            "page": f"Page of {self.page_keys:,} keys",
-            "list": f"List {self.keys:,} keys",
+            "page": f"Page of {self.page_keys:,} keys{changing}",
+            "list": f"List {self.keys:,} keys{changing}",
             "count": f"Count {self.keys:,} keys",
             "watch": f"Events to {self.watchers:,} watchers",
             "mixed": "Put during listings",
@@ -48,7 +51,7 @@ class Workload(NamedTuple):
 
 
 def _size(count: int) -> str:
-    return f"{count} B" if count % KIB else f"{count // KIB} KiB"
+    return f"{count:,} B" if count % KIB else f"{count // KIB} KiB"
 
 
 ROWS = {
@@ -62,7 +65,28 @@ ROWS = {
     "get": Workload("get", 64),
     "page": Workload("page", 4),
     "list": Workload("list", 1),
+    "page-changing": Workload("page", 4, changes=100),
+    "list-changing": Workload("list", 1, changes=100),
     "count": Workload("count", 1),
     "watch": Workload("watch", 8, KIB),
     "mixed": Workload("mixed", 4),
 }
+GROUPS = {  # Each has a mean. Counting is left out: its ratio alone would raise that of the reads.
+    "writes": ("put-1", "put", "put-4k", "put-64k", "update-1", "update"),
+    "reads": ("get-1", "get", "page", "list", "page-changing", "list-changing"),
+    "watches": ("watch",),
+}
+DRAWN_KINDS = "put", "put", "put", "update", "update", "watch"
+MAX_LOADED_BYTES = 64 << 20
+
+
+def draw(seed: int) -> dict[str, Workload]:
+    """Return workloads of 100 B to 1 MiB and 1 to 256 clients, uniformly on a logarithmic scale."""
+    rng, rows = random.Random(seed), {}
+    for number, kind in enumerate(DRAWN_KINDS, 1):
+        max_bytes = 16 * KIB if kind == "watch" else KIB * KIB  # each event goes to 100 watchers
+        size = round(100 * (max_bytes / 100) ** rng.random())
+        clients = round(256 ** rng.random())
+        keys = max(clients, min(20_000, MAX_LOADED_BYTES // size))
+        rows[f"seed-{seed}/{number}"] = Workload(kind, clients, size, size, keys)
+    return rows

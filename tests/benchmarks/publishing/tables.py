@@ -8,6 +8,7 @@ from statistics import geometric_mean
 from typing import TYPE_CHECKING
 
 from tests.benchmarks.comparison.results import ETCD, OURS, number
+from tests.benchmarks.comparison.workloads import GROUPS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -39,12 +40,12 @@ def _both(row: Row, figure: str) -> list[str]:
     return [number(row.median(store, figure)) for store in _STORES]
 
 
-def _mean(rows: Sequence[Row]) -> float:
-    return geometric_mean(row.ratio() for row in rows)
-
-
-def _is_behind(row: Row) -> bool:
-    return round(row.ratio(), 2) < 1
+def means(rows: Sequence[Row]) -> dict[str, float]:
+    """Return the geometric mean of the ratios of each group that has rows."""
+    groups = {
+        group: [r.ratio() for r in rows if r.name in names] for group, names in GROUPS.items()
+    }
+    return {group: geometric_mean(ratios) for group, ratios in groups.items() if ratios}
 
 
 def label(row: Row) -> str:
@@ -53,38 +54,31 @@ def label(row: Row) -> str:
 
 
 def headline(rows: Sequence[Row], setups: Sequence[Setup]) -> str:
-    """State the overall result, and name every workload on which etcd is ahead."""
-    ratios = [row.ratio() for row in rows]
-    behind = [
-        f"{label(row)[0].lower()}{label(row)[1:]} ({row.ratio():.2f})".replace("kuber", "Kuber")
-        for row in rows
-        if _is_behind(row)
-    ]
-    ahead = f"on {len(behind)} of them: {'; '.join(behind)}" if behind else "on none of them"
+    """State the mean of each group, and the slowest row."""
+    slowest = min(rows, key=lambda row: row.ratio())
+    groups = _listed(f"{mean:.2f} for {group}" for group, mean in means(rows).items())
     return paragraph(
-        f"**With the same gRPC client on both, anchor reaches {_mean(rows):.2f} times the "
-        f"throughput of etcd {_listed(setup.etcd for setup in setups)}.** That is the geometric "
-        f"mean of {len(rows)} workloads, whose ratios range from {min(ratios):.2f} to "
-        f"{max(ratios):.2f}. etcd is ahead {ahead}."
+        f"With the same gRPC client on both, anchor's throughput relative to etcd "
+        f"{_listed(setup.etcd for setup in setups)} is {groups} (geometric means). The lowest "
+        f"ratio of the {len(rows)} workloads is {slowest.ratio():.2f} ({label(slowest)})."
     )
 
 
 def origin(rows: Sequence[Row], setups: Sequence[Setup]) -> str:
     """State what was measured, and for how long."""
-    commits = _listed(f"`{setup.commit}`" for setup in setups)
     has_etcd = any(ETCD in row.samples for row in rows)
-    etcd = f" and etcd {_listed(setup.etcd for setup in setups)}" if has_etcd else ""
+    etcd = f" beside etcd {_listed(setup.etcd for setup in setups)}" if has_etcd else ""
     runs = _listed((setup.runs for setup in setups), "or")
     length = ""
     if "rate" in rows[0].samples[OURS][0]:
         length = f" of {_listed((f'{setup.seconds:g}' for setup in setups), 'or')} s"
-    return paragraph(
-        f"Measured with anchor at {commits}{etcd}, in {runs} run{'s' * (runs != '1')}{length}."
-    )
+    seeds = {row.name.split("/")[0] for row in rows if row.name.startswith("seed-")}
+    drawn = "".join(f", drawn with `--{seed.replace('-', ' ')}`" for seed in seeds)
+    return paragraph(f"Measured{etcd} in {runs} run{'s' * (runs != '1')}{length}{drawn}.")
 
 
 def rates(rows: Sequence[Row]) -> str:
-    """Tabulate the rates, their ratios with the range of the runs, and the geometric mean."""
+    """Tabulate the rates, their ratios with the range of the runs, and the geometric means."""
     lines = [
         [
             row.title,
@@ -95,7 +89,8 @@ def rates(rows: Sequence[Row]) -> str:
         ]
         for row in rows
     ]
-    lines.append(["**Geometric mean**", "", "", "", f"**{_mean(rows):.2f}**", ""])
+    for group, mean in means(rows).items():
+        lines.append([f"**Mean of the {group}**", "", "", "", f"**{mean:.2f}**", ""])
     text = table(["Per second", "Clients", OURS, ETCD, "Ratio", "Range"], lines)
     for row in rows:
         if row.name == "mixed":

@@ -39,6 +39,7 @@ var (
 	firstKey    = flag.Int("first-key", 0, "where loading starts")
 	pageKeys    = flag.Int("page-keys", 500, "the limit of a page")
 	watchers    = flag.Int("watchers", 100, "for the watch workload")
+	changes     = flag.Int("changes", 0, "puts per second to the keys of a page or list")
 	listers     = flag.Int("listers", 2, "for the mixed workload")
 )
 
@@ -82,8 +83,8 @@ func main() {
 		"put":      puts,
 		"update":   updates,
 		"get":      func() result { return measure(get) },
-		"page":     func() result { return measure(page) },
-		"list":     func() result { return measure(list) },
+		"page":     func() result { return whileChanging(page) },
+		"list":     func() result { return whileChanging(list) },
 		"count":    func() result { return measure(count) },
 		"watch":    watch,
 		"mixed":    mixed,
@@ -167,6 +168,7 @@ func timed(run func() [][]time.Duration) result {
 	began := time.Now()
 	latencies := run()
 	seconds := time.Since(began).Seconds()
+	stopChanges()
 	announce("done")
 	var all []time.Duration
 	for _, each := range latencies {

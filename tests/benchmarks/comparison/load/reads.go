@@ -1,6 +1,32 @@
 package main
 
-import clientv3 "go.etcd.io/etcd/client/v3"
+import (
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// whileChanging measures a read while other clients write the keys again, at a fixed rate that does
+// not depend on the store's latency.
+func whileChanging(request func(*client)) result {
+	if *changes > 0 {
+		ticker := time.NewTicker(time.Second / time.Duration(*changes))
+		go func() {
+			c := newClient(0)
+			for range ticker.C {
+				go func(connection *clientv3.Client, n int) {
+					_, err := connection.Put(ctx, key(storedPrefix, n), value(uint64(n), *storedBytes))
+					check(err)
+				}(c.connection(), c.random.Intn(*keys))
+			}
+		}()
+		stopChanges = ticker.Stop
+	}
+	return measure(request)
+}
+
+// stopChanges lets the servers become idle after the timed part.
+var stopChanges = func() {}
 
 func get(c *client) {
 	number := c.random.Intn(*keys)
