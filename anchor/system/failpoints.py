@@ -91,8 +91,7 @@ def _parse(value: str) -> tuple[str, int] | None:
     return match[1], int(match[2] or 1)
 
 
-def _no_op(name: str) -> None:
-    """The failpoint hook when none is armed."""
+_no_op = len  # A write passes eight failpoints, and a built-in function is the cheapest to call.
 
 
 class _Armed:
@@ -110,10 +109,10 @@ class _Armed:
             os.kill(os.getpid(), signal.SIGKILL)
 
 
-def _resolve(environ: Mapping[str, str]) -> Callable[[str], None]:
+def _resolve(environ: Mapping[str, str]) -> Callable[[str], object]:
     value = environ.get(VARIABLE, "")
     parsed = _parse(value) if value and is_available() else None
     return _no_op if parsed is None else _Armed(*parsed)
 
 
-point: Callable[[str], None] = _resolve(os.environ)
+point: Callable[[str], object] = _resolve(os.environ)

@@ -7,6 +7,7 @@ discards the staged entries must call ``Sessions.undo``.
 from __future__ import annotations
 
 from enum import IntEnum
+from functools import cached_property
 from hashlib import blake2b, sha256
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
@@ -32,6 +33,7 @@ from anchor.fsm.commands import (
     Status,
     Write,
     WriteFields,
+    make_tuple,
     result_from_fields,
     write_from_fields,
 )
@@ -146,7 +148,6 @@ class StagedEntries:
         self.sessions = sessions
         self.idempotency_keys = StagedIdempotencyKeys(idempotency_keys, self._kv, store.iterate)
         self.history = self._new_history(applied)
-        self._transactions = TransactionExecutor(self._kv, self.history, sessions)
         self.configuration: tuple[int, bytes] | None = None
         self.access_version: int | None = None  # set if an entry contained SetAccess
         self.digests: list[tuple[int, bytes]] = []
@@ -172,7 +173,7 @@ class StagedEntries:
     @property
     def applied(self) -> AppliedState:
         """The applied state after the staged entries."""
-        return AppliedState(
+        fields = (
             self.applied_index,
             self.applied_term,
             self.digest,
@@ -188,6 +189,8 @@ class StagedEntries:
             self.history.time_clock_ms,
             self.history.run_after,
         )
+        applied: AppliedState = make_tuple(AppliedState, fields)
+        return applied
 
     def _apply(self, entry: AppliedEntry) -> BatchOutcome | None:
         self._check_order(entry)
@@ -248,7 +251,8 @@ class StagedEntries:
             results = self._execute_commands(batch, context)
         self.history.add(context, len(entry.payload), keep_history=not batch.skips_history)
         trace.append(b"r" if replayed else b"a")
-        return BatchOutcome(origin, number, results, replayed)
+        outcome: BatchOutcome = make_tuple(BatchOutcome, (origin, number, results, replayed))
+        return outcome
 
     def _execute_commands(
         self, batch: Batch, context: EntryContext
@@ -293,6 +297,10 @@ class StagedEntries:
     @property
     def _expiring_keys(self) -> ExpiringKeys:
         return ExpiringKeys(self._kv, self.history, self.sessions)
+
+    @cached_property
+    def _transactions(self) -> TransactionExecutor:
+        return TransactionExecutor(self._kv, self.history, self.sessions)
 
     def _expire_due(self, context: EntryContext) -> None:
         clock_ms = context.clock_ms

@@ -20,6 +20,7 @@ from anchor.fsm.commands import (
     SessionCommand,
     Write,
     WriteFields,
+    make_tuple,
 )
 from anchor.fsm.encoding.commands import command_from_message, stores_value
 from anchor.fsm.encoding.fast_path import COMMAND_TAG, read_writes, varint
@@ -168,7 +169,7 @@ def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
     if message.clock_ms > MAX_CLOCK_MS:
         raise MalformedPayloadError(f"the batch's clock of {message.clock_ms} ms is out of range")
     others = [*map(command_from_message, message.commands[:])]
-    batch = Batch(
+    fields = (
         message.origin,
         message.number,
         message.clock_ms,
@@ -180,7 +181,7 @@ def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
         message.authors,
         message.wall_us,
     )
-    return batch, message, rest
+    return make_tuple(Batch, fields), message, rest
 
 
 def check_batch(payload: bytes) -> int:

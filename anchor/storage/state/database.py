@@ -294,10 +294,9 @@ class StateCache:
         self._limit_bytes = _limit_bytes()
         self._base_bytes = max(memory_bytes() // _MEMORY_SHARE, _MIN_BYTES)
         # A clock cache records a hit in the entry itself, whereas an LRU cache touches three
-        # entries. Its table is allocated up front for the expected block size: 16 MiB for the
-        # largest cache. Real blocks are smaller, so only two thirds to nine tenths of the cache can
-        # be filled. Using the rest would cost every node another 16 MiB.
-        self.cache = Cache.new_hyper_clock_cache(self._limit_bytes, 8 << 10)
+        # entries. Without an estimate of the block size, its table grows on demand instead of taking
+        # 16 MiB at once.
+        self.cache = Cache.new_hyper_clock_cache(self._limit_bytes, 0)
         self.resize(0)
 
     def resize(self, records: int) -> None:
