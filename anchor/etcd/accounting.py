@@ -53,8 +53,9 @@ class CallAccounting:
         self, host: str, call: Call, trace: Trace | None = None, response_bytes: int = 0
     ) -> None:
         """Account for a call that has ended. Without a trace, call this in its callback."""
-        if call.uncounted is not None:
-            self.count(host, call, response_bytes)
+        message, call.uncounted = call.uncounted, None  # ``count``, inlined for every call
+        if message is not None and (weight := self._meter.sample(len(message) + response_bytes)):
+            self._record(weight, host, call, message, response_bytes)
         if monotonic() - call.started_at >= self._slow.threshold_seconds:
             self.time(host, call, trace, call.status)
 
@@ -62,8 +63,11 @@ class CallAccounting:
         """Count a call, unless that has been done. It then no longer holds its request."""
         message, call.uncounted = call.uncounted, None
         if message is not None and (weight := self._meter.sample(len(message) + response_bytes)):
-            client, name = current_client(GRPC, host), call.handler.name
-            record_call(self._meter, weight, client, name, _parse(name, message), response_bytes)
+            self._record(weight, host, call, message, response_bytes)
+
+    def _record(self, weight: float, host: str, call: Call, message: bytes, size: int) -> None:
+        client, name = current_client(GRPC, host), call.handler.name
+        record_call(self._meter, weight, client, name, _parse(name, message), size)
 
     def time(self, host: str, call: Call, trace: Trace | None, code: int) -> None:
         """Record a call, or one request of a stream, if it was slow."""

@@ -294,8 +294,8 @@ class StateCache:
         self._limit_bytes = _limit_bytes()
         self._base_bytes = max(memory_bytes() // _MEMORY_SHARE, _MIN_BYTES)
         # A clock cache records a hit in the entry itself, whereas an LRU cache touches three
-        # entries. Without an estimate of the block size, its table grows on demand instead of taking
-        # 16 MiB at once.
+        # entries. Without an estimate of the block size, its table grows on demand instead of
+        # taking 16 MiB at once.
         self.cache = Cache.new_hyper_clock_cache(self._limit_bytes, 0)
         self.resize(0)
 

@@ -60,8 +60,10 @@ def encode_proposal(
     renewals: bool = False,
 ) -> bytes:
     """Encode a forwarded proposal of these batches."""
-    proposal = forward_pb2.Proposal(batches=batches, judged_by=auth_version, renewals=renewals)
-    request = forward_pb2.ForwardRequest(header=header, number=request_id, proposal=proposal)
+    request = forward_pb2.ForwardRequest(header=header, number=request_id)
+    proposal = request.proposal  # It is filled in place, which saves a copy of the batches.
+    proposal.batches.extend(batches)
+    proposal.judged_by, proposal.renewals = auth_version, renewals
     return request.SerializeToString()
 
 
