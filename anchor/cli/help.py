@@ -8,10 +8,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli import manual
-from anchor.cli.options.options import DASHBOARD_OPTIONS, NODE_OPTIONS, SUBCOMMAND_OPTIONS, Option
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable
+
+    from anchor.cli.options.options import Option
 
 WIDTH = 80
 _LEFT_COLUMN_WIDTH = 28
@@ -43,9 +44,7 @@ Subcommands (each has its own --help; --endpoints HOST:PORT,... names the nodes)
 
 {exit_codes}
 
-More
-  {program} help flags     all subcommands, and the flags of a node
-  {program} help NAME      a page of the manual:
+Manual (read a page with: {program} help NAME; 'help flags' has all flags)
 {pages}
 """
 
@@ -60,15 +59,6 @@ _TASKS = {
     "Control access": "secure user token",
     "Install": "install uninstall completion",
 }
-
-_EPILOGUE = """\
-Every option above is also an environment variable (--http-port is
-ANCHOR_HTTP_PORT). All but the client options can also be set in a TOML file
-(http-port = 8001). Flags override the environment, which overrides the file.
-TIME is a duration such as 1500ms, 1h30m or 2d. A number without a unit means
-milliseconds for a node, and seconds for a subcommand.
-SIZE is a number of bytes such as 1MiB, 512KiB or 65536.
-"""
 
 
 def program_name(argv0: str) -> str:
@@ -87,25 +77,9 @@ def program_name(argv0: str) -> str:
 def overview(program: str) -> str:
     """Return the top-level ``--help`` text."""
     tasks = format_columns((task, ", ".join(names.split())) for task, names in _TASKS.items())
-    pages = textwrap.fill(
-        ", ".join(manual.pages()),
-        WIDTH,
-        break_on_hyphens=False,
-        initial_indent="    ",
-        subsequent_indent="    ",
-    )
+    pages = format_columns(manual.pages().items())
     text = _OVERVIEW.format(program=program, subcommands=tasks, exit_codes=EXIT_CODES, pages=pages)
     return text.rstrip()
-
-
-def reference(summaries: Mapping[str, str]) -> str:
-    """Return all subcommands, which ``summaries`` describes by synopsis, and all shared flags."""
-    parts = [f"All subcommands\n{format_columns(summaries.items())}\n"]
-    all_options = (*NODE_OPTIONS, *DASHBOARD_OPTIONS, *SUBCOMMAND_OPTIONS)
-    for group in dict.fromkeys(option.group for option in all_options):
-        options = [option for option in all_options if option.group == group]
-        parts.append(f"{group}\n{format_options(options)}\n")
-    return "\n".join((*parts, "  --version, --help\n", _EPILOGUE)).rstrip()
 
 
 def usage_hint(program: str, *, first_time: bool) -> str:

@@ -1,7 +1,7 @@
 """The manual that ships with the program: one Markdown page per topic, in ``anchor/manual``.
 
 For a terminal, tables become columns and links name the ``help`` page to open. Every file is a
-page. Its first line, ``# Title: summary``, supplies the summary that ``help`` and the README list.
+page. Its first line, ``# Title: summary``, supplies the summary that ``help`` lists.
 """
 
 from __future__ import annotations
@@ -16,7 +16,36 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
 DIRECTORY = Path(__file__).parent.parent / "manual"
-FORMER_NAMES = {"packages": "architecture", "promises": "guarantees"}  # `help` still accepts them
+MOVED_PAGES = {  # `help` still accepts these names, and shows a page from this heading on
+    "architecture": ("guarantees", ""),
+    "archive": ("backups", "Scheduling backups"),
+    "certificates": ("security", "Using your own CA"),
+    "client": ("python", ""),
+    "config": ("python", "Keeping configuration current"),
+    "console": ("monitoring", ""),
+    "containers": ("deploy", "Running in containers"),
+    "control-plane": ("kubernetes", "Replacing the etcd of a control plane"),
+    "diagnostics": ("monitoring", "Checking a cluster"),
+    "errors": ("reference-api", "Error codes"),
+    "flags": ("reference-cli", ""),
+    "installation": ("start", ""),
+    "limits": ("guarantees", "Limits"),
+    "metrics": ("reference-api", "Metrics"),
+    "migration": ("etcd", "Moving from etcd to anchor"),
+    "operating": ("troubleshooting", ""),
+    "overload": ("guarantees", ""),
+    "packages": ("guarantees", ""),
+    "performance": ("guarantees", "Performance"),
+    "production": ("deploy", ""),
+    "promises": ("guarantees", ""),
+    "proxies": ("http", "Running behind a proxy"),
+    "scheduling": ("locks", "Scheduling jobs"),
+    "systemd": ("deploy", "Running a systemd service"),
+    "testing": ("python", "Testing with pytest"),
+    "undo": ("history", "Undoing changes"),
+    "upgrading": ("membership", "Upgrading"),
+    "witness-storage": ("witness", "Choosing the storage"),
+}
 WIDTH = 80
 _MAX_INDENT = 38  # maximum indent of a table's wrapped last column
 
@@ -39,8 +68,13 @@ def pages() -> dict[str, str]:
 
 
 def page(name: str) -> str:
-    """Return a page as text for a terminal."""
-    return as_text((DIRECTORY / f"{name}.md").read_text(encoding="utf-8")).rstrip()
+    """Return a page, or the place to which it has moved, as text for a terminal."""
+    name, heading = MOVED_PAGES.get(name, (name, ""))
+    text = (DIRECTORY / f"{name}.md").read_text(encoding="utf-8")
+    if heading:
+        section = text[text.index(f"\n## {heading}\n") :]
+        text = f"This is a part of the page '{name}'.\n{section}"
+    return as_text(text).rstrip()
 
 
 def show_in_pager(text: str) -> None:

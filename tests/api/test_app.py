@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import logging
-import re
 from typing import TYPE_CHECKING
 from unittest.mock import Mock
 
@@ -13,7 +12,6 @@ from falcon.testing import TestClient
 
 from anchor.api.app import create_app
 from anchor.api.limits import Limits
-from anchor.cli import manual
 from anchor.node.consistency import Consistency
 from anchor.replica import errors
 from anchor.transport import TargetMember
@@ -411,13 +409,3 @@ def test_an_oversized_body_is_rejected_before_parsing(client: TestClient, store:
     response = client.simulate_put("/kv/k", body=b" " * ((3 << 19) + 1))
     assert problem(response) == (413, "value_too_large")
     assert not store.calls
-
-
-# --------------------------------------------------------------------------- the manual
-
-
-def test_the_manual_lists_every_route(store: NodeStore) -> None:
-    routes = list(create_app(store)._router.endpoints)
-    assert routes
-    page = re.sub(r"{\w+}", "{}", (manual.DIRECTORY / "http.md").read_text())
-    assert [route for route in routes if f" {re.sub(r'{.*?}', '{}', route)}`" not in page] == []

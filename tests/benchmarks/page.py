@@ -1,6 +1,6 @@
 """``python -m tests.benchmarks.page``: generate the published figures from the saved results.
 
-This rewrites the text between the markers of the performance page and the README, and the chart.
+This rewrites the text between the markers of the manual and the READMEs, and the chart.
 It measures nothing: a benchmark's ``--save`` updates ``results`` and then does the same.
 """
 
@@ -16,7 +16,10 @@ from tests.cluster.processes import ROOT
 if TYPE_CHECKING:
     from pathlib import Path
 
-PAGES = ROOT / "anchor/manual/performance.md", ROOT / "README.md"
+PAGES = [
+    ROOT / f"{each}.md"
+    for each in ("anchor/manual/guarantees", "README", "tests/benchmarks/README")
+]
 CHART = ROOT / "examples/speed.svg"
 TABLES = {
     "workloads": tables.rates,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pty
+import re
 import subprocess
 
 import pytest
@@ -72,27 +73,33 @@ def test_every_page_fits_a_terminal(name: str) -> None:
         assert "](" not in line, line
 
 
-# The page names that existed before version 0.3.0.
-EARLIER_PAGES = (
-    "backups", "client", "containers", "errors", "etcd", "flags", "history", "http", "kubernetes",
-    "locks", "membership", "monitoring", "operating", "overload", "packages", "performance",
-    "promises", "security", "systemd",
+RELEASED_PAGES = (
+    "architecture", "archive", "backups", "certificates", "client", "config", "console",
+    "containers", "control-plane", "diagnostics", "errors", "etcd", "flags", "guarantees",
+    "history", "http", "importing", "installation", "kubernetes", "limits", "locks", "membership",
+    "metrics", "migration", "monitoring", "operating", "overload", "packages", "performance",
+    "production", "promises", "scheduling", "security", "systemd", "testing", "troubleshooting",
+    "undo", "upgrading", "witness", "witness-storage",
 )  # fmt: skip
 
 
-@pytest.mark.parametrize("name", EARLIER_PAGES)
+@pytest.mark.parametrize("name", sorted({*RELEASED_PAGES, *manual.MOVED_PAGES}))
 def test_every_earlier_page_name_still_works(name: str) -> None:
     shown = plan(f"help {name}")
     assert isinstance(shown, Show)
     assert shown.is_page
 
 
+def test_a_moved_page_starts_at_its_section() -> None:
+    assert plan("help undo").text.startswith("This is a part of the page 'history'.\n\n## Undoing")
+
+
 def test_help_lists_the_pages_after_the_subcommands() -> None:
     shown = plan("help")
     assert isinstance(shown, Show)
     assert not shown.is_page
-    pages = shown.text.partition("a page of the manual:")[2]
-    assert pages.replace(",", "").split() == list(manual.pages())
+    pages = shown.text.partition("\nManual (")[2]
+    assert re.findall(r"^  (\S+)", pages, re.MULTILINE) == list(manual.pages())
 
 
 @pytest.mark.parametrize("subcommand", ["get", "member add", "dashboard", "snapshot", "recover"])

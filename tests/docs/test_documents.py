@@ -8,29 +8,42 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.cli import manual
-from anchor.cli.options.options import NODE_OPTIONS, SUBCOMMAND_OPTIONS
-from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS
+from anchor.node.monitoring.metrics import SECTIONS
+from anchor.testing import plugin
+from tests.docs import reference
 from tests.docs.pages import PAGES, README, ROOT
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-DOCUMENTS = [README, *PAGES, *ROOT.glob("tests/*.md"), *ROOT.glob(".github/*.md")]
-FLAGS_PAGE = (manual.DIRECTORY / "flags.md").read_text()
+DOCUMENTS = [README, *PAGES, *ROOT.glob("tests/**/*.md"), *ROOT.glob(".github/*.md")]
 
 
-def test_the_manual_lists_every_flag_and_no_other() -> None:
-    node_section, _, subcommand_section = FLAGS_PAGE.partition("\n## Subcommands\n")
-    listed = set(re.findall(r"^\| `(--[a-z-]+)[ `]", node_section, re.MULTILINE))
-    assert listed - {"--version"} == {option.flag for option in NODE_OPTIONS}
-    listed = set(re.findall(r"`(--[a-z-]+) ", subcommand_section))
-    assert {option.flag for option in SUBCOMMAND_OPTIONS} <= listed
+def test_the_reference_is_current() -> None:
+    for path, content in reference.render().items():
+        assert path.read_text() == content, f"run {reference.COMMAND}"
 
 
-def test_the_manual_lists_every_subcommand() -> None:
-    rows = re.findall(r"^\| (`.*) \|.*\|$", FLAGS_PAGE, re.MULTILINE)
-    for subcommand in ALL_SUBCOMMANDS:
-        assert any(f"`{subcommand}" in row for row in rows), subcommand
+def test_the_manual_can_be_read_in_an_evening() -> None:
+    assert len(PAGES) <= 20
+    assert sum(len(page.read_text().split()) for page in PAGES) <= 30_000
+
+
+def test_every_metric_that_the_manual_names_exists() -> None:
+    named = {name for page in PAGES for name in re.findall(r"`(anchor_\w+)", page.read_text())}
+    named -= vars(plugin).keys()  # the pytest fixtures
+    assert named == {metric.name for metrics in SECTIONS.values() for metric in metrics}
+
+
+def test_every_page_that_a_message_names_exists() -> None:
+    files = [
+        *ROOT.glob("anchor/**/*.py"),
+        *ROOT.glob("anchor/**/*.js"),
+        *ROOT.glob("examples/**/*.y*ml"),
+    ]
+    pattern = re.compile(r"(?:['`]|anchor\.pyz |\{program\} )help ([a-z][a-z-]+)")
+    named = {name for file in files for name in pattern.findall(file.read_text())}
+    assert {"flags", "witness"} <= named <= {*manual.pages(), *manual.MOVED_PAGES}
 
 
 def test_the_readme_marks_its_start_and_test_commands() -> None:
@@ -41,9 +54,9 @@ def test_the_readme_marks_its_start_and_test_commands() -> None:
     assert marked["tests"] == "python3 -m tests"
 
 
-def test_the_readme_lists_every_page_with_its_summary() -> None:
-    pattern = r"^\| \[([\w-]+)\]\(anchor/manual/\1\.md\) \| (.*) \|$"
-    assert dict(re.findall(pattern, README.read_text(), re.MULTILINE)) == manual.pages()
+def test_the_readme_links_to_every_page() -> None:
+    section = README.read_text().partition("\n## Manual\n")[2]
+    assert sorted(re.findall(r"anchor/manual/([\w-]+)\.md", section)) == sorted(manual.pages())
 
 
 def anchors(document: Path) -> set[str]:

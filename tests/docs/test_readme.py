@@ -87,7 +87,21 @@ def check_usage(shell: list[str], voters_up: int) -> None:
         assert terminal.end() == 0
 
 
+def check_transcripts(shell: list[str], page: Path) -> None:
+    """Run the commands of a page that shows their output, and compare that."""
+    blocks = re.findall(r"^```console\n(.*?)^```$", page.read_text(), re.MULTILINE | re.DOTALL)
+    assert blocks
+    for line, expected in re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", "".join(blocks), re.MULTILINE):
+        result = subprocess.run([*shell, line], capture_output=True, text=True, check=False)
+        assert (result.returncode, result.stdout.strip()) == (0, expected.strip()), line
+
+
 def test_every_command_works_before_and_after_the_leader_is_killed(shell: list[str]) -> None:
+    start = README.parent / "anchor/manual/start.md"
+    begin = re.findall(r"^```sh\n(.*?)\n```$", start.read_text(), re.MULTILINE | re.DOTALL)
+    assert [" && ".join(begin)] == commands("Quick start")
+    check_transcripts(shell, start)
+    check_transcripts(shell, README)
     check_usage(shell, voters_up=3)
     usage, busiest, *_ = run_all(shell, "Diagnose a problem")
     assert "greeting" in usage

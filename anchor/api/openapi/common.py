@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from anchor import durations
 from anchor.api.kv.listing import MAX_PAGE_SIZE
+from anchor.api.openapi.errors import ERRORS
 from anchor.node.consistency import Consistency
 from anchor.settings import MAX_MESSAGE_BYTES
 
@@ -169,6 +170,7 @@ def operation(
 # --------------------------------------------------------------------- common
 
 MAX_INTEGER = 2**63 - 1
+_CODES = "\n".join(f"- {s} `{code}`: {why}" for s in ERRORS for code, why in ERRORS[s].items())
 _LEVELS = [level.value for level in Consistency]
 
 HEADERS = {
@@ -341,7 +343,7 @@ SCHEMAS = {
             "title": text("The status code's reason phrase."),
             "status": count(),
             "detail": text("An explanation for people."),
-            "code": text("A stable name for programs. `anchor.pyz help errors` lists them."),
+            "code": text(f"A stable name for programs.\n\n{_CODES}"),
             "leader": nullable(text("The leader known to this node.")),
             "retryable": flag("Whether the same request can be resent to the same node."),
             "deleted_revision?": count("For a key missing at a revision: when it was deleted."),

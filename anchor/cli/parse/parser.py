@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.cli import manual
-from anchor.cli.help import overview, reference, usage_hint
+from anchor.cli.help import overview, usage_hint
 from anchor.cli.options.loader import did_you_mean, read_flags, unknown_variables
 from anchor.cli.options.options import DASHBOARD_OPTIONS, NODE_OPTIONS, SUBCOMMAND_OPTIONS
 from anchor.cli.parse import aliases, client_commands
@@ -95,11 +95,7 @@ def _parse_help(words: Sequence[str], environ: Mapping[str, str], program: str) 
         return Show(overview(program))
     pages = manual.pages()
     name = " ".join(words).lower()
-    name = manual.FORMER_NAMES.get(name, name)
-    if name == "flags":
-        summaries = {entry.synopsis: entry.summary for entry in ALL_SUBCOMMANDS.values()}
-        return Show(f"{manual.page(name)}\n\n{reference(summaries)}", is_page=True)
-    if name in pages:  # a subcommand of the same name still has --help
+    if name in pages or name in manual.MOVED_PAGES:  # a subcommand of that name still has --help
         return Show(manual.page(name), is_page=True)
     subcommand = _find_subcommand(words)
     if subcommand is not None:

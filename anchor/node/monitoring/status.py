@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def build_status(node: NodeView, version: str, uptime_seconds: float) -> dict[str, object]:
-    """Return the status as a JSON object. ``anchor/manual/monitoring.md`` documents the fields."""
+    """Return the status as a JSON object. ``/openapi.json`` describes the fields."""
     raft = node.raft
     local = node.membership.local
     return {

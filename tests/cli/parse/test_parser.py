@@ -536,7 +536,9 @@ def test_the_overview_has_at_most_60_lines_and_names_every_subcommand() -> None:
 def test_help_lists_every_option_and_fits_80_columns() -> None:
     parsed = plan("help flags")
     assert isinstance(parsed, Show)
-    assert all(f"  {option.flag} {option.metavar}" in parsed.text for option in NODE_OPTIONS)
+    assert all(
+        f"- `{option.flag} {option.metavar}".strip() in parsed.text for option in NODE_OPTIONS
+    )
     for subcommand in ("get", "put", "del", "watch", "txn", "status", "members"):
         subcommand_help = plan(f"{subcommand} --help")
         assert isinstance(subcommand_help, Show)

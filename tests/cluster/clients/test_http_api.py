@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import json
-import re
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 import pytest
 
-from anchor.cli import manual
 from anchor.settings import MAX_VALUE_BYTES
 from tests.waiting import eventually
 
@@ -105,20 +103,11 @@ def test_status_reports_the_leader_and_replication_progress(cluster: Cluster) ->
         assert all(peer["connected"] for peer in status["peers"])
 
 
-def test_manual_documents_exactly_the_status_fields(cluster: Cluster) -> None:
-    """This includes nested fields."""
-    status = cluster.leader().status()
-    assert status is not None
+def test_openapi_describes_every_field_of_the_status(cluster: Cluster) -> None:
+    status, described = cluster.leader().status(), cluster.leader().request("GET", "/openapi.json")
     parts = (status, status["peers"][0], status["disk"], status["backup"], status["requests"])
-    page = (
-        (manual.DIRECTORY / "monitoring.md")
-        .read_text()
-        .partition("\n## Reading a node's status\n")[2]
-    )
-    cells = re.findall(r"^\| (`[^|]*`) \|", page, re.MULTILINE)
-    explained = {name for cell in cells for name in re.findall(r"`(\w+)`", cell)}
-    optional = {"certificate_days_left", "witness"}
-    assert explained == {name for part in parts for name in part} | optional
+    schemas = json.dumps(json.loads(described[2])["components"]["schemas"])
+    assert [name for part in parts for name in part if f'"{name}": {{' not in schemas] == []
 
 
 def error_of(response: tuple[int, dict[str, str], bytes]) -> tuple[int, str]:

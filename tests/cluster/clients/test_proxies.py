@@ -25,7 +25,7 @@ from tests.waiting import eventually
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]
 
-MANUAL = Path(__file__).parents[3] / "anchor/manual/proxies.md"
+MANUAL = Path(__file__).parents[3] / "anchor/manual/http.md"
 ODD_KEYS = (
     *(b"a//b", b"/lead", b"trail/", b"a/./b", b"a/../b", b".", b"..", b"/", b"../../status"),
     *(b"a%2Fb", b"a\\b", b"a;b", b"a?b=c&d#e", b"a+b c", b"\0\n\xff", b"\xff", "é/ü".encode()),

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import itertools
 import json
+import re
 import shlex
 import shutil
 import socket
 import ssl
 import subprocess
 import threading
+import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from copy import copy
@@ -96,8 +98,8 @@ class Billing:
 
 @pytest.mark.skipif(not all(map(shutil.which, ("openssl", "curl"))), reason="needs openssl, curl")
 def test_the_openssl_recipe_works_and_its_ca_is_rotated_without_downtime(tmp_path):
-    create, start, use = shell_blocks("certificates", "Creating certificates with openssl")
-    trust_both, reissue, remove_old = shell_blocks("certificates", "Rotating the CA")
+    create, start, use = shell_blocks("security", "Creating certificates with openssl")
+    trust_both, reissue, remove_old = shell_blocks("security", "Rotating the CA")
     functions = create[: create.rindex("\n}\n") + 3]
     cluster = Cluster(tmp_path / "data", 3)
     (tmp_path / "data").mkdir()
@@ -155,7 +157,16 @@ def test_the_openssl_recipe_works_and_its_ca_is_rotated_without_downtime(tmp_pat
 
 def test_kubeadms_certificates_work_with_the_flags_in_the_manual(tmp_path):
     """They have RSA keys, and a node's two certificates have the same name and purposes."""
-    (flags,) = shell_blocks("certificates", "Keeping kubeadm's certificates")
+    configuration = shell_blocks("kubernetes", "Replacing the etcd of a control plane")[0]
+    settings = tomllib.loads(
+        re.search(r"^secure = .*(?=^END)", configuration, re.MULTILINE | re.DOTALL)[0]
+    )
+    flags = " ".join(
+        f"--{name}"
+        if value is True
+        else f"--{name} {','.join(value) if isinstance(value, list) else value}"
+        for name, value in settings.items()
+    )
     ca = Issued(tmp_path, "etcd-ca", bits=2048)
     pki_directory.replace_administrator(tmp_path / "admin")
     cluster = Cluster(tmp_path, 2)

@@ -24,7 +24,7 @@ from tests.ports import free_ports
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-PAGE = ROOT / "anchor/manual/control-plane.md"
+PAGE = ROOT / "anchor/manual/kubernetes.md"
 
 BUSY_MACHINE = {"ANCHOR_ELECTION_TIMEOUT": "2s", "ANCHOR_REQUEST_TIMEOUT": "30s"}
 

@@ -28,7 +28,7 @@ LEASE = 7
 HOSTS = {1: "127.0.0.11", 2: "127.0.0.12", 3: "127.0.0.13"}
 
 
-def commands_under(heading, page="migration.md"):
+def commands_under(heading, page="etcd.md"):
     text = (ROOT / "anchor/manual" / page).read_text()
     section = text.split(f"\n## {heading}\n")[1].split("\n#")[0]
     blocks = re.findall(r"```sh\n(.*?)\n *```", section, re.DOTALL)
@@ -93,7 +93,7 @@ def check_and_write(address, before):
 
 def test_cluster_moves_from_etcd_to_anchor_and_back(tmp_path):
     save, info, restore = commands_under("Moving from etcd to anchor")
-    (start,) = commands_under("Starting a cluster on three hosts", "membership.md")
+    (start,) = commands_under("Starting a cluster on three hosts", "deploy.md")
     save_back, restore_back, start_etcd = commands_under("Moving from anchor to etcd")
     peer_port, client_port = free_ports(2)
 

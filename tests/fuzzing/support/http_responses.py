@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 import re
-from pathlib import Path
 from typing import NamedTuple
 
+from anchor.api.openapi.errors import ERRORS
 from tests.fuzzing.target import require
 
 _STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([1-5][0-9]{2}) [ -~]+\r\n")
@@ -16,13 +16,7 @@ _PATH_SPECIFIC_HEADERS = {"date", "server", "connection", "transfer-encoding"}
 # If a request head has several errors, Gunicorn reports the one that it received first.
 _VARYING = re.compile(rb"[0-9a-f]{32}|[0-9]+|(?<= is malformed: )(?:[^\"\\]|\\.)*")
 
-ERRORS = (Path(__file__).parents[3] / "anchor/manual/errors.md").read_text()
-# The first column of the table has the statuses, the second the codes.
-CODES = {
-    code
-    for row in re.findall(r"^\| [1-5][0-9]{2}[^|]*\|([^|]*)\|", ERRORS, re.MULTILINE)
-    for code in re.findall(r"`([a-z_]+)`", row)
-}
+CODES = {code for codes in ERRORS.values() for code in codes}
 
 
 class Response(NamedTuple):

@@ -135,7 +135,7 @@ class ClusterOperations(BaseOperations):
         *,
         timeout: float | None = None,
     ) -> dict[str, Any]:
-        """Send a request to a route for users, tokens or the witness; see the manual."""
+        """Send a request to a route that has no method, such as one for users; return its JSON."""
         if content is not None and isinstance(content.get("revision"), LogIndex):
             content = {**content, "revision": to_revision(content["revision"], "revision")}
         body = None if content is None else json.dumps(content).encode()
