@@ -12,7 +12,7 @@ from anchor.api.openapi.document import _AREAS
 from anchor.api.openapi.errors import ERRORS
 from anchor.cli import manual
 from anchor.cli.options.options import DASHBOARD_OPTIONS, NODE_OPTIONS, SUBCOMMAND_OPTIONS
-from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS
+from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS, syntax_of
 from anchor.node.monitoring.metrics import SECTIONS
 
 COMMAND = "python -m tests.docs.reference"
@@ -34,10 +34,16 @@ def section(heading, items, text=""):
 
 
 def command_line():
-    entries = (item(each.synopsis, each.summary) for each in ALL_SUBCOMMANDS.values())
-    yield section("## Subcommands", entries, "`anchor.pyz help SUBCOMMAND` has each one's flags.")
-    yield section("## Flags", ())
     options = *NODE_OPTIONS, *DASHBOARD_OPTIONS, *SUBCOMMAND_OPTIONS
+    entries = []
+    for name, entry in ALL_SUBCOMMANDS.items():
+        own = dict.fromkeys(each.flag for each in syntax_of(name).flags if each not in options)
+        own.pop("--config", None)
+        flags = f" ({', '.join(f'`{flag}`' for flag in own)})" if own else ""
+        entries.append(item(entry.synopsis, entry.summary + flags))
+    note = "A subcommand's own flags are in brackets, and its `--help` explains them."
+    yield section("## Subcommands", entries, note)
+    yield section("## Flags", ())
     for group in dict.fromkeys(each.group for each in options):
         chosen = (each for each in options if each.group == group)
         yield section(

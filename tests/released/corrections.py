@@ -85,9 +85,9 @@ _ETCD_VERSION = tuple(
     for node in ("node1", "node2")
 )
 _USERS = Correction("client.administer", "A node without --secure now has the routes for users.")
-_RESTORED_USER = Correction(
+_RESTORE_ADVICE = Correction(
     "snapshot restore <files>/backup --id one --port 9001 --dir <files>/restored",
-    "The backup has the user from that call, which the message mentions.",
+    "The human-readable advice on starting the node was reworded.",
     "/words",
 )
 RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
@@ -98,6 +98,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         ),
         Correction("node2: GET /", "The root was a 404 and now lists the routes."),
         Correction("node2: DELETE /kv", "The route now deletes keys by prefix."),
+        _RESTORE_ADVICE,
         *_REWORDED,
         *_IMPORT_AND_EXPORT,
         _SESSION_LIST,
@@ -106,12 +107,17 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         Correction("node2: GET /", "The human-readable index was reworded.", "/body"),
         *_ETCD_VERSION,
         _USERS,
-        _RESTORED_USER,
+        _RESTORE_ADVICE,
         *_REWORDED,
         *_IMPORT_AND_EXPORT,
         _SESSION_LIST,
     ),
-    "bc17e58": (*_ETCD_VERSION, _USERS, _RESTORED_USER),
+    "bc17e58": (
+        Correction("node2: GET /", "The human-readable index names the version.", "/body"),
+        *_ETCD_VERSION,
+        _USERS,
+        _RESTORE_ADVICE,
+    ),
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""
 

@@ -141,17 +141,24 @@ def _restore(
     with Progress("restoring", size_bytes) as progress:
         backup = BackupReader(_counting_reader(read, progress), file)
         restore(backup, settings.directory, member)
-    users = (
-        "\nThe backup's users and tokens were restored, even if revoked since; check 'token list'."
-        if backup.has_users
-        else ""
-    )
     print(
         f"{printable(str(settings.directory))}: {member.node_id} is the only member of the new "
         f"cluster {member.cluster_id}, with all data as of entry "
-        f"{backup.header.last_included_index}. Start it without --peers, where others reach it at "
-        f"{member.address}.{users}",
+        f"{backup.header.last_included_index}. {how_to_start(member, has_users=backup.has_users)}",
         flush=True,
+    )
+    if backup.has_users:
+        print("The users and tokens were restored, even if revoked since; check 'token list'.")
+
+
+def how_to_start(member: InitialMember, *, has_users: bool) -> str:
+    """Return the advice that follows a restore."""
+    warning = (
+        "\nIf the nodes had --secure, pass it again: otherwise anyone can read and write the keys."
+    )
+    return (
+        f"Start it with its usual flags, where others reach it at {member.address}, and any other "
+        f"members with empty data directories.{warning if has_users else ''}"
     )
 
 

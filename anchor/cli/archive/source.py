@@ -23,6 +23,7 @@ from anchor.backup.replay.history import read_log
 from anchor.backup.replay.verify import verify
 from anchor.backup.restore import InitialMember
 from anchor.backup.timelines import timeline_id
+from anchor.cli.archive.backup_file import how_to_start
 from anchor.cli.errors import fail, print_error, print_note
 from anchor.cli.history import note_expiring_keys
 from anchor.cli.output import ERROR, OK, table, write_json
@@ -205,15 +206,12 @@ def restore(options: ArchiveOptions, point: Point | None, settings: Settings) ->
     print(
         f"{printable(str(settings.directory))}: {member.node_id} is the only member of the new "
         f"cluster {member.cluster_id}, with all data of cluster {restored.cluster_id} as of "
-        f"{restored.mark}. Start it without --peers, where others reach it at {member.address}.",
+        f"{restored.mark}. {how_to_start(member, has_users=restored.has_users)}",
         flush=True,
     )
-    if restored.has_users:
+    if restored.revoked_tokens:
         revoked = counted(restored.revoked_tokens, "token that was", "tokens that were")
-        print(
-            f"Users and permissions were restored, without {revoked} revoked later in the archive.",
-            flush=True,
-        )
+        print(f"The users were restored without {revoked} revoked later in the archive.")
 
 
 def describe(options: ArchiveOptions, *, as_json: bool) -> int:

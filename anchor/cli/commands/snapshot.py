@@ -277,7 +277,7 @@ no leader. The download is verified, and FILE appears only when it is complete.
 restore creates the data directory of a single-node cluster with a new cluster
 ID. Pass the options that you will start the node with: --id, --port,
 --http-port, --host, --advertise and --dir, which must be empty. Then start the
-node without --peers, and join the other nodes with empty data directories.
+node with its usual flags, and any other members with empty data directories.
 
 An etcd snapshot keeps its revisions, leases, users and roles. info and restore
 accept a member's db file, which has no hash, only with --skip-hash-check.

@@ -77,7 +77,11 @@ def _status_table(results: dict[str, dict[str, Any] | ClientError]) -> str:
     headings = [*_STATUS_HEADINGS]
     rows = [_status_row(endpoint, result) for endpoint, result in results.items()]
     statuses = [result if isinstance(result, dict) else {} for result in results.values()]
-    optional = {"WITNESS": _witness_cell, "ARCHIVE LAG": _archive_cell, "RESTORED": _restore_cell}
+    optional = {
+        "WITNESS": _witness_cell,
+        "ARCHIVE LAG": _archive_cell,
+        "RESTORE CHECK": _restore_cell,
+    }
     for heading, cell_of in optional.items():
         cells = [cell_of(each) for each in statuses]
         if any(cells):

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.cli import manual
-from anchor.cli.help import overview, usage_hint
+from anchor.cli.help import format_columns, overview, usage_hint
 from anchor.cli.options.loader import did_you_mean, read_flags, unknown_variables
 from anchor.cli.options.options import DASHBOARD_OPTIONS, NODE_OPTIONS, SUBCOMMAND_OPTIONS
 from anchor.cli.parse import aliases, client_commands
@@ -92,7 +92,7 @@ def _parse_help(words: Sequence[str], environ: Mapping[str, str], program: str) 
     """Return the plan for ``help``: the overview, a subcommand's help or a manual page."""
     command, *words = words or ("",)
     if command != "help" or not words:
-        return Show(overview(program))
+        return Show(_group_help(command) or overview(program))
     pages = manual.pages()
     name = " ".join(words).lower()
     if name in pages or name in manual.MOVED_PAGES:  # a subcommand of that name still has --help
@@ -100,8 +100,17 @@ def _parse_help(words: Sequence[str], environ: Mapping[str, str], program: str) 
     subcommand = _find_subcommand(words)
     if subcommand is not None:
         return _parse_subcommand(subcommand, [*subcommand.split(), "--help"], environ, program)
+    if text := _group_help(name):
+        return Show(text)
     error = f"help: {printable(name, 60)}: unknown page or subcommand{_suggestion(name)}"
     return UsageErrors((f"{error}; the pages are {', '.join(pages)}",))
+
+
+def _group_help(word: str) -> str | None:
+    """Return the list of the subcommands that begin with a word such as ``token``, if any do."""
+    entries = [each for name, each in ALL_SUBCOMMANDS.items() if name.startswith(f"{word} ")]
+    rows = format_columns((each.synopsis, each.summary) for each in entries)
+    return f"Subcommands (each has its own --help)\n{rows}" if entries else None
 
 
 def _find_subcommand(arguments: Sequence[str]) -> str | None:

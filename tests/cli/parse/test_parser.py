@@ -589,3 +589,9 @@ def test_only_bootstrap_expect_1_without_peers_says_that_a_node_is_alone():
     assert node("--id a --bootstrap-expect 1").is_alone
     assert not node("--id a").is_alone
     assert not node("--id a --bootstrap-expect 1 --peers 127.0.0.1:7001").is_alone
+
+
+@pytest.mark.parametrize("line", ["token --help", "help token"])
+def test_help_for_a_group_lists_its_subcommands(line):
+    text = parse_command_line(line.split(), {}, "anchor").text
+    assert [row.split()[1] for row in text.splitlines()[1:]] == ["new", "list", "revoke"]

@@ -329,7 +329,7 @@ def test_an_archive_that_does_not_restore_and_a_missing_mount(tmp_path):
         wait_for(node, "restore", "fail", segment.name)
         assert b"\nanchor_archive_restore_failing 1" in node.request("GET", "/metrics")[2]
         status = run_cli("status", "--endpoints", endpoints(cluster))
-        assert "RESTORED" in status.stdout
+        assert "RESTORE CHECK" in status.stdout
         assert "the restore check failed" in status.stderr
 
         node.stop()
