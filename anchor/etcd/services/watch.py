@@ -228,6 +228,15 @@ class _WatchStream:
         self._enqueue(QueuedEvents(watcher, watcher.revision, revision, size, payload, cost))
         watcher.idle_ticks = 0
 
+    def _try_send(self, watcher: Watcher, payload: Payload) -> bool:
+        """Send a small payload if nothing is queued and the client keeps up."""
+        if not isinstance(payload, bytes) or len(payload) > MAX_UNSENT_BYTES:
+            return False
+        if self._is_drained.is_set() and self._events.try_send(watcher, payload):
+            watcher.idle_ticks = 0
+            return True
+        return False
+
     def _cost_of(self, payload: Payload) -> int:
         last = self._unsent[-1] if self._unsent else None
         is_shared = isinstance(last, QueuedEvents) and last.payload is payload
@@ -237,9 +246,7 @@ class _WatchStream:
 
     def offer(self, watcher: Watcher, payload: bytes, revision: int) -> bool:
         """Send or queue the events. Return False if the send queue is full."""
-        is_next = self._is_drained.is_set() and len(payload) <= MAX_UNSENT_BYTES
-        if is_next and self._events.try_send(watcher, payload):
-            watcher.idle_ticks = 0
+        if self._try_send(watcher, payload):
             return True
         # The range has not changed between the last delivery and this payload.
         watcher.revision = max(watcher.revision, batch_at(payload).first_revision - 1)
@@ -433,7 +440,7 @@ class _WatchStream:
             self._leaderless.append(watcher)
             return
         self._is_drained.wait()
-        self._service.history.yield_serially()
+        self._service.history.sending_time.wait()
         try:
             part = self._service.history.after(
                 (watcher.scope, watcher.event_format, watcher.revision)
@@ -442,7 +449,7 @@ class _WatchStream:
             self._cancel_compacted(watcher)
             return
         if watcher.is_open:
-            if part.payload:
+            if part.payload and not self._try_send(watcher, part.payload):
                 self._queue_events(watcher, part.payload, part.revision)
             watcher.revision = part.revision
             self._unsynced.append(watcher)

@@ -4,6 +4,7 @@ Many watchers can be behind for a long time, because their clients read slowly o
 reconnect at once. Therefore:
 
 - a chunk is encoded once for all watchers at the same position, with a yield after each chunk;
+- all watchers together send chunks for one time slice per iteration of the event loop;
 - no watcher holds a chunk while its client is not reading. The latest chunks are cached, up to
   ``MAX_CACHE_BYTES``, and an evicted one is encoded again when it is needed. The result is the same
   bytes, because history can be compacted but never changes.
@@ -57,7 +58,7 @@ class ChunkCache:
 
     def __init__(self, watches: HistorySource) -> None:
         self._watches = watches
-        self.sending_time = TimeSlice()  # shared by the clients that receive large chunks
+        self.sending_time = TimeSlice()  # for sending chunks, shared by all watchers
         self._cache: OrderedDict[tuple[_Cursor, int], HistoryChunk] = OrderedDict()
         self._newest: dict[
             _Cursor, int
@@ -82,11 +83,6 @@ class ChunkCache:
             self._newest.clear()
             self._cached_bytes = 0
             self._pages = PageCache()
-
-    def yield_serially(self) -> None:
-        """Yield to the event loop. Unsynced watchers do so one at a time."""
-        with self._lock:
-            yield_to_loop()
 
     def after(self, cursor: _Cursor, revision: int | None = None) -> HistoryChunk:
         """Return the next chunk at the cursor, ending at ``revision`` if that is given.
