@@ -20,18 +20,17 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.system
 
-# Both processes call this hook after their imports: the parent after forking the worker, and the
-# worker when it is ready.
+# The parent prints its modules after forking the worker, and the worker when it is ready.
 PROGRAM = """
 import json, sys
 from anchor.__main__ import main
-from anchor.system import gc_tuning
+from anchor.system import gc_tuning, supervisor
 
-def print_modules(original=gc_tuning.freeze_and_enable):
-    print(json.dumps(list(sys.modules)), flush=True)
-    original()
+def with_printing(original):
+    return lambda *args: print(json.dumps(list(sys.modules)), flush=True) or original(*args)
 
-gc_tuning.freeze_and_enable = print_modules
+gc_tuning.freeze_and_enable = with_printing(gc_tuning.freeze_and_enable)
+supervisor.become_supervisor = with_printing(supervisor.become_supervisor)
 sys.exit(main())
 """
 

@@ -4,9 +4,8 @@ The caller's duties, in order
 =============================
 
 1. **Bind and listen first**, so that an address in use is reported before anything has started.
-2. **Serve.** ``server.application.serve(limits, start_node, listener)`` forks a worker and returns
-   the exit status when it has stopped. Do not import or create RocksDB or Falcon before: the parent
-   must stay small, and RocksDB's threads do not survive a fork.
+2. **Serve.** ``server.application.serve`` forks a worker, and exits when that has stopped. Do not
+   open RocksDB before, because its threads do not survive a fork.
 3. **start_node** is called once, in the worker, after monkey-patching. It imports what it needs,
    starts the node and returns its :class:`store.ApiStore`. If it raises, the exception's text is
    logged as one line and the process exits with status 1.

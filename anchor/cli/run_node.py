@@ -43,8 +43,8 @@ _log = logging.getLogger("anchor.cli")
 _DISK_POLL_SECONDS = 2.0  # interval between checks for free disk space
 
 
-def run(plan: RunNode) -> int:
-    """Run one node until it is stopped, and return the exit code."""
+def run(plan: RunNode) -> NoReturn:
+    """Run one node until it is stopped, and then exit."""
     gc_tuning.disable()
     settings = plan.settings
     manager = ServiceManager(os.environ)
@@ -85,10 +85,20 @@ def run(plan: RunNode) -> int:
             has_console=not settings.no_ui,
         )
         limits = Limits.from_settings(settings)
-        status = application.serve(limits, starter, listener, directory, security)
-    if status == DISK_FULL_EXIT_CODE:
-        _restart_when_space_is_free(settings, manager)
-    return status
+        on_failure = partial(_on_failure, settings, manager, sys.orig_argv[1:])
+        application.serve(limits, starter, listener, on_failure, directory, security)
+
+
+def _on_failure(
+    settings: Settings, manager: ServiceManager, arguments: list[str], message: str, code: int
+) -> int:
+    """Handle an unexpected exit of the node's process. This runs in the supervisor."""
+    logs.configure(settings.node_id, settings.log_level, settings.log_format)
+    if message:
+        _log.critical("%s", message)
+    if code == DISK_FULL_EXIT_CODE:
+        _restart_when_space_is_free(settings, manager, arguments)
+    return code
 
 
 def _tls_acceptor(settings: Settings, credentials: Credentials | None) -> TlsAcceptor | None:
@@ -109,7 +119,9 @@ def _origin_policy(settings: Settings, credentials: Credentials | None) -> Origi
     return OriginPolicy(names, settings.allow_origins, lambda: credentials.current.hosts)
 
 
-def _restart_when_space_is_free(settings: Settings, manager: ServiceManager) -> NoReturn:
+def _restart_when_space_is_free(
+    settings: Settings, manager: ServiceManager, arguments: list[str]
+) -> NoReturn:
     """Wait for free disk space, then re-execute the program so that RocksDB is reopened.
 
     It waits only for the space needed to start; with little space a node still serves reads and
@@ -119,7 +131,8 @@ def _restart_when_space_is_free(settings: Settings, manager: ServiceManager) -> 
 
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:
-            signal.signal(number, signal.SIG_DFL)  # Gunicorn's handlers no longer apply
+            signal.signal(number, signal.SIG_DFL)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
     disk = DiskSpace(settings.directory)
     disk.release_ballast()
     needed = max(START_BYTES, disk.flush_reserve_bytes)
@@ -133,7 +146,7 @@ def _restart_when_space_is_free(settings: Settings, manager: ServiceManager) -> 
         time.sleep(_DISK_POLL_SECONDS)
     _log.info("disk space is available; restarting")
     manager.restore_environment(os.environ)
-    os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - our own command line
+    os.execv(sys.executable, [sys.executable, *arguments])  # noqa: S606 - our own command line
 
 
 def _node_starter(

@@ -32,8 +32,3 @@ def freeze_and_enable() -> None:
     """Enable collection, excluding all objects that exist now."""
     gc.freeze()
     gc.enable()
-
-
-def freeze_before_fork() -> None:
-    """Exclude existing objects before a fork, so that collections do not copy shared pages."""
-    gc.freeze()

@@ -230,10 +230,18 @@ def _start_node() -> ApiStore:
     return with_test_users(ServedStore(Path(sys.argv[2])))
 
 
+def log_failure(message: str, code: int) -> int:
+    """Log as a node's supervisor does."""
+    if message:
+        sys.stderr.write(f"CRITICAL {message}\n")
+    return code
+
+
 def main() -> int:
     """Serve."""
     from anchor.api.limits import Limits  # noqa: PLC0415
     from anchor.api.server.application import ClientSecurity, serve  # noqa: PLC0415
+    from tests.api import serving as by_name  # noqa: PLC0415, PLW0406 - ``__main__`` cannot be unpickled
 
     gc_tuning.raise_threshold()
     gc_tuning.disable()  # as in a node, until it has started
@@ -254,7 +262,9 @@ def main() -> int:
         is_permissive = "TEST_PERMISSIVE" in os.environ
         tls_acceptor = TlsAcceptor(credentials, "a.example:1", is_permissive=is_permissive)
     limits = Limits(**json.loads(sys.argv[1]))
-    return serve(limits, _start_node, listener, security=ClientSecurity(tls_acceptor))
+    return serve(
+        limits, _start_node, listener, by_name.log_failure, security=ClientSecurity(tls_acceptor)
+    )
 
 
 if __name__ == "__main__":

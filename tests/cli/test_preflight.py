@@ -233,6 +233,6 @@ def test_restart_after_disk_full_waits_even_if_space_appears_free(
     monkeypatch.setattr(os, "execv", start)
     monkeypatch.setattr(DiskSpace, "free_bytes", lambda _self: next(free))
     with pytest.raises(_Restarted):
-        run_node._restart_when_space_is_free(Settings("n", 7001, tmp_path), ServiceManager({}))
+        run_node._restart_when_space_is_free(Settings("n", 7001, tmp_path), ServiceManager({}), [])
     assert len(slept) == len(free_readings)
     assert min(slept) >= 1

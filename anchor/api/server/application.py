@@ -1,26 +1,27 @@
-"""The Gunicorn application: a small parent process and one worker that hosts the node.
+"""The Gunicorn application, whose only worker hosts the node.
 
-The parent only supervises. If the worker exits, the parent exits with the same status, so that a
-service manager sees the failure. A stop signal is forwarded to the worker. Gunicorn's reload,
-re-execution and scaling are disabled, because only one node may use a data directory.
+Gunicorn's arbiter starts the worker, and then gives way to :mod:`anchor.system.supervisor`. The
+worker is never restarted: if it exits, the parent exits with the same status, so that a service
+manager sees the failure.
 """
 
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import logging
 import os
+import resource
 import signal
 import tempfile
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 from gunicorn.app.base import BaseApplication
 from gunicorn.arbiter import Arbiter
-from gunicorn.errors import HaltServer
 from gunicorn.glogging import Logger
 
 from anchor.api.server.dispatch import ServerContext
-from anchor.system import gc_tuning
+from anchor.system import supervisor
 from anchor.system.process_exit import exit_immediately
 
 if TYPE_CHECKING:
@@ -36,7 +37,6 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.api")
 
 BACKLOG = 2048
-GRACEFUL_SECONDS = 4  # then the worker is killed, so that a shutdown takes at most 5 s
 # File descriptors for the node itself: RocksDB's files, peer sockets and a margin.
 RESERVED_FILES = 1024
 
@@ -54,26 +54,35 @@ class ClientSecurity(NamedTuple):
     has_console: bool = True
 
 
-def serve(
+def serve(  # noqa: PLR0913, PLR0917 - the parts of a server
     limits: Limits,
     start_node: Callable[[], ApiStore],
     listener: socket.socket,
+    on_failure: supervisor.OnFailure,
     directory: str = "",
     security: ClientSecurity | None = None,
-) -> int:
-    """Serve until stopped and return the exit status. Takes ownership of the bound socket.
+) -> NoReturn:
+    """Serve until stopped, and then exit. Takes ownership of the bound socket.
 
-    ``directory`` must be writable; it is the last resort for temporary files.
+    ``on_failure`` is pickled. ``directory`` must be writable; it is the last resort for temporary
+    files.
     """
     limits = raise_file_limit(limits)
     application = NodeApplication(
         limits, start_node, listener, directory, security or ClientSecurity()
     )
+    on_hangup = signal.getsignal(signal.SIGHUP)  # ignored after ``nohup``
+    signal.pthread_sigmask(signal.SIG_BLOCK, supervisor.SIGNALS)
+    arbiter = Arbiter(application)
     try:
-        NodeArbiter(application).run()
-    except SystemExit as exit_error:
-        return exit_error.code if isinstance(exit_error.code, int) else 1
-    return 0
+        arbiter.start()
+        worker = arbiter.spawn_worker()
+    except SystemExit as exit_error:  # This is also how the worker ends.
+        exit_immediately(exit_error.code if isinstance(exit_error.code, int) else 1)
+    for each in arbiter.LISTENERS:
+        each.close()
+    signal.signal(signal.SIGHUP, on_hangup)
+    supervisor.become_supervisor(worker, on_failure)
 
 
 def fatal(message: str, status: int = 1) -> NoReturn:
@@ -84,9 +93,6 @@ def fatal(message: str, status: int = 1) -> NoReturn:
 
 def raise_file_limit(limits: Limits) -> Limits:
     """Raise the limit on open files as far as needed, and cap the connections to fit it."""
-    import dataclasses  # noqa: PLC0415
-    import resource  # noqa: PLC0415
-
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     needed = limits.max_connections + RESERVED_FILES
     if hard != resource.RLIM_INFINITY:
@@ -184,10 +190,6 @@ def options(listener_fd: int, directory: str = "") -> dict[str, Any]:
         "control_socket_disable": True,  # the sockets of two nodes on one host would collide
         "preload_app": False,
         "max_requests": 0,
-        # Never kill an unresponsive worker: it may be paused or waiting for its disk. A slow Raft
-        # node does not harm its cluster, but a killed one is lost to it.
-        "timeout": 0,
-        "graceful_timeout": GRACEFUL_SECONDS,
         "http_parser": "python",  # do not depend on which parsers are installed
         "limit_request_line": 0,  # ``Source`` limits the size of the whole request head
         "limit_request_fields": 100,
@@ -228,100 +230,3 @@ class QuietLogger(Logger):  # type: ignore[misc]
 
     def reopen_files(self) -> None:
         """Leave files to the application."""
-
-
-# --------------------------------------------------------------------- arbiter
-# Gunicorn's parent process, restricted to supervising one node.
-
-
-class NodeArbiter(Arbiter):  # type: ignore[misc]
-    """Gunicorn's parent process. It starts one worker and never restarts it."""
-
-    def __init__(self, app: BaseApplication) -> None:
-        self._is_stopping = False
-        self._survives_hangup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
-        super().__init__(app)
-
-    def spawn_worker(self) -> int:
-        """Fork a worker. In the child, this never returns."""
-        parent = os.getpid()
-        gc_tuning.freeze_before_fork()
-        try:
-            pid: int = super().spawn_worker()
-        except SystemExit as exit_error:
-            if os.getpid() == parent:
-                raise
-            exit_immediately(exit_error.code if isinstance(exit_error.code, int) else 1)
-        gc_tuning.freeze_and_enable()
-        return pid
-
-    def reap_workers(self) -> None:
-        """Collect the worker's exit status, if it has exited."""
-        for pid in list(self.WORKERS):
-            with contextlib.suppress(ChildProcessError):
-                exited, status = os.waitpid(pid, os.WNOHANG)
-                if not exited:
-                    continue
-                self.WORKERS.pop(pid).tmp.close()
-                self._on_worker_exit(pid, status)
-
-    def handle_chld(self, *signal_and_frame: object) -> None:
-        """Reap the worker, but not in the middle of starting it.
-
-        Gunicorn 23 calls this as a signal handler, and later versions from the main loop.
-        """
-        if signal_and_frame and not self._is_stopping:
-            self.wakeup()
-        else:
-            self.reap_workers()
-
-    handle_cld = handle_chld  # Gunicorn 24.0 looks for the signal's other name
-
-    def murder_workers(self) -> None:
-        """Reap the worker whenever the main loop wakes up. It is never killed for being slow."""
-        self.reap_workers()
-
-    def _on_worker_exit(self, pid: int, status: int) -> None:
-        """Halt the parent if the worker exited unexpectedly."""
-        if not self._is_stopping:
-            code = os.WEXITSTATUS(status) if os.WIFEXITED(status) else 1
-            raise HaltServer(_describe_exit(pid, status), code or 1)
-
-    def stop(self, graceful: bool = True) -> None:  # noqa: FBT001, FBT002 - Gunicorn's signature
-        """Stop the worker and wait for it."""
-        self._is_stopping = True
-        self.reap_workers()
-        super().stop(graceful)
-
-    def halt(self, reason: str | None = None, exit_status: int = 0) -> NoReturn:
-        self._is_stopping = True
-        if reason:
-            self.log.critical(reason)
-        self.stop()
-        raise SystemExit(exit_status)
-
-    def handle_int(self) -> None:
-        """Shut down gracefully on Ctrl-C."""
-        raise StopIteration
-
-    handle_quit = handle_int
-
-    def handle_hup(self) -> None:
-        """Shut down when the terminal closes, unless started with nohup."""
-        if not self._survives_hangup:
-            raise StopIteration
-
-    def handle_ttin(self) -> None:
-        """Ignore the signal: the number of workers is fixed."""
-
-    handle_ttou = handle_winch = handle_usr1 = handle_usr2 = handle_ttin
-
-
-def _describe_exit(pid: int, status: int) -> str | None:
-    """Describe an unexpected exit; return None if the worker has logged the reason itself."""
-    if os.WIFSIGNALED(status):
-        name = signal.Signals(os.WTERMSIG(status)).name
-        return f"the node's process {pid} was terminated by {name}; stopping"
-    if os.WEXITSTATUS(status) == 0:
-        return f"the node's process {pid} exited unexpectedly; stopping"
-    return None

@@ -8,6 +8,7 @@ stop the node, which transfers leadership; finish the remaining requests; exit.
 from __future__ import annotations
 
 import logging
+import signal
 import sys
 import time
 import warnings
@@ -23,7 +24,7 @@ from anchor.api.net.connections import Connections
 from anchor.api.net.streaming import StreamHandoff
 from anchor.api.server.dispatch import Dispatcher
 from anchor.replica.errors import Stopping
-from anchor.system import aligned_timers, gc_tuning
+from anchor.system import aligned_timers, gc_tuning, supervisor
 from anchor.system.acceptor import Acceptor
 from anchor.system.process_exit import die_with_parent
 
@@ -70,7 +71,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
 
     def load_wsgi(self) -> None:
         """Start the node and create the servers for HTTP and gRPC."""
-        # Deferred, because the parent process also imports this module and must stay small.
+        # Deferred, because this module is imported before the fork and the monkey-patching.
         from anchor.api.auth.authorizer import authorize_grpc_call  # noqa: PLC0415
         from anchor.etcd.accounting import CallAccounting  # noqa: PLC0415
         from anchor.etcd.grpc import GrpcServer  # noqa: PLC0415
@@ -148,6 +149,12 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
             gevent.sleep(0.01)
 
     # ----------------------------------------------------------------- signals
+
+    def init_signals(self) -> None:
+        """Install the handlers, and then accept the signals that were blocked for the fork."""
+        super().init_signals()
+        signal.signal(signal.SIGHUP, lambda *_: None)  # The parent decides whether to stop.
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, supervisor.SIGNALS)
 
     def handle_quit(self, _sig: int, _frame: object) -> None:
         """Shut down gracefully: Ctrl-C reaches this process as well as its parent."""

@@ -211,12 +211,43 @@ def test_no_response_is_truncated_by_a_shutdown_under_load() -> None:
 
 
 def test_the_parent_stays_small() -> None:
-    """It loads none of the node's libraries."""
+    """It loads no library, and holds no socket."""
     with serving(kind=UnforkedServer) as server:
         server.exchange(GET)
-        mapped = Path(f"/proc/{server.process.pid}/maps").read_text()
-        for library in ("rocksdict", "falcon", "google/"):
-            assert library not in mapped
+        parent = Path(f"/proc/{server.process.pid}")
+        eventually("the parent runs", lambda: b"supervisor" in (parent / "cmdline").read_bytes())
+        assert "site-packages" not in (parent / "maps").read_text()
+        assert not [each for each in (parent / "fd").iterdir() if each.is_socket()]
+
+
+def test_a_worker_that_does_not_stop_is_killed() -> None:
+    with serving() as server:
+        server.exchange(GET)
+        worker = server.worker_pid
+        os.kill(worker, signal.SIGSTOP)
+        assert server.stop() == 0
+        eventually("the worker is gone", lambda: not is_running(worker))
+
+
+def test_a_hangup_of_the_terminal_shuts_down_gracefully() -> None:
+    """A shell sends SIGHUP to the whole group."""
+    with serving() as server:
+        server.exchange(GET)
+        os.killpg(server.process.pid, signal.SIGHUP)
+        assert server.wait() == 0
+        assert server.log == STOPPED
+
+
+def test_a_hangup_has_no_effect_after_nohup() -> None:
+    previous = signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    try:
+        with serving(kind=UnforkedServer) as server:
+            server.exchange(GET)
+            os.killpg(server.process.pid, signal.SIGHUP)
+            assert server.exchange(SLEEP % b"0.5").status == 404
+            assert not [line for line in server.log if STOPS in line]
+    finally:
+        signal.signal(signal.SIGHUP, previous)
 
 
 def test_file_descriptors_do_not_leak() -> None:

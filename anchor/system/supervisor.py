@@ -1,0 +1,99 @@
+"""The parent of a node's process. It forwards stop signals and bounds the time of a shutdown.
+
+After the fork, the parent replaces itself with a new interpreter that runs only this file, which
+takes a quarter of the memory. The file therefore imports nothing from anchor. What the parent has
+to do after a failure is a pickled function, whose modules are imported only then.
+
+An unresponsive node is never killed: it may be paused or waiting for its disk. A slow Raft node
+does not harm its cluster, but a killed one is lost to it.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+
+TYPE_CHECKING = False  # ``typing`` and ``signal`` would take 3 MiB
+if TYPE_CHECKING:
+    import signal
+    from collections.abc import Callable
+    from typing import NoReturn, TypeAlias
+
+    OnFailure: TypeAlias = Callable[[str, int], int]
+    """Takes a message and an exit code, and returns the final exit code.
+
+    The message is empty if the node's process has logged the reason itself.
+    """
+else:
+    import _signal as signal
+
+GRACEFUL_SECONDS = 4  # then the node's process is killed, so that a shutdown takes at most 5 s
+
+_STOP_SIGNALS = {signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP}
+# Gunicorn's signals for scaling and reloading: only one node may use a data directory.
+_IGNORED_SIGNALS = {signal.SIGTTIN, signal.SIGTTOU, signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH}
+SIGNALS = _STOP_SIGNALS | _IGNORED_SIGNALS | {signal.SIGCHLD, signal.SIGALRM}
+"""Block these before the fork, so that none is lost while the parent starts again."""
+
+_STATE_VARIABLE = "ANCHOR_SUPERVISOR_STATE"
+
+
+def become_supervisor(child: int, on_failure: OnFailure) -> NoReturn:
+    """Supervise the child in a new interpreter, and exit when it has exited."""
+    import pickle  # noqa: PLC0415 - the new interpreter needs it only after a failure
+
+    state = pickle.dumps((sys.path, pickle.dumps(on_failure))).hex()
+    # The original arguments are not used, but let ``ps`` and ``pkill -f`` identify the node.
+    command = [sys.executable, "-I", "-S", __file__, str(child), *sys.orig_argv[1:]]
+    try:
+        os.execve(sys.executable, command, {**os.environ, _STATE_VARIABLE: state})  # noqa: S606 - our own file
+    except (OSError, ValueError):  # The interpreter cannot be started, so this one continues.
+        sys.exit(_supervise(child, on_failure))
+
+
+def _supervise(child: int, on_failure: OnFailure) -> int:
+    """Wait for the child and return the exit code. ``SIGNALS`` must be blocked."""
+    is_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
+    awaited = SIGNALS - {signal.SIGHUP} if is_nohup else SIGNALS
+    # Outside Linux, a SIGCHLD without a handler is discarded, so one may have been missed.
+    signal.signal(signal.SIGCHLD, lambda *_: None)
+    os.kill(os.getpid(), signal.SIGCHLD)
+    is_stopping = False
+    while True:
+        number = signal.sigwait(awaited)
+        if number in _STOP_SIGNALS and not is_stopping:
+            is_stopping = True
+            os.kill(child, signal.SIGTERM)
+            signal.alarm(GRACEFUL_SECONDS)
+        elif number == signal.SIGALRM and is_stopping:
+            os.kill(child, signal.SIGKILL)
+            return 0  # A process that waits for its disk may take long to die.
+        elif number == signal.SIGCHLD:
+            exited, status = os.waitpid(child, os.WNOHANG)
+            if exited:
+                return 0 if is_stopping else on_failure(*_describe_exit(child, status))
+
+
+def _describe_exit(child: int, status: int) -> tuple[str, int]:
+    """Return the arguments of ``OnFailure`` for the wait status of an unexpected exit."""
+    from signal import Signals  # noqa: PLC0415 - see above
+
+    code = os.waitstatus_to_exitcode(status)
+    if code > 0:
+        return "", code
+    names = {-each.value: each.name for each in Signals}
+    cause = f"was terminated by {names.get(code, -code)}" if code else "exited unexpectedly"
+    return f"the node's process {child} {cause}; stopping", 1
+
+
+def _call_pickled(message: str, code: int) -> int:
+    import pickle  # noqa: PLC0415 - see above
+
+    state = bytes.fromhex(os.environ.pop(_STATE_VARIABLE))
+    sys.path[:], function = pickle.loads(state)  # noqa: S301 - ``become_supervisor`` wrote it
+    on_failure: OnFailure = pickle.loads(function)  # noqa: S301 - as above
+    return on_failure(message, code)
+
+
+if __name__ == "__main__":
+    sys.exit(_supervise(int(sys.argv[1]), _call_pickled))
