@@ -131,6 +131,13 @@ def describe_exit(code: int) -> str:
         return f"was killed by signal {-code}"
 
 
+def exit_by_signal(number: signal.Signals) -> int:
+    """Terminate this process with a signal. If it survives, as PID 1 does, return the exit code."""
+    signal.signal(number, signal.SIG_DFL)
+    os.kill(os.getpid(), number)
+    return 128 + number
+
+
 def _lines(output: IO[bytes]) -> Iterator[bytes]:
     while line := output.readline(MAX_LINE_BYTES):
         yield line.rstrip(b"\r\n")

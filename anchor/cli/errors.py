@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import sys
+from typing import TYPE_CHECKING
 
-from anchor.cli.journal import ERROR, WARNING, is_journal_stream, with_priority
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
 from anchor.system.text import printable, printable_lines
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from typing import TextIO
 
 _ENDPOINTS_HINT = "; specify your nodes with --endpoints HOST:PORT,… or ANCHOR_ENDPOINTS"
 
@@ -19,10 +24,14 @@ _MAX_REASON_LENGTH = 10_000
 
 def print_error(line: str) -> None:
     """Print an error or warning as one line on standard error."""
+    print_line(line, WARNING if line.startswith("warning: ") else ERROR)
+
+
+def print_line(line: str, priority: int) -> None:
+    """Print one line on standard error, after the program's name and any priority for journald."""
     message = f"anchor: {printable(line)}"
     if is_journal_stream(sys.stderr, os.environ):
-        level = WARNING if line.startswith("warning: ") else ERROR
-        message = with_priority(message, level)
+        message = with_priority(message, priority)
     print_note(message)
 
 
@@ -39,6 +48,12 @@ def fail(subject: str, reason: str, code: int) -> int:
     return code
 
 
+def describe_file_error(error: OSError) -> str:
+    """Return the reason, after the name of the file if the error has one."""
+    prefix = f"{error.filename}: " if error.filename else ""
+    return f"{prefix}{error.strerror or error}"
+
+
 def endpoints_hint(endpoints: tuple[str, ...], reason: object) -> str:
     """Return a hint about ``--endpoints`` to append to an "unreachable" error.
 
@@ -47,3 +62,28 @@ def endpoints_hint(endpoints: tuple[str, ...], reason: object) -> str:
     """
     was_reached = "certificate" in str(reason)
     return _ENDPOINTS_HINT if endpoints == DEFAULT_ENDPOINTS and not was_reached else ""
+
+
+# --------------------------------------------------------------------- journald
+# Syslog priority prefixes such as ``<3>``, which journald strips from a line and records.
+#
+# They make ``journalctl -p warning`` work without changing the text of the line.
+
+# Priorities from syslog(3).
+CRITICAL, ERROR, WARNING, INFO, DEBUG = 2, 3, 4, 6, 7
+
+
+def is_journal_stream(stream: TextIO, environ: Mapping[str, str]) -> bool:
+    """Return whether the stream goes directly to journald. A pipe would show the prefixes."""
+    if "JOURNAL_STREAM" not in environ:
+        return False
+    try:
+        status = os.fstat(stream.fileno())
+    except (AttributeError, OSError, ValueError):  # missing, closed or not a file
+        return False
+    return environ["JOURNAL_STREAM"] == f"{status.st_dev}:{status.st_ino}"
+
+
+def with_priority(text: str, level: int) -> str:
+    """Prefix each line of the text with the priority."""
+    return re.sub("^", f"<{level}>", text, flags=re.MULTILINE)

@@ -94,12 +94,6 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
         "log-level": node.log_level,
         "log-format": "json" if node.log_format == "json" else "text",
     }
-    if node.allow_origins:
-        flags["allow-origin"] = ",".join(node.allow_origins)
-    if node.no_ui:
-        flags["no-ui"] = "yes"
-    if node.remove_dead_after_ms:
-        flags["remove-dead-after"] = f"{node.remove_dead_after_ms}ms"
     if node.backup_to is not None:
         flags |= {
             "backup-to": node.backup_to,
@@ -109,11 +103,12 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
     if node.backup_continuous:
         flags["backup-continuous"] = "yes"
         flags["backup-verify-every"] = f"{node.backup_verify_every_ms}ms"
-    if node.backup_recipients:
-        flags["backup-recipient"] = ",".join(node.backup_recipients)
-    if node.backup_then:
-        flags["backup-then"] = shlex.join(node.backup_then)
     optional_flags = {
+        "allow-origin": ",".join(node.allow_origins),
+        "no-ui": node.no_ui and "yes",
+        "remove-dead-after": node.remove_dead_after_ms and f"{node.remove_dead_after_ms}ms",
+        "backup-recipient": ",".join(node.backup_recipients),
+        "backup-then": shlex.join(node.backup_then),
         "workers": node.workers,
         "witness": node.witness,
         "witness-ca": node.witness_ca,
@@ -130,20 +125,6 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
         # instead of bootstrapping a second cluster.
         flags |= {"peers": ",".join(peers), "bootstrap-expect": len(peers) + 1}
     return [f"--{name}={value}" for name, value in flags.items()]
-
-
-@dataclass(frozen=True, slots=True)
-class _SignalReceived:
-    """The supervisor received a signal."""
-
-    number: int
-
-
-@dataclass(frozen=True, slots=True)
-class _ChildExited:
-    """A child process exited."""
-
-    child: Child
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,7 +173,7 @@ class Supervisor:
         for number in _STOP_SIGNALS:
             if number == signal.SIGHUP and signal.getsignal(number) == signal.SIG_IGN:
                 continue  # started with nohup
-            signal.signal(number, lambda number, _: self._events.put(_SignalReceived(number)))
+            signal.signal(number, lambda number, _: self._events.put(signal.Signals(number)))
         self._events.wake_on_signals()
         try:
             self._start()
@@ -226,7 +207,7 @@ class Supervisor:
         # Start threads only now: forking a multi-threaded process is unsafe.
         self._printer.start()
         for child in self._children:
-            child.watch(self._forward_line, lambda child: self._events.put(_ChildExited(child)))
+            child.watch(self._forward_line, self._events.put)
         threading.Thread(target=self._await_readiness, daemon=True, name="readiness").start()
 
     def _next_event(self) -> object:
@@ -235,13 +216,13 @@ class Supervisor:
 
     def _handle(self, event: object) -> None:
         match event:
-            case _SignalReceived() | _OutputBroken() if self._stop_deadline is None:
+            case signal.Signals() | _OutputBroken() if self._stop_deadline is None:
                 self._stop("stopping the nodes; press Ctrl-C again to kill them")
-            case _SignalReceived(signal.SIGINT) if self._is_second_ctrl_c():
+            case signal.SIGINT if self._is_second_ctrl_c():
                 self._kill("killed the nodes")
             case None:
                 self._kill(f"killed the nodes that did not stop within {STOP_SECONDS:.0f} s")
-            case _ChildExited(child):
+            case Child() as child:  # it has exited
                 self._on_child_exit(child)
             case _Ready(leader, has_witness) if self._stop_deadline is None:
                 self._ready, self._has_witness = True, has_witness

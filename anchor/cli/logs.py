@@ -14,7 +14,7 @@ import os
 import sys
 from typing import TYPE_CHECKING, TextIO
 
-from anchor.cli import journal
+from anchor.cli import errors
 from anchor.cli.options.options import SUPERVISED_VARIABLE
 from anchor.system.text import printable
 
@@ -28,10 +28,10 @@ _RESERVED_FIELDS = frozenset({"time", "level", "node", "logger", "traceback"})
 _COLORS = {"DEBUG": "2", "WARNING": "33", "ERROR": "31", "CRITICAL": "1;31"}
 _LEVEL_NAMES = {"WARNING": "WARN", "CRITICAL": "FATAL"}
 _PRIORITIES = {
-    "DEBUG": journal.DEBUG,
-    "WARNING": journal.WARNING,
-    "ERROR": journal.ERROR,
-    "CRITICAL": journal.CRITICAL,
+    "DEBUG": errors.DEBUG,
+    "WARNING": errors.WARNING,
+    "ERROR": errors.ERROR,
+    "CRITICAL": errors.CRITICAL,
 }
 
 # Minimum levels for libraries, so that they log only what matters to an operator.
@@ -61,7 +61,7 @@ def configure(
         formatter: logging.Formatter = TextFormatter("" if supervised else node_id, color=color)
     else:
         formatter = JsonFormatter(node_id)
-    handler = _Handler(stream, for_journal=journal.is_journal_stream(stream, environ))
+    handler = _Handler(stream, for_journal=errors.is_journal_stream(stream, environ))
     handler.setFormatter(formatter)
     root = logging.getLogger()
     for old in list(root.handlers):
@@ -98,7 +98,7 @@ class _Handler(logging.StreamHandler[TextIO]):
         except Exception as error:  # noqa: BLE001 - a bad log call must not crash the node
             line = f"unformattable log message {printable(repr(record.msg))}: {error!r}"
         if self._for_journal:
-            line = journal.with_priority(line, _PRIORITIES.get(record.levelname, journal.INFO))
+            line = errors.with_priority(line, _PRIORITIES.get(record.levelname, errors.INFO))
         try:
             self.stream.write(line + "\n")
             self.stream.flush()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
@@ -12,7 +13,7 @@ from anchor.client.connections import Request
 from anchor.client.core.responses import PARSE_ERRORS, json_object
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from anchor.client import Client
     from anchor.client.connections import Response
@@ -40,6 +41,15 @@ def fetch_from(client: Client, endpoint: str, path: str, seconds: float) -> Resp
     """Return one node's response, which needs no leader, without retries. Raises ClientError."""
     request = Request("GET", path, headers={"X-Consistency": "stale"})
     return client._send_once(endpoint, request, seconds)  # noqa: SLF001 - not a public call
+
+
+def run_all(tasks: Iterable[Callable[[], None]]) -> None:
+    """Run tasks at once. They are daemon threads, so that Ctrl-C does not wait for a hung node."""
+    threads = [threading.Thread(target=task, daemon=True) for task in tasks]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
 
 
 @contextmanager

@@ -13,13 +13,12 @@ import os
 import re
 import stat
 import tarfile
-import threading
 import time
 from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.routes import fetch_from
+from anchor.cli.routes import fetch_from, run_all
 from anchor.cli.streams import is_standard_output, open_output
 from anchor.client import ClientError
 from anchor.client.core.responses import json_object
@@ -28,7 +27,7 @@ from anchor.settings import VERSION
 from anchor.system.text import counted
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Mapping
 
     from anchor.client import Client
 
@@ -86,7 +85,7 @@ class _Contents:
             self.files[f"{directory}/status.json"] = details.pop("status")
             self.files[f"{directory}/settings.json"] = details.pop("launch")
             self.files[f"{directory}/report.json"] = details
-        _run_all(partial(self._identify, endpoint) for endpoint in self._client.endpoints)
+        run_all(partial(self._identify, endpoint) for endpoint in self._client.endpoints)
         # A given endpoint is known to work from here, unlike an advertised address.
         endpoints = {status["node_id"]: endpoint for endpoint, status in self._statuses.items()}
         reachable = next(iter(endpoints.values()), None)
@@ -100,7 +99,7 @@ class _Contents:
             tasks += [
                 partial(self._fetch, reachable, *pair, seconds) for pair in _CLUSTER_FILES.items()
             ]
-        _run_all(tasks)
+        run_all(tasks)
 
     def _identify(self, endpoint: str) -> None:
         try:
@@ -145,15 +144,6 @@ class _Contents:
 def _directory_of(member_id: str) -> str:
     """Return a member's directory. An ID such as ``..`` must not lead out of the archive."""
     return f"members/{member_id if _SAFE_NAME.fullmatch(member_id) else member_id.encode().hex()}"
-
-
-def _run_all(tasks: Iterable[Callable[[], None]]) -> None:
-    """Run tasks at once. They are daemon threads, so that Ctrl-C does not wait for a hung node."""
-    threads = [threading.Thread(target=task, daemon=True) for task in tasks]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
 
 
 # --------------------------------------------------------------------- redaction

@@ -7,7 +7,6 @@ import signal
 import sys
 import tempfile
 import time
-import uuid
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import asdict
 from itertools import islice
@@ -21,9 +20,8 @@ from anchor.backup.replay import Archive, Target, restore_archive, state_at
 from anchor.backup.replay.catalog import AmbiguousError, format_ms
 from anchor.backup.replay.history import read_log
 from anchor.backup.replay.verify import verify
-from anchor.backup.restore import InitialMember
 from anchor.backup.timelines import timeline_id
-from anchor.cli.archive.backup_file import how_to_start
+from anchor.cli.archive.backup_file import how_to_start, initial_member
 from anchor.cli.errors import fail, print_error, print_note
 from anchor.cli.history import note_expiring_keys
 from anchor.cli.output import ERROR, OK, table, write_json
@@ -197,9 +195,7 @@ MAX_SHOWN_PROBLEMS = 10  # for each cluster; --json has all
 
 def restore(options: ArchiveOptions, point: Point | None, settings: Settings) -> None:
     """Create a data directory from a point in the archive. Raises StorageError."""
-    member = InitialMember(
-        settings.node_id, settings.address, settings.http_address, uuid.uuid4().hex
-    )
+    member = initial_member(settings)
     target, progress = target_of(point), Progress("restoring")
     with open_archive(options, progress.add) as archive, progress:
         restored = restore_archive(archive, target, settings.directory, member)

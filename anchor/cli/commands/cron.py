@@ -16,20 +16,19 @@ import math
 import os
 import shutil
 import signal
-import sys
 from typing import TYPE_CHECKING
 
-from anchor.cli import journal
 from anchor.cli.children import (
     EXITED,
     EventQueue,
     Reaper,
     describe_exit,
+    exit_by_signal,
     signal_group,
     terminate_leftovers,
 )
 from anchor.cli.commands.lock import check_name
-from anchor.cli.errors import fail, print_error
+from anchor.cli.errors import INFO, fail, print_error, print_line
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, TICK_PREVIOUS, TICK_TIME, Option
 from anchor.cli.output import ERROR, USAGE
@@ -80,9 +79,7 @@ def run(client: Client, plan: RunSubcommand) -> int:
     with contextlib.closing(Reaper()) as reaper, contextlib.closing(EventQueue()) as events:
         stop_signal = _CronRunner(plan, events, reaper).run(ticks)
     client.close()
-    signal.signal(stop_signal, signal.SIG_DFL)
-    os.kill(os.getpid(), stop_signal)
-    return 128 + stop_signal
+    return exit_by_signal(stop_signal)
 
 
 class _CronRunner:
@@ -174,12 +171,8 @@ def _log(level: int, message: str) -> None:
     line = f"cron {printable(message, 2000)}"
     if level >= logging.WARNING:
         print_error(f"warning: {line}")
-        return
-    line = f"anchor: {line}"
-    if journal.is_journal_stream(sys.stderr, os.environ):
-        line = journal.with_priority(line, journal.INFO)
-    with contextlib.suppress(OSError, ValueError):
-        print(line, file=sys.stderr, flush=True)
+    else:
+        print_line(line, INFO)
 
 
 SUBCOMMANDS = {

@@ -10,7 +10,7 @@ from difflib import SequenceMatcher
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.api.http.key_json import bytes_field, metadata_fields
-from anchor.cli.archive.selection import open_source
+from anchor.cli.archive import open_source
 from anchor.cli.errors import print_note
 from anchor.cli.history import (
     ARCHIVE_OPTIONS,

@@ -22,9 +22,9 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
-from anchor.cli.archive.selection import open_source
+from anchor.cli.archive import open_source
 from anchor.cli.coordination import COORDINATION_SWITCH, ImportGuard
-from anchor.cli.errors import fail, print_error, print_note
+from anchor.cli.errors import describe_file_error, fail, print_error, print_note
 from anchor.cli.history import (
     ARCHIVE_OPTIONS,
     AT_OPTION,
@@ -81,7 +81,7 @@ EMPTY_VALUES_SWITCH = switch(
 IMPORT_OPTIONS = (
     Option("prefix", "PREFIX", str, OWN,
            "put this before every key, and write only the keys that differ"),
-    Option("format", "FORMAT", value_types.OneOf(FORMATS), OWN,
+    Option("format", "FORMAT", value_types.OneOf(*FORMATS), OWN,
            f"one of {', '.join(FORMATS)} (default: detected)"),
     MESSAGE_OPTION,
 )  # fmt: skip
@@ -115,8 +115,7 @@ def transfer(client: Client, plan: RunSubcommand) -> int:
     except BrokenPipeError:
         raise
     except OSError as error:
-        prefix = f"{error.filename}: " if error.filename else ""
-        return fail(plan.subcommand, f"{prefix}{error.strerror or error}", ERROR)
+        return fail(plan.subcommand, describe_file_error(error), ERROR)
     except (ImportFormatError, PlanFileError) as error:
         return fail(plan.subcommand, str(error), ERROR)
     return OK

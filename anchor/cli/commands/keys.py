@@ -94,12 +94,10 @@ def suggest_prefix(client: Client, plan: RunSubcommand) -> None:
     """Mention ``--prefix`` if the operand is no key, but other keys start with it."""
     name = plan.operands[0]
     try:
-        first = [
-            each.key
-            for each in client.keys(os.fsencode(name), limit=1, consistency="stale").entries
-        ]
+        page = client.keys(os.fsencode(name), limit=1, consistency="stale")
     except ClientError:  # The user may be allowed only the key itself.
         return
+    first = [each.key for each in page.entries]
     if first and first != [os.fsencode(name)]:
         name += "/" * first[0].startswith(os.fsencode(f"{name}/"))  # app also matches apple
         command = f"{plan.subcommand} --prefix {shlex.quote(printable(name, 200))}"
@@ -162,11 +160,8 @@ def put(client: Client, plan: RunSubcommand) -> int:
 
 def _write(client: Client, plan: RunSubcommand, value: bytes) -> str | None:
     """Return why the condition does not hold, or None if the value was written."""
-    key, ttl, message = (
-        os.fsencode(plan.operands[0]),
-        plan.seconds("ttl"),
-        plan.options.get("message"),
-    )
+    key = os.fsencode(plan.operands[0])
+    ttl, message = plan.seconds("ttl"), plan.options.get("message")
     if "--if-absent" in plan.switches:
         try:
             client.put_if(key, value, 0, ttl=ttl, message=message)
@@ -262,7 +257,8 @@ def check_key(line: CommandLine) -> Iterator[str]:
         yield f"{line.subcommand}: the key is empty; a key must have at least one byte"
 
 
-def _check_get(line: CommandLine) -> Iterator[str]:
+def check_read(line: CommandLine) -> Iterator[str]:
+    """Yield the usage errors of a subcommand that reads a key at or since a point in history."""
     yield from check_key(line)
     yield from history_errors(line)
 
@@ -288,7 +284,7 @@ SUBCOMMANDS = {
         "line: as text on a terminal, otherwise as JSON in the format of export. --json adds the "
         "revisions, the version and the expiry.",
         options=(AT_OPTION, REVISION_OPTION), switches=(PREFIX_SWITCH,),
-        check=_check_get, is_read=True,
+        check=check_read, is_read=True,
     ),
     "put": Subcommand(
         put, (1, 2),

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli.commands.dispatch import connect
-from anchor.cli.errors import endpoints_hint, fail, print_note
+from anchor.cli.errors import describe_file_error, endpoints_hint, fail, print_note
 from anchor.cli.help import EXIT_CODES, POINT_HELP, format_options
 from anchor.cli.history import INFO_OPTIONS, ArchiveOptions, unquoted_times
 from anchor.cli.options import value_types
@@ -115,8 +115,7 @@ def run(plan: RunSnapshot) -> int:
         prefix = f"{plan.file}: " if isinstance(error, SnapshotError) else ""
         return fail(subject, f"{prefix}{error}", ERROR)
     except OSError as error:
-        prefix = f"{error.filename}: " if error.filename else ""
-        return fail(subject, f"{prefix}{error.strerror or error}", ERROR)
+        return fail(subject, describe_file_error(error), ERROR)
 
 
 def _dispatch(plan: RunSnapshot) -> int:
@@ -124,13 +123,13 @@ def _dispatch(plan: RunSnapshot) -> int:
         return fail("snapshot save", "a backup is binary; name a file or redirect it", USAGE)
     if plan.archive is not None:
         return _run_on_archive(plan, plan.archive)
-    from anchor.cli.archive import backup_file, single_backup  # noqa: PLC0415 - loads RocksDB
+    from anchor.cli.archive import backup_file  # noqa: PLC0415 - loads RocksDB
 
     if plan.source is not None:
         with connect(plan.source) as client:
             backup_file.save(client, plan.file, plan.source.consistency)
         return OK
-    with single_backup.open_backup(plan.file, plan.identity) as stream:
+    with backup_file.open_backup(plan.file, plan.identity) as stream:
         backup_file.describe_or_restore(
             stream,
             plan.file,

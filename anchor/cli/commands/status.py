@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import threading
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli.errors import endpoints_hint, fail
@@ -21,6 +21,7 @@ from anchor.cli.output import (
     write_json,
 )
 from anchor.cli.parse.subcommands import Subcommand
+from anchor.cli.routes import run_all
 from anchor.client import Client, ClientError, Unreachable
 from anchor.system.quorum import WitnessStatus, combine_witness, parse_witness
 
@@ -100,13 +101,13 @@ def _witness_cell(status: dict[str, Any]) -> str | None:
 
 
 def _archive_cell(status: dict[str, Any]) -> str | None:
-    lag = _archive_of(status).get("lag_seconds")
+    lag = _field_of(status, "archive").get("lag_seconds")
     return None if lag is None else f"{lag} s"
 
 
 def _restore_cell(status: dict[str, Any]) -> str | None:
     """Return when the restore check last passed."""
-    if not (check := _field_of(_archive_of(status), "restore_check")):
+    if not (check := _field_of(_field_of(status, "archive"), "restore_check")):
         return None
     notes = [" (checksums only)"] * (check.get("method") == "checksums")
     notes += [", failing"] * bool(check.get("failure"))
@@ -129,21 +130,15 @@ def warn_about_witness(subcommand: str, statuses: Sequence[dict[str, Any]]) -> W
     return witness
 
 
-def _archive_of(result: dict[str, Any] | ClientError) -> dict[str, Any]:
-    return _field_of(result, "archive")
-
-
 def _field_of(document: object, name: str) -> dict[str, Any]:
     field = document.get(name) if isinstance(document, dict) else None
     return field if isinstance(field, dict) else {}
 
 
 def _backup_problems(result: dict[str, Any] | ClientError) -> list[str]:
-    archive = _archive_of(result)
-    awaited, failure = (
-        archive.get("waiting_for"),
-        _field_of(archive, "restore_check").get("failure"),
-    )
+    archive = _field_of(result, "archive")
+    awaited = archive.get("waiting_for")
+    failure = _field_of(archive, "restore_check").get("failure")
     problems = (
         archive.get("failure") or _field_of(result, "backup").get("failure"),
         awaited and not archive.get("failure") and f"continuous backup waits for {awaited}",
@@ -191,25 +186,15 @@ def fetch_statuses(
 ) -> dict[str, dict[str, Any] | ClientError]:
     """Fetch all statuses concurrently, so that unreachable endpoints time out together."""
     endpoints = client.endpoints if endpoints is None else tuple(endpoints)
-
-    def fetch(endpoint: str) -> dict[str, Any] | ClientError:
-        try:
-            return client.status(endpoint, timeout=timeout)
-        except ClientError as error:
-            return error
-
-    # Daemon threads rather than a pool, which would make Ctrl-C wait for unresponsive nodes.
     results: dict[str, dict[str, Any] | ClientError] = {}
-    threads = [
-        threading.Thread(
-            target=lambda target=endpoint: results.update({target: fetch(target)}), daemon=True
-        )
-        for endpoint in endpoints
-    ]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+
+    def fetch(endpoint: str) -> None:
+        try:
+            results[endpoint] = client.status(endpoint, timeout=timeout)
+        except ClientError as error:
+            results[endpoint] = error
+
+    run_all(partial(fetch, endpoint) for endpoint in endpoints)
     return {endpoint: results[endpoint] for endpoint in endpoints}
 
 

@@ -40,11 +40,8 @@ _ORDERS = {"r": "requests", "b": "bytes"}
 def run(client: Client, plan: RunSubcommand) -> int:
     """Show the load until the user quits. Print it once if the output is not a terminal."""
     options = plan.options
-    order, seconds, limit = (
-        options.get("by", "requests"),
-        options.get("seconds"),
-        options.get("limit"),
-    )
+    order = options.get("by", "requests")
+    seconds, limit = options.get("seconds"), options.get("limit")
     get = partial(fetch, client, _ROUTE, prefix=plan.operands[0] if plan.operands else None)
     has_screen = sys.stdout.isatty() and os.environ.get("TERM") != "dumb"
     if has_screen and not (plan.as_json or options.get("once")):
@@ -167,7 +164,7 @@ class Screen:
 
 OPTIONS = (
     Option("once", "", value_types.boolean, OWN, "print the last minute and exit", "switch"),
-    Option("by", "ORDER", value_types.one_of("requests", "bytes"), OWN,
+    Option("by", "ORDER", value_types.OneOf("requests", "bytes"), OWN,
            "rank by requests (default) or bytes"),
     Option("seconds", "N", value_types.integer(5, 60), OWN,
            "the period, 5 to 60 (default 60, live 10)"),

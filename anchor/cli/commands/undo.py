@@ -29,7 +29,7 @@ from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.progress import Progress
 from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
 from anchor.cli.undo.dialog import Wording, carry_out, show_origin, show_revisions
-from anchor.cli.undo.plan import Plan, PlanFileError, Target, differences
+from anchor.cli.undo.plan import Plan, PlanFileError, differences
 from anchor.reports.lines import show_key
 from anchor.system.text import printable
 
@@ -98,29 +98,31 @@ def undo(client: Client, request: RunSubcommand) -> int:
 
 def revert(client: Client, request: RunSubcommand) -> int:
     """Return a prefix to an earlier state."""
+    prefix, point = prefix_of(request), request.options["to"]
     if (archive := archive_in(request.options)) is None:
-        return revert_to(client, request, None)
+        revision = client.revision_at(point)
+        changed = client.diff(prefix, from_=revision)
+        return _revert_to(client, request, revision, changed, changed.to_revision)
     from anchor.cli.archive.source import open_archive_source  # noqa: PLC0415 - loads RocksDB
 
     own_cluster = str(client.administer("GET", "/members").get("cluster_id", ""))
     with open_archive_source(archive, request.subcommand, own_cluster) as source:
-        revision, entries = source.items(prefix_of(request), request.options["to"])
-        return revert_to(client, request, Target(revision, entries))
+        revision, entries = source.items(prefix, point)
+        items = client.items(prefix)
+        return _revert_to(client, request, revision, differences(entries, items), items.revision)
 
 
-def revert_to(client: Client, request: RunSubcommand, target: Target | None) -> int:
-    """Return a prefix to ``target``, or else to the point ``--to`` in the cluster's history."""
+def _revert_to(
+    client: Client,
+    request: RunSubcommand,
+    revision: int,
+    changed: Iterable[Difference],
+    current: int,
+) -> int:
+    """Take back what ``changed`` between ``revision`` and the cluster's revision ``current``."""
     prefix, subject = prefix_of(request), " ".join(("revert", *request.operands))
-    changed: Iterable[Difference]
-    if target is None:
-        revision = client.revision_at(request.options["to"])
-        changed = history = client.diff(prefix, from_=revision)
-        current = history.to_revision
-    else:
-        revision, items = target.revision, client.items(prefix)
-        changed, current = differences(target.entries, items), items.revision
     title = f"Revert {_show_prefix(prefix) or 'all keys'} to revision {revision}"
-    title += "" if target is None else " of an archive"
+    title += " of an archive" if "archive" in request.options else ""
     wording = Wording(
         subject,
         title,

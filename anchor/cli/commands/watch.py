@@ -23,10 +23,10 @@ import threading
 from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.key_json import bytes_field, metadata_fields
-from anchor.cli.children import EventQueue, Reaper, describe_exit, signal_group
-from anchor.cli.commands.keys import check_key, suggest_prefix
+from anchor.cli.children import EventQueue, Reaper, describe_exit, exit_by_signal, signal_group
+from anchor.cli.commands.keys import check_read, suggest_prefix
 from anchor.cli.errors import fail, print_error
-from anchor.cli.history import history_errors, point_option
+from anchor.cli.history import point_option
 from anchor.cli.options.options import (
     PREFIX_SWITCH,
     WATCH_CHANGED,
@@ -34,13 +34,13 @@ from anchor.cli.options.options import (
     WATCH_REVISION,
 )
 from anchor.cli.output import ERROR, OK, write
-from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.cli.parse.subcommands import Subcommand
 from anchor.client import Change, Client, ClientError, Compacted, Watch
 from anchor.system.text import printable
 
 if TYPE_CHECKING:
     import subprocess
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client.history.points import Point
@@ -61,7 +61,7 @@ def watch(client: Client, plan: RunSubcommand) -> int:
         suggest_prefix(client, plan)
     if plan.command:
         # The command runs at the start, which covers all earlier changes, so --since is unused.
-        return _run_on_changes(lambda: _open_watch(client, plan, None), plan)
+        return _run_on_changes(client, plan)
     is_terminal = sys.stdout.isatty()
     format_change = _format_text if is_terminal else _format_json
     on_quiet = None if is_terminal else _print_progress
@@ -82,11 +82,6 @@ def _start_revision(client: Client, plan: RunSubcommand) -> int | None:
     if since is None or since.revision:
         return None if since is None else since.revision
     return client.log(os.fsencode(plan.operands[0]), since=since, readable=True).from_revision
-
-
-def _check(line: CommandLine) -> Iterator[str]:
-    yield from check_key(line)
-    yield from history_errors(line)
 
 
 def _open_watch(
@@ -138,20 +133,18 @@ def _format_json(change: Change) -> str:
     return json.dumps(fields, ensure_ascii=False, separators=(",", ":"))
 
 
-def _run_on_changes(open_watch: Callable[[], Watch], plan: RunSubcommand) -> int:
+def _run_on_changes(client: Client, plan: RunSubcommand) -> int:
     """Run the plan's command on changes until a signal arrives. Raises ClientError."""
     # Fork the reaper first, so that it inherits no connection.
     with contextlib.closing(Reaper()) as reaper, contextlib.closing(EventQueue()) as events:
-        changes = PendingChanges(open_watch(), events)
+        changes = PendingChanges(_open_watch(client, plan, None), events)
         events.on_termination_signal(events.put)
         threading.Thread(target=changes.collect, daemon=True, name="changes").start()
         stop_signal = CommandRunner(plan, changes, events, reaper).run()
     if stop_signal is None:
         return ERROR
     sys.stdout.flush()
-    signal.signal(stop_signal, signal.SIG_DFL)
-    os.kill(os.getpid(), stop_signal)
-    return 128 + stop_signal
+    return exit_by_signal(stop_signal)
 
 
 class PendingChanges:
@@ -276,6 +269,6 @@ SUBCOMMANDS = {
         "during a run trigger one more run. ANCHOR_WATCH_CHANGED lists the changed keys, one per "
         "line, and is empty if any key may have changed. ANCHOR_WATCH_REVISION is the revision of "
         "those changes. watch reconnects after failures and runs until it is stopped.",
-        options=(SINCE_OPTION,), switches=(PREFIX_SWITCH,), check=_check,
+        options=(SINCE_OPTION,), switches=(PREFIX_SWITCH,), check=check_read,
     ),
 }  # fmt: skip

@@ -132,7 +132,7 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "common names of the certificates that are accepted as peers", "list"),
     Option("peer-cert-allowed-hostname", "HOST,...", value_types.allowed_hosts, _SECURITY,
            "DNS names or IP addresses of the certificates that are accepted as peers", "list"),
-    Option("secure-mode", "MODE", value_types.one_of("strict", "permissive"), _SECURITY,
+    Option("secure-mode", "MODE", value_types.OneOf("strict", "permissive"), _SECURITY,
            "strict or permissive; permissive also accepts plaintext connections while you "
            "migrate a cluster to TLS (default strict)"),
     Option("allow-origin", "URL,...", value_types.origins, _SECURITY,
@@ -214,9 +214,9 @@ NODE_OPTIONS: tuple[Option, ...] = (
     Option("witness-hosts", "HOST:PORT,...", value_types.addresses, _WITNESS,
            "servers that may receive that token or certificate, besides those in --witness",
            "list"),
-    Option("log-level", "LEVEL", value_types.one_of("debug", "info", "warning", "error"), _OTHER,
+    Option("log-level", "LEVEL", value_types.OneOf("debug", "info", "warning", "error"), _OTHER,
            "debug, info, warning or error (default info)"),
-    Option("log-format", "FORMAT", value_types.one_of("auto", "text", "json"), _OTHER,
+    Option("log-format", "FORMAT", value_types.OneOf("auto", "text", "json"), _OTHER,
            "text, json or auto: text on a terminal, otherwise json (default auto)"),
     Option("config", "FILE", value_types.directory, _OTHER,
            'read options from this TOML file: port = 7001, peers = ["a:7001"] ...'),
@@ -241,7 +241,7 @@ SUBCOMMAND_OPTIONS: tuple[Option, ...] = (
     Option("timeout", "TIME", value_types.milliseconds(10, 3_600_000, default_unit_ms=1000),
            _CLIENT, "timeout including retries, such as 500ms or 3s; a number without a unit is "
            "seconds (default 10s; 35s for membership changes)"),
-    Option("consistency", "LEVEL", value_types.one_of("linearizable", "lease", "stale"), _CLIENT,
+    Option("consistency", "LEVEL", value_types.OneOf("linearizable", "lease", "stale"), _CLIENT,
            "read consistency: linearizable, lease or stale (default linearizable)"),
 )  # fmt: skip
 
@@ -259,7 +259,7 @@ NODE_CONFIG_OPTION = Option(
 
 # For ``dashboard`` and for a node with --tui.
 DASHBOARD_OPTIONS: tuple[Option, ...] = (
-    Option("theme", "NAME", value_types.one_of("dark", "light", "mono"), "Dashboard",
+    Option("theme", "NAME", value_types.OneOf("dark", "light", "mono"), "Dashboard",
            "color theme: dark, light or mono (default dark; mono if NO_COLOR is set)"),
     Option("ascii", "", value_types.boolean, "Dashboard", "use only ASCII characters", "switch"),
     Option("read-only", "", value_types.boolean, "Dashboard", "disable all changes", "switch"),

@@ -96,20 +96,30 @@ def advertised(text: str) -> str:
     return join_address(host_name, port_number) if port_number else host_name
 
 
+def _items(text: str) -> list[str]:
+    """Split at commas, and drop whitespace and empty items."""
+    return [item.strip() for item in text.split(",") if item.strip()]
+
+
+def _parse_unique(text: str, parse: Callable[[str], str]) -> tuple[str, ...]:
+    """Parse comma-separated items in order, dropping duplicates. An error names its item."""
+    unique: dict[str, None] = {}
+    for item in _items(text):
+        try:
+            unique[parse(item)] = None
+        except ValueError as error:
+            raise ValueError(f"{printable(item, 60)}: {error}") from None
+    return tuple(unique)
+
+
 def addresses(text: str) -> tuple[str, ...]:
     """Parse comma-separated addresses, keeping their order and dropping duplicates."""
-    unique: dict[str, None] = {}
-    for part in filter(None, (item.strip() for item in text.split(","))):
-        try:
-            unique[address(part)] = None
-        except ValueError as error:
-            raise ValueError(f"{printable(part, 60)}: {error}") from None
-    return tuple(unique)
+    return _parse_unique(text, address)
 
 
 def common_names(text: str) -> tuple[str, ...]:
     """Parse one or more comma-separated names. An empty list would silently lift a restriction."""
-    names = tuple(dict.fromkeys(filter(None, map(str.strip, text.split(",")))))
+    names = tuple(dict.fromkeys(_items(text)))
     if not names:
         raise ValueError("no name specified; separate several names with commas")
     return names
@@ -124,20 +134,14 @@ def endpoints(text: str) -> tuple[str, ...]:
     """Parse one or more comma-separated ``host:port`` addresses or HTTP(S) URLs."""
     from anchor.client.endpoints import parse_endpoint  # noqa: PLC0415 - a node does not need it
 
-    unique: dict[str, None] = {}
-    for item in filter(None, map(str.strip, text.split(","))):
-        try:
-            unique[parse_endpoint(item)] = None
-        except ValueError as error:
-            raise ValueError(f"{printable(item, 60)}: {error}") from None
-    if not unique:
+    if not (unique := _parse_unique(text, parse_endpoint)):
         raise ValueError("no endpoint specified; use HOST:PORT, separated by commas")
-    return tuple(unique)
+    return unique
 
 
 def origins(text: str) -> tuple[str, ...]:
     """Parse comma-separated web origins into the form that browsers send (RFC 6454 §6.2)."""
-    return tuple(dict.fromkeys(_origin(item.strip()) for item in text.split(",") if item.strip()))
+    return tuple(dict.fromkeys(map(_origin, _items(text))))
 
 
 def _origin(text: str) -> str:
@@ -160,7 +164,7 @@ def members(text: str) -> dict[str, str]:
     """Parse comma-separated ``id=host:port`` into addresses by ID, reporting all errors at once."""
     addresses_by_id: dict[str, str] = {}
     errors: list[str] = []
-    for part in filter(None, (item.strip() for item in text.split(","))):
+    for part in _items(text):
         name, separator, member_address = part.partition("=")
         shown = printable(part, 80)
         if not separator:
@@ -183,7 +187,7 @@ def nodes_and_hosts(text: str) -> dict[str, tuple[str, ...]]:
     """Parse comma-separated ``id=host``. A host without an ID belongs to the preceding node."""
     hosts_by_id: dict[str, list[str]] = {}
     hosts: list[str] | None = None
-    for part in filter(None, (item.strip() for item in text.split(","))):
+    for part in _items(text):
         name, separator, host_name = part.rpartition("=")
         if separator:
             if name in hosts_by_id:
@@ -199,7 +203,7 @@ def nodes_and_hosts(text: str) -> dict[str, tuple[str, ...]]:
 
 def certificate_hosts(text: str) -> tuple[str, ...]:
     """Parse comma-separated host names for a certificate, allowing ``*.`` wildcards."""
-    hosts = [item.strip() for item in text.split(",") if item.strip()]
+    hosts = _items(text)
     for host_name in hosts:
         if re.fullmatch(r".*[^:]:[0-9]+", host_name):
             raise ValueError("a certificate is valid for all ports; remove the port")
@@ -208,7 +212,7 @@ def certificate_hosts(text: str) -> tuple[str, ...]:
 
 def user_names(text: str) -> tuple[str, ...]:
     """Parse comma-separated user names."""
-    return tuple(node_id(item.strip()) for item in text.split(",") if item.strip())
+    return tuple(map(node_id, _items(text)))
 
 
 def keys(text: str) -> tuple[str, ...]:
@@ -311,9 +315,9 @@ def point(text: str) -> object:
 
 
 class OneOf:
-    """A case-insensitive parser that accepts only the given choices."""
+    """A case-insensitive parser that accepts only the given choices, which completion offers."""
 
-    def __init__(self, choices: tuple[str, ...]) -> None:
+    def __init__(self, *choices: str) -> None:
         self.choices = choices
 
     def __call__(self, text: str) -> str:
@@ -321,11 +325,6 @@ class OneOf:
         if text.lower() not in self.choices:
             raise ValueError(f"must be one of {', '.join(self.choices)}")
         return text.lower()
-
-
-def one_of(*choices: str) -> OneOf:
-    """Return a parser of these choices, which shell completion also offers."""
-    return OneOf(choices)
 
 
 # --------------------------------------------------------------------- backup types
@@ -380,7 +379,7 @@ def restore_point(text: str) -> object:
 
 def recipients(text: str) -> tuple[str, ...]:
     """Parse one or more comma-separated age public keys."""
-    keys = tuple(dict.fromkeys(filter(None, map(str.strip, text.split(",")))))
+    keys = tuple(dict.fromkeys(_items(text)))
     for key in keys or ("",):
         if "AGE-SECRET-KEY-" in key.upper():
             raise ValueError("this is a private key; use the public key from 'age-keygen -y FILE'")

@@ -12,7 +12,6 @@ import tempfile
 from array import array
 from bisect import bisect_left
 from contextlib import suppress
-from dataclasses import dataclass
 from enum import IntEnum
 from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple, Self
@@ -233,24 +232,15 @@ def _excerpt(text: str, start: int, size_bytes: int) -> str:
     return f"'{printable(shown)}' ({format_size(size_bytes)})"
 
 
-# --------------------------------------------------------------------- target
-# The state that ``revert`` returns a prefix to, and how it differs from the cluster's keys.
-
-
-@dataclass(frozen=True, slots=True)
-class Target:
-    """The keys of a prefix at ``revision``, from a source other than the cluster's history.
-
-    ``entries`` are in key order and include the keys that expire. They are read once, before the
-    preview. Only ``key``, ``value``, ``expires`` and ``create_revision`` are used.
-    """
-
-    revision: int
-    entries: Iterable[Entry]
+# --------------------------------------------------------------------- listings
+# How the keys of a prefix in an archive differ from those in the cluster.
 
 
 def differences(old: Iterable[Entry], new: Iterable[Entry]) -> Iterator[Difference]:
-    """Merge two listings in key order, and yield the keys whose value or expiry differs."""
+    """Merge two listings in key order, and yield the keys whose value or expiry differs.
+
+    The listings include the keys that expire, and are read once.
+    """
     olds, news = iter(old), iter(new)
     before, after = next(olds, None), next(news, None)
     while before is not None or after is not None:
