@@ -67,7 +67,7 @@ from anchor.client.config.blocking import Config
 from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
 from anchor.client.core.elections import Leader
 from anchor.client.core.log_index import LogIndex
-from anchor.client.entries import Change, Entry, KeyPage, ListedKey
+from anchor.client.entries import Change, Difference, Entry, HistoryChange, KeyPage, ListedKey
 from anchor.client.errors import (
     BadCredentials,
     ClientError,
@@ -80,13 +80,10 @@ from anchor.client.errors import (
     Refused,
     Unreachable,
 )
-from anchor.client.history.changes import Difference, HistoryChange
+from anchor.client.iterators import History, Items, Ticks, Watch
 from anchor.client.lock import Election, Lock
-from anchor.client.paging import History, Items
-from anchor.client.ticks.blocking import Ticks
 from anchor.client.ticks.protocol import Tick
 from anchor.client.transactions import Key, Outcome, Result
-from anchor.client.watch import Watch
 
 __all__ = [
     "BadCredentials",

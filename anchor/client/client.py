@@ -14,12 +14,10 @@ from anchor.client.core.credentials import find_credentials
 from anchor.client.core.operations import TIMEOUT_SECONDS
 from anchor.client.core.operations.factories import Factories
 from anchor.client.endpoints import parse_endpoints
-from anchor.client.history.changes import Difference, HistoryChange
+from anchor.client.entries import Difference, HistoryChange
+from anchor.client.iterators import History, Items, Ticks, Watch
 from anchor.client.lock import Election, Lock
-from anchor.client.paging import History, Items
 from anchor.client.sync_io import as_async_sleep, connect, connect_async, run_sync
-from anchor.client.ticks.blocking import Ticks
-from anchor.client.watch import Watch
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable

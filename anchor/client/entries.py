@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import base64
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Literal
 
 from anchor.client.core.arguments import to_bytes
 from anchor.client.core.log_index import LogIndex
-from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor, revision_of
+from anchor.client.core.responses import json_object, parsing, revision_of
 from anchor.key_paths import key_target
 
 if TYPE_CHECKING:
@@ -105,14 +106,12 @@ def path_of(key: str | bytes, query: str = "") -> str:
 def page_of(response: Response) -> KeyPage:
     """Parse a listing response. Raises Refused (``not_anchor``)."""
     fields = json_object(response)
-    try:
+    with parsing(response):
         return KeyPage(
             tuple(map(_parse_listed_key, fields["entries"])),
             next_key_in(fields),
             revision_of(response),
         )
-    except PARSE_ERRORS:
-        raise not_anchor(response) from None
 
 
 def next_key_in(fields: dict[str, Any]) -> bytes | None:
@@ -145,10 +144,8 @@ def seconds_left_in(fields: dict[str, Any]) -> float | None:
 def entry_of(response: Response) -> Entry:
     """Parse a response with one entry. Raises Refused (``not_anchor``)."""
     fields = json_object(response)
-    try:
+    with parsing(response):
         return entry_in(fields, bytes_of(fields["key"], fields["key_encoding"]))
-    except PARSE_ERRORS:
-        raise not_anchor(response) from None
 
 
 def entry_in(fields: dict[str, Any], key: bytes) -> Entry:
@@ -169,16 +166,19 @@ def entry_in(fields: dict[str, Any], key: bytes) -> Entry:
 
 def change_of(fields: dict[str, Any]) -> Change:
     """Parse a line of a watch. Raises KeyError, TypeError or ValueError."""
-    key = bytes_of(fields["key"], fields.get("key_encoding", "utf-8"))
-    previous = fields.get("previous")
+    key = _key_in(fields)
     return Change(
         int(fields["revision"]),
         key,
         entry_in(fields, key) if fields["type"] == "put" else None,
-        None if previous is None else entry_in(previous, key),
+        _state_in(fields.get("previous"), key),
         fields.get("more") is True,
         fields["type"] == "expire",
     )
+
+
+def _key_in(fields: dict[str, Any]) -> bytes:
+    return bytes_of(fields["key"], fields.get("key_encoding", "utf-8"))
 
 
 def bytes_of(text: Any, encoding: Any) -> bytes:  # noqa: ANN401 - any JSON value
@@ -186,3 +186,74 @@ def bytes_of(text: Any, encoding: Any) -> bytes:  # noqa: ANN401 - any JSON valu
     if not isinstance(text, str) or encoding not in {"utf-8", "base64"}:
         raise ValueError(encoding)
     return text.encode() if encoding == "utf-8" else base64.b64decode(text, validate=True)
+
+
+# --------------------------------------------------------------------- history
+# The results of ``log`` and ``diff``, and their JSON parsers.
+
+
+@dataclass(frozen=True, slots=True)
+class HistoryChange:
+    """A change to a key, with its time (in UTC), its author and the message of its write.
+
+    ``time`` and ``author`` are None for a revision from before the cluster recorded them. ``entry``
+    and ``previous`` are the key's states after and before the change. They are None if the key did
+    not exist, or if values were not requested.
+    """
+
+    revision: int
+    type: Literal["put", "delete", "expire"]
+    key: bytes
+    time: datetime | None = None
+    author: str | None = None
+    message: str = ""
+    entry: Entry | None = None
+    previous: Entry | None = None
+
+    @property
+    def value(self) -> bytes | None:
+        """The new value, or None if the key was deleted or values were not requested."""
+        return None if self.entry is None else self.entry.value
+
+
+@dataclass(frozen=True, slots=True)
+class Difference:
+    """A key's states at two points. A state is None if the key did not exist then."""
+
+    key: bytes
+    old: Entry | None
+    new: Entry | None
+
+    @property
+    def type(self) -> Literal["added", "removed", "changed"]:
+        """What happened to the key between the two points."""
+        if self.old is None:
+            return "added"
+        return "removed" if self.new is None else "changed"
+
+
+def logged_change_in(fields: dict[str, Any]) -> HistoryChange:
+    """Parse a change of ``GET /history``. Raises KeyError, TypeError or ValueError."""
+    key, time, author = _key_in(fields), fields["time"], fields["author"]
+    if fields["type"] not in {"put", "delete", "expire"}:
+        raise ValueError(fields["type"])
+    return HistoryChange(
+        int(fields["revision"]),
+        fields["type"],
+        key,
+        None if time is None else datetime.fromisoformat(time),
+        None if author is None else str(author),
+        str(fields.get("message") or ""),
+        entry_in(fields, key) if "value" in fields else None,
+        _state_in(fields.get("previous"), key),
+    )
+
+
+def difference_in(fields: dict[str, Any]) -> Difference:
+    """Parse a difference of ``GET /diff``. Raises KeyError, TypeError or ValueError."""
+    key = _key_in(fields)
+    return Difference(key, _state_in(fields["old"], key), _state_in(fields["new"], key))
+
+
+def _state_in(fields: dict[str, Any] | None, key: bytes) -> Entry | None:
+    return None if fields is None else entry_in(fields, key)

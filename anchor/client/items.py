@@ -15,13 +15,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlencode
 
 from anchor.client.connections import Request
-from anchor.client.core.responses import (
-    PARSE_ERRORS,
-    UPGRADING,
-    json_object,
-    not_anchor,
-    revision_of,
-)
+from anchor.client.core.responses import UPGRADING, json_object, not_anchor, parsing, revision_of
 from anchor.client.entries import Entry, bytes_of, entry_in, entry_of, next_key_in, path_of
 from anchor.client.errors import Compacted, Refused
 from anchor.client.history.points import Point
@@ -87,13 +81,11 @@ class ItemReader:
         response = await self._list(after)
         fields = json_object(response)
         page: deque[Entry | bytes] = deque()
-        try:
+        with parsing(response):
             for listed in fields["entries"]:
                 key = bytes_of(listed["key"], listed["key_encoding"])
                 page.append(entry_in(listed, key) if self._lists_values else key)
             next_key = next_key_in(fields)
-        except PARSE_ERRORS:
-            raise not_anchor(response) from None
         revision = revision_of(response)
         if not revision:
             raise Refused(UPGRADING, _TOO_OLD, 503)

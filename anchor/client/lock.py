@@ -9,8 +9,8 @@ from anchor.client.core.arguments import to_bytes
 from anchor.client.core.elections import leader_of
 from anchor.client.core.fork_safety import reset_after_fork
 from anchor.client.core.lock_protocol import Held
+from anchor.client.iterators import Leaders
 from anchor.client.sync_io import run_sync
-from anchor.client.watch import Leaders
 
 if TYPE_CHECKING:
     from collections.abc import Callable

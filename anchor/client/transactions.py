@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias
 
 from anchor.client.core.arguments import check_seconds, to_bytes, to_revision, wrong_type
 from anchor.client.core.log_index import LogIndex
-from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor
+from anchor.client.core.responses import json_object, parsing
 from anchor.client.entries import Entry, bytes_of, entry_in
 
 if TYPE_CHECKING:
@@ -189,11 +189,9 @@ def _checked_field(field: str, content: object) -> object:
 def outcome_of(response: Response) -> Outcome:
     """Parse a transaction response. Raises Refused (``not_anchor``)."""
     fields = json_object(response)
-    try:
+    with parsing(response):
         results = tuple(map(_result_of, fields["results"]))
         return Outcome(bool(fields["succeeded"]), int(fields["revision"]), results)
-    except PARSE_ERRORS:
-        raise not_anchor(response) from None
 
 
 def _result_of(fields: dict[str, Any]) -> Result:

@@ -28,7 +28,7 @@ from anchor.cli.output import ERROR, OK, table, write_json
 from anchor.cli.preflight import StartError
 from anchor.cli.progress import Progress
 from anchor.client import Entry
-from anchor.client.history.changes import logged_change_in
+from anchor.client.entries import logged_change_in
 from anchor.fsm import KEY_PREFIX, decode_value, export_entries, prefix_end
 from anchor.fsm.encoding.records import expires
 from anchor.node.reads.history import permanent_changes

@@ -65,8 +65,8 @@ class RunRecover(LocalPlan):
 
 def run(plan: RunRecover) -> int:
     """Run the subcommand and return the exit code."""
-    from anchor.backup import recovery  # noqa: PLC0415 - the same
-    from anchor.cli.commands.recover_witness import WitnessReport  # noqa: PLC0415 - loads RocksDB
+    from anchor.backup import recovery  # noqa: PLC0415 - loads RocksDB
+    from anchor.cli.commands.recover_witness import WitnessReport  # noqa: PLC0415 - the same
     from anchor.storage import StorageError  # noqa: PLC0415 - the same
 
     os.umask(0o077)

@@ -8,13 +8,7 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.coordination import COORDINATION_SWITCH
 from anchor.cli.errors import fail
-from anchor.cli.history import (
-    ARCHIVE_OPTIONS,
-    archive_in,
-    history_errors,
-    point_option,
-    prefix_of,
-)
+from anchor.cli.history import ARCHIVE_OPTIONS, archive_in, history_errors, point_option, prefix_of
 from anchor.cli.options import value_types
 from anchor.cli.options.options import (
     DRY_RUN_SWITCH,
@@ -38,7 +32,7 @@ if TYPE_CHECKING:
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
-    from anchor.client.history.changes import Difference
+    from anchor.client.entries import Difference
 
 UNDO_OPTIONS = (
     Option("prefix", "PREFIX", str, OWN, "undo only the changes to keys with this prefix"),

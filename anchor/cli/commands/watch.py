@@ -27,12 +27,7 @@ from anchor.cli.children import EventQueue, Reaper, describe_exit, exit_by_signa
 from anchor.cli.commands.keys import check_read, suggest_prefix
 from anchor.cli.errors import fail, print_error
 from anchor.cli.history import point_option
-from anchor.cli.options.options import (
-    PREFIX_SWITCH,
-    WATCH_CHANGED,
-    WATCH_KEY,
-    WATCH_REVISION,
-)
+from anchor.cli.options.options import PREFIX_SWITCH, WATCH_CHANGED, WATCH_KEY, WATCH_REVISION
 from anchor.cli.output import ERROR, OK, write
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.client import Change, Client, ClientError, Compacted, Watch

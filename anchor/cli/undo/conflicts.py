@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from anchor.cli.undo.plan import Plan, Step
     from anchor.client import Client
-    from anchor.client.history.changes import HistoryChange
+    from anchor.client.entries import HistoryChange
 
     OnProgress = Callable[[int], None]
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from anchor.cli.undo.conflicts import Checker, Conflict
     from anchor.cli.undo.plan import Plan
     from anchor.client import Client
-    from anchor.client.history.changes import HistoryChange
+    from anchor.client.entries import HistoryChange
 
 
 @dataclass(frozen=True, slots=True)

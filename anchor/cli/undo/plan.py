@@ -17,7 +17,7 @@ from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple, Self
 
 from anchor.cli.coordination import SkippedKeys, is_schedule
-from anchor.client.history.changes import Difference
+from anchor.client.entries import Difference
 from anchor.system.text import printable
 from anchor.system.units import format_size
 

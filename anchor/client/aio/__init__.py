@@ -53,10 +53,8 @@ from anchor.client import (
     compat,
 )
 from anchor.client.aio.client import Client
+from anchor.client.aio.iterators import History, Items, Ticks, Watch
 from anchor.client.aio.lock import Election, Lock
-from anchor.client.aio.paging import History, Items
-from anchor.client.aio.ticks import Ticks
-from anchor.client.aio.watch import Watch
 from anchor.client.config.aio import Config
 
 __all__ = [

@@ -8,18 +8,16 @@ from functools import partial
 from typing import TYPE_CHECKING, Self
 
 from anchor.client.aio.connection import connect
+from anchor.client.aio.iterators import History, Items, Ticks, Watch
 from anchor.client.aio.lock import Election, Lock
-from anchor.client.aio.paging import History, Items
-from anchor.client.aio.ticks import Ticks
-from anchor.client.aio.watch import Watch
 from anchor.client.config.aio import Config
 from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.operations import TIMEOUT_SECONDS
 from anchor.client.core.operations.factories import Factories
 from anchor.client.endpoints import parse_endpoints
+from anchor.client.entries import Difference, HistoryChange
 from anchor.client.errors import Unreachable
-from anchor.client.history.changes import Difference, HistoryChange
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable

@@ -8,7 +8,7 @@ from contextlib import ExitStack, asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, Self
 from weakref import WeakValueDictionary
 
-from anchor.client.aio.watch import Leaders
+from anchor.client.aio.iterators import Leaders
 from anchor.client.clock import clock
 from anchor.client.core.arguments import to_bytes
 from anchor.client.core.awaitable import ContextCoroutine

@@ -8,11 +8,9 @@ import inspect
 import math
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from anchor.client.config.callbacks import Callbacks
-from anchor.client.config.follower import Follower, Prober
-from anchor.client.config.mirror import Mirror
+from anchor.client.config.follower import Callbacks, Follower, Prober
+from anchor.client.config.mirror import ConfigView, Mirror
 from anchor.client.config.snapshot import K
-from anchor.client.config.view import ConfigView
 from anchor.client.core.awaitable import AwaitsToSelf
 from anchor.client.core.fork_safety import reset_after_fork
 

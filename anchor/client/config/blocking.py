@@ -15,11 +15,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from anchor.client.clock import clock
-from anchor.client.config.callbacks import Callbacks
-from anchor.client.config.follower import Follower, Prober
-from anchor.client.config.mirror import Mirror, sleep
+from anchor.client.config.follower import Callbacks, Follower, Prober
+from anchor.client.config.mirror import ConfigView, Mirror, sleep
 from anchor.client.config.snapshot import K
-from anchor.client.config.view import ConfigView
 from anchor.client.connections import ConnectionPool
 from anchor.client.sync_io import TimedSocket, connect_async, run_sync
 

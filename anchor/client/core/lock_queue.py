@@ -28,6 +28,7 @@ from anchor.client.core.responses import (
     UPGRADING,
     json_object,
     not_anchor,
+    parsing,
     revision_of,
 )
 from anchor.client.core.retry import TimeBudget
@@ -145,11 +146,9 @@ class LockQueue:
             holders = (await self.read()).holders
             return holders[0].key if holders else b"", len(holders)
         fields = json_object(response)
-        try:
+        with parsing(response):
             count = int(fields["holders"])
             return bytes_of(fields["key"], fields["key_encoding"]) if count else b"", count
-        except PARSE_ERRORS:
-            raise not_anchor(response) from None
 
     async def open_turn(
         self, key: bytes, heartbeat_seconds: float, budget: TimeBudget

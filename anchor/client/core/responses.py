@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import re
 import time
+from contextlib import contextmanager
 from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING, Any
 
@@ -27,6 +28,8 @@ from anchor.client.errors import (
 from anchor.key_paths import KEY_IN_QUERY
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from anchor.client.connections import Request, Response
 
 NO_EFFECT_CODES = frozenset(
@@ -311,6 +314,15 @@ def revision_of(response: Response) -> int:
     """Return the ``X-Revision`` header, or 0 if it is missing or invalid."""
     value = response.headers.get("X-Revision", "")
     return int(value) if _REVISION.fullmatch(value) else 0
+
+
+@contextmanager
+def parsing(response: Response) -> Iterator[None]:
+    """Raise Refused (``not_anchor``) if the block fails on content of an unexpected shape."""
+    try:
+        yield
+    except PARSE_ERRORS:
+        raise not_anchor(response) from None
 
 
 def not_anchor(response: Response) -> Refused:

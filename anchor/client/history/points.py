@@ -13,7 +13,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from typing import TypeAlias
 
 from anchor.client.core.arguments import to_revision, wrong_type
-from anchor.client.ticks.zones import MILLISECOND, to_datetime
+from anchor.client.ticks.schedule import MILLISECOND, to_datetime
 from anchor.durations import UNITS, parse_milliseconds
 
 CLOCK_SKEW_MS = 60_000

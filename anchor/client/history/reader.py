@@ -12,9 +12,9 @@ from urllib.parse import urlencode
 
 from anchor.client.connections import Request
 from anchor.client.core.arguments import to_bytes, to_int, to_revision
-from anchor.client.core.responses import PARSE_ERRORS, UPGRADING, json_object, not_anchor
+from anchor.client.core.responses import UPGRADING, json_object, not_anchor, parsing
+from anchor.client.entries import Difference, HistoryChange, difference_in, logged_change_in
 from anchor.client.errors import Refused
-from anchor.client.history.changes import Difference, HistoryChange, difference_in, logged_change_in
 from anchor.client.history.points import Point, to_point
 
 if TYPE_CHECKING:
@@ -98,11 +98,9 @@ class PageReader(Generic[T]):
         response = await self._call(Request("GET", f"{self._PATH}?{urlencode(query)}"))
         fields = json_object(response)
         first, last, items = self._FIELDS
-        try:
+        with parsing(response):
             extent = Extent(int(fields[first]), int(fields[last]), bool(fields["restricted"]))
             page, cursor = deque(map(self._parse, fields[items])), fields["next"]
-        except PARSE_ERRORS:
-            raise not_anchor(response) from None
         if not isinstance(cursor, str | None) or cursor in {"", self._cursor}:
             raise not_anchor(response)
         self._extent, self._page, self._cursor = self._extent or extent, page, cursor
@@ -112,9 +110,6 @@ class DiffReader(PageReader[Difference]):
     """Reads ``/diff``."""
 
     _PATH, _FIELDS = "/diff", ("from", "to", "differences")
-
-    def __init__(self, call: Call, query: Mapping[str, object]) -> None:
-        super().__init__(call, query, difference_in)
 
 
 class LogReader(PageReader[HistoryChange]):
@@ -180,9 +175,8 @@ def log_reader(  # noqa: PLR0913 - the query's options
 
 def diff_reader(call: Call, keys: dict[str, object], from_: object, to: object) -> DiffReader:
     """Return the reader for ``diff``. Raises TypeError or ValueError."""
-    return DiffReader(
-        call, keys | {"from": to_point(from_, "from_"), "to": _optional_point(to, "to")}
-    )
+    points = {"from": to_point(from_, "from_"), "to": _optional_point(to, "to")}
+    return DiffReader(call, keys | points, difference_in)
 
 
 def selection(prefix: object, key: object, *, readable: bool) -> dict[str, object]:

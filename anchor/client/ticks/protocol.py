@@ -30,8 +30,7 @@ from anchor.client.core.arguments import to_bytes
 from anchor.client.core.responses import PARSE_ERRORS, is_transient, revision_of
 from anchor.client.entries import entry_of, path_of
 from anchor.client.errors import ClientError, Refused
-from anchor.client.ticks.schedule import seconds_of
-from anchor.client.ticks.zones import to_datetime, to_ms
+from anchor.client.ticks.schedule import seconds_of, to_datetime, to_ms
 from anchor.client.transactions import Key
 
 if TYPE_CHECKING:

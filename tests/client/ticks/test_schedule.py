@@ -11,8 +11,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from anchor.client.ticks.schedule import make_schedule
-from anchor.client.ticks.zones import to_datetime, to_ms
+from anchor.client.ticks.schedule import make_schedule, to_datetime, to_ms
 
 MINUTE = timedelta(minutes=1)
 MONTHS = ["", "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"]

@@ -14,7 +14,7 @@ import pytest
 from anchor.client import Client, CommitUnknown, Refused, aio
 from anchor.client.core.operations import Operations
 from anchor.client.ticks import protocol
-from anchor.client.ticks.zones import to_ms
+from anchor.client.ticks.schedule import to_ms
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.harness.programs import endpoints
 from tests.waiting import eventually

@@ -31,9 +31,9 @@ PARSERS = (
     Mutant(
         "malformed-response-unhandled",
         "the client raises undeclared errors when the server is not an anchor node",
-        "client/transactions.py",
-        "    except PARSE_ERRORS:",
-        "    except KeyError:",
+        "client/core/responses.py",
+        "        yield\n    except PARSE_ERRORS:",
+        "        yield\n    except KeyError:",
         Tested(
             "tests/client/test_transactions.py::test_unknown_result_type_raises_refused",
             "TypeError",

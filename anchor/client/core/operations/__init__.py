@@ -13,10 +13,7 @@ import random
 import socket
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from anchor.client.core.arguments import (
-    check_seconds,
-    to_revision,
-)
+from anchor.client.core.arguments import check_seconds, to_revision
 from anchor.client.core.elections import LeaderObserver
 from anchor.client.core.idempotent_writes import (
     MAX_TTL_SECONDS,
@@ -38,9 +35,7 @@ if TYPE_CHECKING:
 
     from anchor.client.connections import ConnectionPool
     from anchor.client.core.credentials import Credentials
-    from anchor.client.errors import (
-        ClientError,
-    )
+    from anchor.client.errors import ClientError
 
 __all__ = ["LEADER_STATUS_SECONDS", "TIMEOUT_SECONDS", "Operations", "Send"]
 

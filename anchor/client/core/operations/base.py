@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeAlias
 
-from anchor.client.core.arguments import (
-    check_seconds,
-    to_parameter,
-)
+from anchor.client.core.arguments import check_seconds, to_parameter
 from anchor.client.core.retry import RetryingCaller, TimeBudget
 
 if TYPE_CHECKING:

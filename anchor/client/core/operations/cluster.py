@@ -34,7 +34,7 @@ class ClusterOperations(BaseOperations):
         """Return the status of the node at ``endpoint``, or of any node."""
         if endpoint is None:
             return json_object(await self._call(STATUS, timeout))
-        return await self._call_once(endpoint, STATUS, self._seconds(timeout))
+        return json_object(await self._send_once(endpoint, STATUS, self._seconds(timeout)))
 
     async def see_that_it_works(self, endpoint: str) -> None:
         """Raise ConnectionBroken unless the endpoint responds to a status request promptly."""
@@ -59,7 +59,7 @@ class ClusterOperations(BaseOperations):
         With ``wait``, this long-polls for up to that many seconds until there is an event.
         """
         request = Request("GET", f"/events?since={since}&wait={wait:g}")
-        return await self._call_once(endpoint, request, wait + self.timeout)
+        return json_object(await self._send_once(endpoint, request, wait + self.timeout))
 
     async def members(self, *, timeout: float | None = None) -> list[dict[str, Any]]:
         """List the members, as seen by the leader if it is reachable.
@@ -143,9 +143,6 @@ class ClusterOperations(BaseOperations):
         if response.status == 404:
             raise Refused("not_found", f"{path} does not exist", 404)
         return {} if response.body == b"OK" else json_object(response)
-
-    async def _call_once(self, endpoint: str, request: Request, seconds: float) -> dict[str, Any]:
-        return json_object(await self._send_once(endpoint, request, seconds))
 
     async def _send_once(self, endpoint: str, request: Request, seconds: float) -> Response:
         """Send a request to one endpoint, without retries."""

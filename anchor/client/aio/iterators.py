@@ -1,0 +1,172 @@
+"""The iterators of the asyncio client: over events, over pages of results and over ticks."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING, Generic, Self, TypeVar
+
+from anchor.client.core.awaitable import AwaitsToSelf
+from anchor.client.core.elections import Leader
+from anchor.client.entries import Change, Entry
+from anchor.client.iterators import BaseHistory
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from anchor.client.core.watch_resume import EventSource, ResumingWatch
+    from anchor.client.history.reader import PageReader
+    from anchor.client.items import ItemReader
+    from anchor.client.iterators import Source
+    from anchor.client.ticks.protocol import Tick, TickProtocol
+
+T = TypeVar("T")
+
+
+class _Iterator(AwaitsToSelf, Generic[T]):
+    """Starts its source when it is awaited, entered or iterated."""
+
+    def __init__(self, source: Source[T]) -> None:
+        self._source = source
+        self._reading = asyncio.Lock()
+        self._has_started = False
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __aenter__(self) -> Self:
+        async with self._reading:
+            await self._start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        pass
+
+    async def __anext__(self) -> T:
+        async with self._reading:
+            await self._start()
+            item = await self._source.next()
+        if item is None:
+            raise StopAsyncIteration
+        return item
+
+    async def _start(self) -> None:
+        if not self._has_started:
+            await self._source.start()
+            self._has_started = True
+
+
+# --------------------------------------------------------------------- events
+# The iterators over changes and over election leaders.
+
+
+class _Events(_Iterator[T]):
+    """An asynchronous iterator that yields events until it is closed."""
+
+    _source: EventSource[T]
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Close the iterator. A task that waits for the next event stops iterating."""
+        self._source.close()
+        if not self._reading.locked():  # otherwise the reading task disconnects
+            self._source.disconnect()
+
+
+class Watch(_Events[Change]):
+    """Yields each change once and in order. Call ``close``, or use ``async with``.
+
+    To resume after a restart, store ``revision`` and pass it as ``since``. Iterating raises
+    Compacted if the next change was compacted, or Refused.
+    """
+
+    def __init__(self, following: ResumingWatch) -> None:
+        self._watch = following
+        super().__init__(following)
+
+    @property
+    def revision(self) -> int:
+        """The revision up to which all changes were delivered; 0 before the watch starts."""
+        return self._watch.revision
+
+    async def begin_anew(self) -> None:
+        """After Compacted, restart at the current revision, which ``revision`` then reports.
+
+        Waits indefinitely for an unavailable cluster, and raises only permanent errors.
+        """
+        async with self._reading:
+            self._has_started = True
+            await self._watch.restart()
+
+
+class Leaders(_Events[Leader]):
+    """Yields the current leader, then each new one. Call ``close``, or use ``async with``."""
+
+
+# --------------------------------------------------------------------- pages
+# The iterators over results that are read a page at a time.
+
+
+class Items(_Iterator[Entry]):
+    """See :class:`anchor.client.Items`. It starts when it is awaited, entered or iterated."""
+
+    _source: ItemReader
+
+    @property
+    def revision(self) -> int:
+        """The revision of the snapshot. Raises RuntimeError before the start has determined it."""
+        return self._source.revision
+
+
+class History(BaseHistory[T], _Iterator[T]):
+    """See :class:`anchor.client.History`. It starts when it is awaited, entered or iterated."""
+
+    _source: PageReader[T]
+
+
+# --------------------------------------------------------------------- ticks
+
+
+class Ticks(AwaitsToSelf):
+    """Yields the scheduled times that this process claims, until it is closed.
+
+    If a wait is canceled during a claim, the next wait finds out whether the claim succeeded.
+    """
+
+    def __init__(self, protocol: TickProtocol) -> None:
+        self._protocol = protocol
+        self._waiting = asyncio.Lock()
+        self._closed = asyncio.Event()
+
+    @property
+    def next_time(self) -> datetime:
+        """The first scheduled time after now, whichever process will get it."""
+        return self._protocol.next_time
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Tick:
+        async with self._waiting:
+            tick = await self._protocol.next(self._pause)
+        if tick is None:
+            raise StopAsyncIteration
+        return tick
+
+    async def close(self) -> None:
+        """End the iteration, from any task. A claim in flight completes."""
+        self._protocol.is_closed = True
+        self._closed.set()
+
+    async def _pause(self, seconds: float) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._closed.wait()

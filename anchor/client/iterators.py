@@ -1,0 +1,225 @@
+"""The iterators of the blocking client: over events, over pages of results and over ticks."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from typing import TYPE_CHECKING, Generic, Protocol, Self, TypeVar
+
+from anchor.client.core.elections import Leader
+from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.entries import Change, Entry
+from anchor.client.sync_io import run_sync
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from anchor.client.core.watch_resume import EventSource, ResumingWatch
+    from anchor.client.history.reader import PageReader
+    from anchor.client.items import ItemReader
+    from anchor.client.ticks.protocol import Tick, TickProtocol
+
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+
+
+class Source(Protocol[T_co]):
+    """A reader of pages or of events."""
+
+    async def start(self) -> None:
+        """Read the first page, or start the watch."""
+
+    async def next(self) -> T_co | None:
+        """Return the next item, or None after the last."""
+
+
+class _Iterator(Generic[T]):
+    """Starts its source at once, and reads each item when it is needed."""
+
+    def __init__(self, source: Source[T]) -> None:
+        self._source = source
+        self._reading = threading.Lock()
+        run_sync(source.start())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        pass
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> T:
+        with self._reading:
+            item = run_sync(self._source.next())
+        if item is None:
+            raise StopIteration
+        return item
+
+
+# --------------------------------------------------------------------- events
+# The iterators over changes and over election leaders.
+
+
+class _Events(_Iterator[T]):
+    """A blocking iterator that yields events until it is closed."""
+
+    _source: EventSource[T]
+
+    def __init__(self, source: EventSource[T]) -> None:
+        super().__init__(source)
+        reset_after_fork(self)
+
+    def forked(self) -> None:
+        """Leave the connection to the parent process; the child reconnects on its next read."""
+        stream = self._source.detach()
+        if self._reading.locked():
+            # The reading thread does not exist in the child, and closing would wait for it.
+            self._parent_stream = stream
+        elif stream is not None:
+            stream.close()
+        self._reading = threading.Lock()
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the iterator. A thread that waits for the next event stops iterating."""
+        self._source.close()
+        if self._reading.acquire(blocking=False):  # otherwise the reading thread disconnects
+            try:
+                self._source.disconnect()
+            finally:
+                self._reading.release()
+
+
+class Watch(_Events[Change]):
+    """Yields each change once and in order. Call ``close``, or use ``with``.
+
+    To resume after a restart, store ``revision`` and pass it as ``since``. Iterating raises
+    Compacted if the next change was compacted, or Refused.
+    """
+
+    def __init__(self, following: ResumingWatch) -> None:
+        self._watch = following
+        super().__init__(following)
+
+    @property
+    def revision(self) -> int:
+        """The revision up to which all changes were delivered."""
+        return self._watch.revision
+
+    def begin_anew(self) -> None:
+        """After Compacted, restart at the current revision, which ``revision`` then reports.
+
+        Waits indefinitely for an unavailable cluster, and raises only permanent errors.
+        """
+        with self._reading:
+            run_sync(self._watch.restart())
+
+
+class Leaders(_Events[Leader]):
+    """Yields the current leader, then each new one. Call ``close``, or use ``with``."""
+
+
+# --------------------------------------------------------------------- pages
+# The iterators over results that are read a page at a time. They read the first page at once.
+
+
+class BaseHistory(Generic[T]):
+    """The attributes that the blocking and the asyncio ``History`` share."""
+
+    _source: PageReader[T]
+
+    @property
+    def from_revision(self) -> int:
+        """The revision of the old state. A log has the changes after it."""
+        return self._source.extent.from_revision
+
+    @property
+    def to_revision(self) -> int:
+        """The revision of the new state. A watch with this ``since`` yields every later change."""
+        return self._source.extent.to_revision
+
+    @property
+    def restricted(self) -> bool:
+        """Whether, with ``readable=True``, the user may read only a part of the prefix."""
+        return self._source.extent.restricted
+
+
+class Items(_Iterator[Entry]):
+    """Yields the entries of one snapshot in key order. It holds nothing that must be closed.
+
+    Iterating raises Compacted if the snapshot's revision was compacted. After any other
+    ClientError, iterating again continues with the next entry.
+    """
+
+    _source: ItemReader
+
+    @property
+    def revision(self) -> int:
+        """The revision of the snapshot. A watch with this ``since`` yields every later change."""
+        return self._source.revision
+
+
+class History(BaseHistory[T], _Iterator[T]):
+    """Yields the results of ``log`` or ``diff``. It holds nothing that must be closed.
+
+    Iterating raises Compacted if the remaining results were compacted. After any other ClientError,
+    iterating again continues with the next result.
+    """
+
+    _source: PageReader[T]
+
+
+# --------------------------------------------------------------------- ticks
+
+
+class Ticks:
+    """Yields the scheduled times that this process claims, until it is closed.
+
+    It claims a time only while a caller waits for the next tick, and has no background thread.
+    """
+
+    def __init__(self, protocol: TickProtocol) -> None:
+        self._protocol = protocol
+        self.forked()
+        reset_after_fork(self)
+
+    def forked(self) -> None:
+        """Replace the locks, which a thread of the parent process may hold."""
+        self._waiting = threading.Lock()
+        # Released by ``close``. Setting an Event from a signal handler could deadlock.
+        self._open = threading.Lock()
+        self._open.acquire()
+
+    @property
+    def next_time(self) -> datetime:
+        """The first scheduled time after now, whichever process will get it."""
+        return self._protocol.next_time
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Tick:
+        with self._waiting:
+            tick = run_sync(self._protocol.next(self._pause))
+        if tick is None:
+            raise StopIteration
+        return tick
+
+    def close(self) -> None:
+        """End the iteration, from any thread or a signal handler. A claim in flight completes."""
+        self._protocol.is_closed = True
+        with contextlib.suppress(RuntimeError):  # already closed
+            self._open.release()
+
+    async def _pause(self, seconds: float) -> None:
+        self._open.acquire(timeout=seconds)
