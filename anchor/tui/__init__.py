@@ -13,7 +13,7 @@ The parts, connected by ``live.py`` and the main loop in ``app.py``:
 - ``model/``: threads that query the nodes, and the state built from their results
 - ``dashboard.py`` and ``views/``: turn key presses and that state into a canvas of styled cells
 - ``commands.py``: the commands typed after ``:``
-- ``widgets/``: the canvas, tables, charts and text input
+- ``canvas.py`` and ``widgets.py``: the canvas, tables, charts and text input
 - ``terminal.py``: shows a canvas on the screen, using asciimatics
 
 Design rules:

@@ -6,7 +6,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.tui.canvas import Canvas, Style, clip, width_of
-from anchor.tui.commands import CommandRunner
+from anchor.tui.commands import CommandRunner, Prompt
+from anchor.tui.views.context import ViewContext
 from anchor.tui.views.diagnostics import DiagnosticsView
 from anchor.tui.views.events import EventsView
 from anchor.tui.views.help import HelpView
@@ -15,7 +16,6 @@ from anchor.tui.views.keys import KeysView
 from anchor.tui.views.locks import LocksView
 from anchor.tui.views.nodes import ClusterView, NodeView
 from anchor.tui.views.overview import HEALTH_STYLES, summary_line
-from anchor.tui.views.prompt import Prompt
 from anchor.tui.widgets import ConfirmDialog
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ SCREENS = {
 FUNCTION_KEYS = {f"f{number}": name for number, name in enumerate(SCREENS, 1)}
 
 
-class Dashboard:
+class Dashboard(ViewContext):
     """Holds the views, the command prompt, the confirmation dialog and the status line."""
 
     def __init__(
@@ -57,18 +57,14 @@ class Dashboard:
         poll_now: Callable[[], None],
         is_read_only: bool = False,
     ) -> None:
-        self.tasks = tasks
-        self.model = model
-        self.is_read_only = is_read_only
+        super().__init__(tasks, model, is_read_only=is_read_only)
         self.has_ended = False
         self.hosted_node_id = ""
         """The id of the node that runs in this process and stops with the dashboard, or ""."""
         self._poll_now = poll_now
         self._keys_view = KeysView(self)
-        self._locks_view = LocksView(self, lambda key: self._show_key(parent_of(key), key))
-        self._diagnostics_view = DiagnosticsView(
-            self, lambda key: self._show_key(parent_of(key), key)
-        )
+        self._locks_view = LocksView(self, self._open_key)
+        self._diagnostics_view = DiagnosticsView(self, self._open_key)
         self._views: dict[str, View] = {
             "cluster": ClusterView(self),
             "node": NodeView(self),
@@ -78,10 +74,6 @@ class Dashboard:
             "locks": self._locks_view,
             "diagnostics": self._diagnostics_view,
         }
-        self._screen = "cluster"
-        self._selected = ""
-        self._notice = ("", Style.PLAIN)
-        self._dialog: ConfirmDialog | None = None
         self._is_paused = False
         commands = CommandRunner(
             self, save_backup, self._show_key, self._show_diagnostic, self._quit
@@ -90,39 +82,12 @@ class Dashboard:
         self._margin = self._gap = 0  # blank columns on each side; blank rows above and below
         self._tabs: list[tuple[int, int, str]] = []
 
-    # --------------------------------------------------------------------- ViewContext
-
-    @property
-    def selected(self) -> str:
-        """The id of the selected member, which is the leader until the user picks another."""
-        cluster = self.model.cluster
-        if cluster.member(self._selected) is not None:
-            return self._selected
-        return cluster.leader_id or next((member.id for member in cluster.members), "")
-
-    def select(self, member_id: str) -> None:
-        self._selected = member_id
-
-    def show(self, name: str) -> View:
-        self._screen = name
-        return self._views[name]
-
-    def notify(self, text: str, style: Style = Style.PLAIN) -> None:
-        self._notice = (text, style)
-
-    def confirm(self, dialog: ConfirmDialog) -> None:
-        self._dialog = dialog
-
-    def may_write(self) -> bool:
-        if self.is_read_only:
-            self.notify(
-                "Changes are disabled: the dashboard was started with --read-only", Style.WARN
-            )
-        return not self.is_read_only
-
     def _show_key(self, prefix: bytes, key: bytes | None) -> None:
         self.show("keys")
         self._keys_view.open(prefix, key)
+
+    def _open_key(self, key: bytes) -> None:
+        self._show_key(parent_of(key), key)
 
     def _show_diagnostic(self, name: str, prefix: bytes | None) -> None:
         self.show("diagnostics")

@@ -340,3 +340,21 @@ class ConfirmDialog:
         x = box.put(x, rows - 2, self._word, Style.STRONG)
         box.put(x, rows - 2, " to confirm, Esc to cancel", Style.FAINT)
         self._line.draw(box.part(1, rows - 1, box.width - 2, 1), 0, "> ")
+
+
+# --------------------------------------------------------------------- columns
+# Splits a canvas into two columns.
+
+TWO_COLUMN_WIDTH = 76
+"""From this width on, panels have two columns."""
+
+GUTTER = 4
+
+
+def halves(canvas: Canvas) -> tuple[Canvas, Canvas]:
+    """Split a canvas into two columns with a gutter between them."""
+    half = (canvas.width - GUTTER) // 2
+    return (
+        canvas.part(0, 0, half, canvas.height),
+        canvas.part(canvas.width - half, 0, half, canvas.height),
+    )

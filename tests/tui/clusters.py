@@ -8,7 +8,7 @@ from typing import Any
 
 from anchor.tui.model.cluster import Sample, ViewModel, build_cluster
 from anchor.tui.model.rates import ClusterRates
-from anchor.tui.model.status import Event, parse_event, parse_status
+from anchor.tui.model.status import Event, parse_events, parse_status
 
 NOW = 100_000.0
 CLOCK = dt.datetime(2026, 12, 17, 12, 4, 7, tzinfo=dt.UTC)
@@ -116,6 +116,12 @@ EVENTS = [
      {"role": "follower", "leader_id": "node2"}),
     ("12:03:52", "node1", "node", "started: anchor 0.1.0", {}),
 ]  # fmt: skip
+
+
+def parse_event(fields: dict[str, object], node_id: str) -> Event:
+    """Parse one event of this node."""
+    (event,), _ = parse_events({"events": [{**fields, "node_id": node_id}]}, 0)
+    return event
 
 
 def events() -> tuple[Event, ...]:

@@ -15,8 +15,7 @@ from anchor.client import (
     PreconditionFailed,
     Refused,
 )
-from anchor.tui.model.client import KeyState, LockEntry, LockPage
-from anchor.tui.model.key_history import KeyVersion, version_of
+from anchor.tui.model.client import KeyState, KeyVersion, LockEntry, LockPage, version_of
 from tests.tui.clusters import CLOCK
 from tests.tui.diagnostics import DOCUMENTS
 

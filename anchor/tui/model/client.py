@@ -3,22 +3,23 @@
 from __future__ import annotations
 
 import contextlib
+import enum
 import json
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlencode
 
-from anchor.client import Client, Unreachable
+from anchor.client import Client, Compacted, Refused, Unreachable
 from anchor.client.connections import Request
-from anchor.client.core.responses import PARSE_ERRORS, json_object, not_anchor
+from anchor.client.core.responses import json_object, not_anchor, parsing
 from anchor.client.entries import bytes_of, entry_of, path_of, seconds_left_in
 from anchor.client.sync_io import run_sync
 from anchor.system.units import format_short_duration
-from anchor.tui.model.key_history import KeyVersion, version_of
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Mapping
 
-    from anchor.client import Entry
+    from anchor.client import Entry, HistoryChange
     from anchor.client.connections import Response
 
 _BENCH_SILENCE_SECONDS = 15.0
@@ -44,10 +45,8 @@ class DashboardClient(Client):
         if response.status == 404:
             return KeyState(None)
         entry = entry_of(response)
-        try:
+        with parsing(response):
             return KeyState(entry, parse_expiry(json_object(response)))
-        except PARSE_ERRORS:
-            raise not_anchor(response) from None
 
     def read_version(self, key: bytes, revision: int) -> KeyVersion:
         """Read a key as of a revision; may raise Compacted."""
@@ -63,10 +62,8 @@ class DashboardClient(Client):
         response = self._call(request.with_headers(**{"X-Consistency": "stale"}), None)
         if response.status == 404:
             return None
-        try:
+        with parsing(response):
             return parse_locks(json_object(response))
-        except PARSE_ERRORS:
-            raise not_anchor(response) from None
 
     def bench(self, fields: dict[str, Any]) -> Generator[dict[str, Any], None, None]:
         """Yield the lines of ``POST /bench``. Close the generator at the result, or to stop."""
@@ -175,3 +172,121 @@ def _queue_of(lock: Mapping[str, Any]) -> Iterator[LockEntry]:
             seconds_left=seconds_left_in(entry) or 0.0,
             key=bytes_of(entry["key"], entry["key_encoding"]),
         )
+
+
+# --------------------------------------------------------------------- key history
+# Reads a key's earlier versions, going back one change at a time.
+#
+# Each step reads the key as of the revision before its last change. That is cheap for the node,
+# however many other keys have been written since. Times and authors come from one query of the
+# log for each page, which an older node rejects.
+
+PAGE_VERSIONS, PAGE_BYTES = 10, 1 << 20
+"""The limits of one page, because values may be large and there may be thousands of versions."""
+
+KEPT_BYTES = 4 << 10
+"""The bytes kept of each value. A longer value is read again when the user selects it."""
+
+
+@dataclass(frozen=True, slots=True)
+class KeyVersion:
+    """The state of a key from ``revision`` until its next change.
+
+    ``entry`` holds the start of the value. It is None if the key was deleted at that revision, or,
+    with revision 0, if the key is not known to have existed. ``change`` has the time, the author
+    and the message, if the history still has them.
+    """
+
+    revision: int
+    entry: Entry | None = None
+    size_bytes: int = 0
+    change: HistoryChange | None = None
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether ``entry`` holds the complete value."""
+        return self.entry is None or len(self.entry.value) == self.size_bytes
+
+
+def version_of(entry: Entry) -> KeyVersion:
+    """Return the version for an entry, with its value truncated."""
+    truncated = replace(entry, value=entry.value[:KEPT_BYTES])
+    return KeyVersion(entry.mod_revision, truncated, len(entry.value))
+
+
+class PageEnd(enum.Enum):
+    """Why a page ends. The values of ABSENT and COMPACTED are shown to the user."""
+
+    MORE = "more"
+    KNOWN = "what was read before"
+    ABSENT = "there was no such key"
+    COMPACTED = "history is compacted"
+
+
+@dataclass(frozen=True, slots=True)
+class HistoryPage:
+    """Consecutive versions of a key, newest first."""
+
+    versions: tuple[KeyVersion, ...]
+    end: PageEnd
+
+
+def read_versions_before(client: DashboardClient, key: bytes, changed_at: int) -> HistoryPage:
+    """Read the versions before ``changed_at``; raises ClientError."""
+    return _with_changes(client, key, _versions_before(client, key, changed_at, 0))
+
+
+def _versions_before(
+    client: DashboardClient, key: bytes, changed_at: int, known: int
+) -> HistoryPage:
+    versions: list[KeyVersion] = []
+    read_bytes = 0
+    while len(versions) < PAGE_VERSIONS and read_bytes < PAGE_BYTES:
+        try:
+            version = client.read_version(key, changed_at - 1)
+        except Compacted:
+            return HistoryPage(tuple(versions), PageEnd.COMPACTED)
+        if version.revision == 0:
+            return HistoryPage(tuple(versions), PageEnd.ABSENT)
+        if version.revision <= known:
+            return HistoryPage(tuple(versions), PageEnd.KNOWN)
+        versions.append(version)
+        read_bytes += version.size_bytes
+        changed_at = version.revision
+    return HistoryPage(tuple(versions), PageEnd.MORE)
+
+
+def read_latest_versions(
+    client: DashboardClient, key: bytes, now: KeyVersion | None, known: KeyVersion | None
+) -> HistoryPage | None:
+    """Read the current version and earlier ones, back to ``known``; raises ClientError.
+
+    If ``now`` is None the key does not exist, and the revision of its deletion is read first.
+    Returns None if the cluster is too old to have revisions.
+    """
+    revision = now.revision if now else client.keys(key, limit=1).revision
+    if not revision:
+        return None
+    present = now or client.read_version(key, revision)
+    if known is not None and known.revision == present.revision:
+        return HistoryPage((known,), PageEnd.KNOWN)
+    if present.revision == 0:
+        return HistoryPage((present,), PageEnd.ABSENT)
+    known_revision = known.revision if known else 0
+    if known_revision > present.revision:  # another cluster has replaced the old one
+        known_revision = 0
+    page = _versions_before(client, key, present.revision, known_revision)
+    return _with_changes(client, key, HistoryPage((present, *page.versions), page.end))
+
+
+def _with_changes(client: DashboardClient, key: bytes, page: HistoryPage) -> HistoryPage:
+    """Add to each version the change that created it."""
+    if not page.versions:
+        return page
+    try:
+        log = client.log(key=key, until=page.versions[0].revision, limit=len(page.versions))
+        changes = {change.revision: change for change in log}
+    except Refused:  # the changes were compacted, or the nodes have no such query
+        return page
+    versions = (replace(each, change=changes.get(each.revision)) for each in page.versions)
+    return HistoryPage(tuple(versions), page.end)

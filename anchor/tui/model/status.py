@@ -134,11 +134,6 @@ def parse_events(response: Mapping[str, Any], since: int) -> tuple[tuple[Event, 
     return events, since if next_number is None else next_number
 
 
-def parse_event(event: Mapping[str, Any], node_id: str) -> Event:
-    """Parse one event of this node."""
-    return _build(Event, {**event, "node_id": node_id})
-
-
 def _build(cls: type[_T], document: Mapping[str, Any]) -> _T:
     """Create one of the classes above. Missing and mistyped fields keep their defaults."""
     values = {

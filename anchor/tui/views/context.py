@@ -16,31 +16,49 @@ Hint = tuple[str, str]
 """A key and its action, shown in the status line."""
 
 
-class ViewContext(Protocol):
-    """The state and services that the dashboard offers to its views."""
+class ViewContext:
+    """The state that the dashboard shares with its views."""
 
-    model: ViewModel
-    tasks: TaskRunner
-    is_read_only: bool
+    def __init__(self, tasks: TaskRunner, model: ViewModel, *, is_read_only: bool) -> None:
+        self.tasks = tasks
+        self.model = model
+        self.is_read_only = is_read_only
+        self._screen = "cluster"
+        self._selected = ""
+        self._notice = ("", Style.PLAIN)
+        self._dialog: ConfirmDialog | None = None
 
     @property
     def selected(self) -> str:
-        """The id of the selected member."""
+        """The id of the selected member, which is the leader until the user picks another."""
+        cluster = self.model.cluster
+        if cluster.member(self._selected) is not None:
+            return self._selected
+        return cluster.leader_id or next((member.id for member in cluster.members), "")
 
     def select(self, member_id: str) -> None:
         """Select a member."""
+        self._selected = member_id
 
-    def show(self, name: str) -> View:
-        """Switch to a view and return it."""
+    def show(self, name: str) -> None:
+        """Switch to a view."""
+        self._screen = name
 
     def notify(self, text: str, style: Style = Style.PLAIN) -> None:
         """Show a message in the status line until the next key press."""
+        self._notice = (text, style)
 
     def confirm(self, dialog: ConfirmDialog) -> None:
         """Open a confirmation dialog."""
+        self._dialog = dialog
 
     def may_write(self) -> bool:
         """Return whether changes are allowed; if not, show a message."""
+        if self.is_read_only:
+            self.notify(
+                "Changes are disabled: the dashboard was started with --read-only", Style.WARN
+            )
+        return not self.is_read_only
 
 
 class View(Protocol):

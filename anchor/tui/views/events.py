@@ -42,11 +42,8 @@ class EventsView:
             self._filter.draw(canvas.part(x, 0, canvas.width - x, 1), 0, "/")
         elif self._filter.text:
             x = canvas.put(x, 0, f"/{self._filter.text}", Style.STRONG) + 2
-            canvas.put(
-                x,
-                0,
-                f"{format_count(len(events))} of {format_count(len(self._context.model.events))}",
-            )
+            total = len(self._context.model.events)
+            canvas.put(x, 0, f"{format_count(len(events))} of {format_count(total)}")
         rows = canvas.part(0, HEADING_ROWS, canvas.width, canvas.height - HEADING_ROWS)
         if not events:
             rows.put(0, 0, "No events", Style.FAINT)

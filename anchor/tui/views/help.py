@@ -6,8 +6,7 @@ from typing import TYPE_CHECKING
 
 from anchor.tui.canvas import Style, clip
 from anchor.tui.commands import COMMANDS
-from anchor.tui.views.overview_panels import halves
-from anchor.tui.widgets import SCROLL_STEPS
+from anchor.tui.widgets import SCROLL_STEPS, halves
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, TypeVar
 
 from anchor.tui.canvas import UNKNOWN, Style, clip, format_count
-from anchor.tui.model.key_history import (
+from anchor.tui.model.client import (
     HistoryPage,
     KeyVersion,
     PageEnd,
@@ -51,8 +51,8 @@ class HistoryPane:
         """Reset the pane for another key."""
         self._key = key or b""
         self._read_number = 0  # the value pane's read that this history reflects
-        self._has_revisions = False
-        self._current: KeyVersion | None = None  # the version that this read found
+        self.is_available = False  # whether there is a history; an older cluster has no revisions
+        self.current: KeyVersion | None = None  # the version that this read found
         self._versions: list[KeyVersion] = []  # consecutive earlier versions, newest first
         self._end = PageEnd.MORE
         self._is_reading = False
@@ -60,19 +60,9 @@ class HistoryPane:
         self._full_entry: Entry | None = None  # its full entry, if the list holds a truncated value
 
     @property
-    def is_available(self) -> bool:
-        """Whether there is a history to show. An older cluster has no revisions."""
-        return self._has_revisions
-
-    @property
-    def current(self) -> KeyVersion | None:
-        """The current version, once it has been read."""
-        return self._current
-
-    @property
     def deleted_at(self) -> int:
         """The revision at which a missing key was deleted, or 0 if that is unknown."""
-        return self._current.revision if self._current and self._current.entry is None else 0
+        return self.current.revision if self.current and self.current.entry is None else 0
 
     @property
     def selected(self) -> KeyVersion | None:
@@ -99,23 +89,23 @@ class HistoryPane:
         if self._index >= 0 or read_number == self._read_number:
             return
         self._read_number = read_number
-        key, before = self._key, self._current
+        key, before = self._key, self.current
         now = None if entry is None else version_of(entry)
-        self._has_revisions |= now is not None and now.revision > 0
+        self.is_available |= now is not None and now.revision > 0
         if now is not None and before is not None and now.revision == before.revision:
             return
 
         def on_done(page: HistoryPage | None) -> None:
-            self._has_revisions = page is not None
+            self.is_available = page is not None
             if page is None:
                 return
             if self._index >= 0:
                 self._read_number = RELOAD
                 return
-            self._current, *versions = page.versions
+            self.current, *versions = page.versions
             if page.end is not PageEnd.KNOWN or before is None:
                 self._versions, self._end = versions, page.end
-            elif before.revision != self._current.revision:
+            elif before.revision != self.current.revision:
                 self._versions[:0] = [*versions, before]
             if len(self._versions) > MAX_VERSIONS:
                 del self._versions[MAX_VERSIONS:]
@@ -202,13 +192,9 @@ class HistoryPane:
 
     def draw(self, canvas: Canvas) -> None:
         """Draw the versions, scrolled so that the selected one is visible."""
-        end = (
-            "reading…"
-            if self._is_reading
-            else "…"
-            if self._end is PageEnd.MORE
-            else self._end.value
-        )
+        end = "…" if self._end is PageEnd.MORE else self._end.value
+        if self._is_reading:
+            end = "reading…"
         rows = canvas.height - 1
         top = max(0, min(self._index - rows // 2, len(self._versions) + 1 - rows))
         visible = self._versions[top : top + rows]

@@ -7,9 +7,8 @@ from typing import TYPE_CHECKING
 from anchor.system.units import format_short_duration, format_short_size
 from anchor.tui.canvas import Style, clip
 from anchor.tui.views.key_list import DELIMITER, KeyList, parent_of
-from anchor.tui.views.overview_panels import TWO_COLUMN_WIDTH, halves
 from anchor.tui.views.value_pane import ValuePane
-from anchor.tui.widgets import SCROLL_STEPS, ConfirmDialog, LineInput
+from anchor.tui.widgets import SCROLL_STEPS, TWO_COLUMN_WIDTH, ConfirmDialog, LineInput, halves
 
 if TYPE_CHECKING:
     from anchor.client import Client, ListedKey
@@ -178,18 +177,12 @@ class KeysView:
             return [("↵", "keep"), ("Esc", "all keys")]
         if self._value.shows_history:
             return [("b a", "before, after"), ("Esc", "now"), ("v", "format"), ("e", "edit")]
+        for_value = [("v", "format"), ("e", "edit"), ("d", "delete")]
         if self._value_has_focus:
             before = [("b", "before")] if self._value.has_history else []
-            return [("Esc", "back"), *before, ("v", "format"), ("e", "edit"), ("d", "delete")]
+            return [("Esc", "back"), *before, *for_value]
         back = [("Esc", "back")] if self._key_list.prefix else []
-        return [
-            ("↵", "open"),
-            *back,
-            ("/", "find"),
-            ("v", "format"),
-            ("e", "edit"),
-            ("d", "delete"),
-        ]
+        return [("↵", "open"), *back, ("/", "find"), *for_value]
 
     # ----------------------------------------------------------------- drawing
 

@@ -10,6 +10,7 @@ from anchor.tui.canvas import UNKNOWN, Style, clip, format_count, or_unknown, wi
 from anchor.tui.views.overview import (
     GLYPHS,
     draw_cluster,
+    draw_rates,
     first_member_row,
     last_contact,
     role_text,
@@ -17,8 +18,7 @@ from anchor.tui.views.overview import (
     state_text,
     witness_state,
 )
-from anchor.tui.views.overview_panels import TWO_COLUMN_WIDTH, draw_rates, halves
-from anchor.tui.widgets import Column, draw_table
+from anchor.tui.widgets import TWO_COLUMN_WIDTH, Column, draw_table, halves
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -161,36 +161,26 @@ def _draw_column(canvas: Canvas, details: Sequence[Detail]) -> None:
 
 
 def _log_details(status: Status, clock: dt.datetime) -> list[Detail]:
-    taken = status.snapshot_time
+    index, taken = status.snapshot_index, status.snapshot_time
+    age = taken and format_short_duration((clock - taken).total_seconds())
     return [
         ("committed", format_count(status.commit_index)),
         ("applied", format_count(status.applied_index)),
         ("last entry", format_count(status.last_log_index)),
         ("first entry", format_count(status.first_log_index)),
-        (
-            "snapshot",
-            f"up to {format_count(status.snapshot_index)}" if status.snapshot_index else "none",
-        ),
-        (
-            "taken",
-            f"{format_short_duration((clock - taken).total_seconds())} ago" if taken else UNKNOWN,
-        ),
+        ("snapshot", f"up to {format_count(index)}" if index else "none"),
+        ("taken", f"{age} ago" if age else UNKNOWN),
         ("term", format_count(status.term)),
         *([("witness", witness_state(status.witness))] if status.witness else []),
     ]
 
 
 def _machine_details(status: Status) -> list[Detail]:
-    disk = status.disk
+    disk, used = status.disk, status.disk.used_bytes
     quota = f" of {format_short_size(disk.quota_bytes)} allowed" if disk.quota_bytes else ""
     protocol = "" if status.protocol_version is None else f", protocol {status.protocol_version}"
     return [
-        (
-            "data",
-            UNKNOWN
-            if disk.used_bytes is None
-            else f"about {format_short_size(disk.used_bytes)}{quota}",
-        ),
+        ("data", UNKNOWN if used is None else f"about {format_short_size(used)}{quota}"),
         ("disk used", or_unknown(format_short_size, disk.directory_bytes)),
         ("disk free", or_unknown(format_short_size, disk.free_bytes)),
         ("in reserve", or_unknown(format_short_size, disk.reserve_bytes)),

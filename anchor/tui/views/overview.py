@@ -2,21 +2,34 @@
 
 from __future__ import annotations
 
+from statistics import median
 from typing import TYPE_CHECKING
 
 from anchor.system.text import counted
 from anchor.system.units import format_short_duration, format_short_latency, format_short_size
 from anchor.tui.canvas import UNKNOWN, Style, clip, format_count, or_unknown
 from anchor.tui.model.cluster import Cluster, Health, MemberState
-from anchor.tui.views.overview_panels import panels_for
-from anchor.tui.widgets import HEADROOM, NUMERALS, Column, draw_table, sparkline
+from anchor.tui.model.rates import p99_columns, rate_columns, total_of
+from anchor.tui.views.events import draw_events, without_duplicates
+from anchor.tui.widgets import (
+    HEADROOM,
+    NUMERALS,
+    TWO_COLUMN_WIDTH,
+    Column,
+    bar,
+    chart,
+    draw_table,
+    halves,
+    sparkline,
+)
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from anchor.system.quorum import WitnessStatus
     from anchor.tui.canvas import Canvas
     from anchor.tui.model.cluster import Member, ViewModel
+    from anchor.tui.model.rates import ClusterRates, RequestStats
     from anchor.tui.model.status import Peer
     from anchor.tui.widgets import Text
 
@@ -64,11 +77,9 @@ def draw_cluster(canvas: Canvas, model: ViewModel, selected: str) -> None:
     draw_members(canvas.part(0, y, canvas.width, len(members) + 1), model, selected)
     y += len(members) + 1
     if model.cluster.witness is not None:
-        _draw_witness(canvas.part(0, y, canvas.width, 1), model.cluster)
+        _draw_witness(canvas.part(0, y, canvas.width, 1), model.cluster, model.cluster.witness)
         y += 1
-    for panel in panels_for(model, canvas.width, canvas.height - y, gap):
-        panel.draw(canvas.part(0, y + gap, canvas.width, panel.rows), model)
-        y += gap + panel.rows
+    draw_panels(canvas, model, y, gap)
 
 
 def draw_members(canvas: Canvas, model: ViewModel, selected: str) -> None:
@@ -87,10 +98,8 @@ def draw_members(canvas: Canvas, model: ViewModel, selected: str) -> None:
             canvas.mark(0, y, canvas.width)
 
 
-def _draw_witness(canvas: Canvas, cluster: Cluster) -> None:
+def _draw_witness(canvas: Canvas, cluster: Cluster, witness: WitnessStatus) -> None:
     """Draw the witness as a row that starts like a member's."""
-    witness = cluster.witness
-    assert witness is not None  # noqa: S101 - the caller checks it
     if not any(member.status_is_fresh for member in cluster.members):
         glyph, state, style = "○", UNKNOWN, Style.FAINT
     elif witness.problem:
@@ -308,3 +317,150 @@ def summary_line(model: ViewModel) -> str:
     """Return a one-line summary, for a terminal that is too small for anything else."""
     headline, consequence, _ = banner_lines(model)
     return f"{headline}. {consequence}."
+
+
+# --------------------------------------------------------------------- panels
+# The panels below the member table: replication, request rates and events.
+
+BAR_ENTRIES = 1000
+"""Replication bars cover at least this many entries at the end of the log."""
+
+IN_FLIGHT_ENTRIES = 10
+"""A smaller lag is shown as none, because some entries are always in flight."""
+
+LAG_CELLS = 9
+LATENCIES_CELLS = 44
+"""From this width on, a chart's heading also shows the median latency."""
+
+EVENT_ROWS_ENOUGH = 10  # further rows are shared with the charts
+MAX_TRAFFIC_ROWS = 4
+LATEST_CONSIDERED = 200  # events examined before duplicates are dropped
+MIN_EVENT_ROWS = 3
+
+
+def draw_panels(canvas: Canvas, model: ViewModel, y: int, gap: int) -> None:
+    """Draw the panels that fit from row ``y`` on, with ``gap`` blank rows before each.
+
+    Request rates have priority, then events, then replication. Spare rows enlarge the panels.
+    """
+    width, rows = canvas.width, canvas.height - y
+    followers = len(model.cluster.replicas) - 1
+    replication = 1 + (-(-followers // 2) if width >= TWO_COLUMN_WIDTH else followers)
+    heights = {"replication": 0, "traffic": 0, "events": 0}
+    for name, wanted in (
+        ("traffic", 2), ("events", 1 + MIN_EVENT_ROWS), ("replication", replication),
+    ):  # fmt: skip
+        if followers > 0 or name != "replication":
+            if rows < gap + wanted:
+                break
+            heights[name] = wanted
+            rows -= gap + wanted
+    if heights["traffic"] and width >= TWO_COLUMN_WIDTH:
+        extra = min(rows, MAX_TRAFFIC_ROWS - heights["traffic"])
+        extra += max(0, rows - extra - EVENT_ROWS_ENOUGH) // 2
+        heights["traffic"] += extra
+        rows -= extra
+    if heights["events"]:
+        heights["events"] += rows
+    draws = {"replication": draw_replication, "traffic": draw_traffic, "events": draw_latest}
+    for name, height in heights.items():
+        if height:
+            draws[name](canvas.part(0, y + gap, width, height), model)
+            y += gap + height
+
+
+# --------------------------------------------------------------------- replication
+
+
+def draw_replication(canvas: Canvas, model: ViewModel) -> None:
+    """Draw a bar for each follower that shows how much of the leader's recent log it has."""
+    if model.cluster.leader_id is None:
+        canvas.put(0, 0, "REPLICATION  waits for a leader", Style.FAINT)
+        return
+    others = [member for member in model.cluster.replicas if member.id != model.cluster.leader_id]
+    max_lag = max((member.lag or 0 for member in others), default=0)
+    entries = BAR_ENTRIES
+    while entries < max_lag:
+        entries *= 10
+    x = canvas.put(0, 0, "REPLICATION", Style.FAINT)
+    canvas.put(x + 2, 0, f"last {format_count(entries)} entries", Style.FAINT)
+    columns = halves(canvas) if canvas.width >= TWO_COLUMN_WIDTH else (canvas,)
+    name_cells = min(16, max((len(member.id) for member in others), default=0))
+    for index, member in enumerate(others):
+        column, y = columns[index % len(columns)], 1 + index // len(columns)
+        _draw_bar(column.part(0, y, column.width, 1), member, name_cells, entries)
+
+
+def _draw_bar(canvas: Canvas, member: Member, name_cells: int, entries: int) -> None:
+    canvas.put(0, 0, clip(member.id, name_cells), Style.PLAIN if member.is_up else Style.FAINT)
+    left = name_cells + 2
+    width = canvas.width - left - LAG_CELLS - 1
+    if member.lag is None:
+        canvas.put(left, 0, bar(0, width)[1], Style.FAINT)
+        canvas.put_right(canvas.width, 0, UNKNOWN, Style.FAINT)
+        return
+    lag = member.lag if member.lag >= IN_FLIGHT_ENTRIES else 0
+    filled, missing = bar(1 - lag / entries, width)
+    x = canvas.put(left, 0, filled, Style.ACCENT if member.is_up else Style.FAINT)
+    canvas.put(x, 0, missing, Style.FAINT)
+    text = f"-{format_count(lag)}" if lag else "in sync" if member.is_up else "down"
+    canvas.put_right(canvas.width, 0, text, Style.PLAIN if lag else Style.FAINT)
+
+
+# --------------------------------------------------------------------- traffic
+
+
+def draw_traffic(canvas: Canvas, model: ViewModel) -> None:
+    """Draw the request rates of the whole cluster."""
+    draw_rates(canvas, model.rates, model.now)
+
+
+def draw_rates(canvas: Canvas, traffic: ClusterRates, now: float) -> None:
+    """Draw writes and reads as two charts, or as one row each on a narrow canvas."""
+    kinds = (("WRITES", traffic.writes), ("READS", traffic.reads))
+    if canvas.width >= TWO_COLUMN_WIDTH:
+        for half, (name, stats) in zip(halves(canvas), kinds, strict=True):
+            _draw_chart(half, name, stats, now)
+        return
+    for y, (name, stats) in enumerate(kinds):
+        rate = f"{format_count(total_of(stats).rate)}/s"
+        x = canvas.put(0, y, f"{name:<6}", Style.FAINT)
+        x = max(canvas.put(x + 1, y, f"{rate:>9}") + 2, 18)
+        values = rate_columns(stats, now, canvas.width - x)
+        canvas.put(x, y, sparkline(values), Style.ACCENT)
+
+
+def _draw_chart(canvas: Canvas, name: str, stats: Mapping[str, RequestStats], now: float) -> None:
+    total = total_of(stats)
+    x = canvas.put(0, 0, name, Style.FAINT)
+    rate = UNKNOWN if total.rate is None else f"{format_count(total.rate)}/s"
+    canvas.put(x + 2, 0, rate, Style.STRONG)
+    x = canvas.put_right(canvas.width, 0, or_unknown(format_short_latency, total.p99_ms))
+    x = canvas.put_right(x - 1, 0, "p99", Style.FAINT)
+    if canvas.width >= LATENCIES_CELLS:
+        x = canvas.put_right(x - 2, 0, or_unknown(format_short_latency, total.p50_ms))
+        canvas.put_right(x - 1, 0, "p50", Style.FAINT)
+    rows = canvas.height - 1
+    has_p99_row = rows >= MAX_TRAFFIC_ROWS - 1
+    rates = chart(rate_columns(stats, now, canvas.width), rows - has_p99_row)
+    for y, row in enumerate(rates, 1):
+        canvas.put(0, y, row, Style.ACCENT)
+    if has_p99_row:
+        canvas.put(0, rows, "p99", Style.FAINT)
+        values = p99_columns(stats, now, canvas.width - 4)
+        # Scale so that typical values stay low and spikes stand out.
+        typical = median([value for value in values if value is not None] or [0.0])
+        highest = max([3 * typical, *(value for value in values if value is not None)])
+        canvas.put(4, rows, sparkline(values, highest * HEADROOM), Style.FAINT)
+
+
+# --------------------------------------------------------------------- events
+
+
+def draw_latest(canvas: Canvas, model: ViewModel) -> None:
+    """Draw the latest events, newest at the bottom."""
+    canvas.put(0, 0, "EVENTS", Style.FAINT)
+    rows = canvas.height - 1
+    events = without_duplicates(model.events[-LATEST_CONSIDERED:])
+    below = canvas.part(0, 1, canvas.width, rows)
+    draw_events(below, events[-rows:], model.clock.tzinfo)

@@ -19,10 +19,9 @@ from anchor.tui.widgets import Editor
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.client import Client, Entry
+    from anchor.client import Entry
     from anchor.tui.canvas import Canvas
-    from anchor.tui.model.client import DashboardClient, KeyExpiry, KeyState
-    from anchor.tui.model.key_history import KeyVersion
+    from anchor.tui.model.client import KeyExpiry, KeyState, KeyVersion
     from anchor.tui.views.context import ViewContext
     from anchor.tui.widgets import Text
 
@@ -37,7 +36,7 @@ class ValuePane:
         self._context = context
         self._history = HistoryPane(context)
         self._key: bytes | None = None
-        self._entry: Entry | None = None
+        self.entry: Entry | None = None
         self._expiry: KeyExpiry | None = None
         self._read_at = 0.0
         self._recheck_at = math.inf  # when to reload the expiry
@@ -57,23 +56,16 @@ class ValuePane:
         """Whether key presses go to the editor."""
         return self._editor is not None
 
-    @property
-    def entry(self) -> Entry | None:
-        return self._entry
-
     def open(self, key: bytes | None) -> None:
         """Load and show the value of a key, or show nothing for None."""
         if key != self._key:
-            self._entry, self._expiry, self._top, self._message = None, None, 0, ""
+            self.entry, self._expiry, self._top, self._message = None, None, 0, ""
             self._format, self._format_is_manual, self._read_count = "", False, 0
             self._history.open(key)
         self._key = key
         self._has_changed = False
         if key is None:
             return
-
-        def read(client: DashboardClient) -> KeyState:
-            return client.read_key(key)
 
         def on_done(result: KeyState | Exception) -> None:
             if key != self._key:
@@ -86,15 +78,15 @@ class ValuePane:
                 self._message = str(result)
                 self._recheck_at = now + recheck_delay(0.0) if self._expiry else math.inf
                 return
-            self._entry, self._expiry = result
+            self.entry, self._expiry = result
             self._read_at = now
             self._recheck_at = now + recheck_delay(
                 self._expiry.seconds_left if self._expiry else math.inf
             )
-            self._message = "" if self._entry else "There is no such key"
+            self._message = "" if self.entry else "There is no such key"
             self._read_count += 1
 
-        self._context.tasks.run("value", read, on_done, latest=True)
+        self._context.tasks.run("value", lambda client: client.read_key(key), on_done, latest=True)
 
     def mark_changed(self) -> None:
         """Record that the value has changed."""
@@ -159,7 +151,7 @@ class ValuePane:
 
     def edit(self) -> None:
         """Start editing the displayed value if it is text. This can restore an earlier version."""
-        entry = self._history.selected_entry if self.shows_history else self._entry
+        entry = self._history.selected_entry if self.shows_history else self.entry
         if entry is None or not self._history.is_complete or not self._context.may_write():
             return
         try:
@@ -168,7 +160,7 @@ class ValuePane:
             self._context.notify("This value is not text and cannot be edited here", Style.WARN)
             return
         self._editor = Editor(text)
-        self._expected = self._entry.mod_index if self._entry else 0
+        self._expected = self.entry.mod_index if self.entry else 0
         self.show_current()
 
     def press(self, key: str) -> None:
@@ -188,9 +180,6 @@ class ValuePane:
         if key is None:
             return
 
-        def write(client: Client) -> int:
-            return client.put_if(key, text, expected)
-
         def on_done(saved: int | Exception) -> None:
             if isinstance(saved, PreconditionFailed):
                 self._expected = saved.mod_index or 0
@@ -208,7 +197,7 @@ class ValuePane:
                 self._context.notify(f"Saved at index {format_count(saved)}", Style.GOOD)
                 self.open(key)
 
-        self._context.tasks.run("save", write, on_done)
+        self._context.tasks.run("save", lambda client: client.put_if(key, text, expected), on_done)
 
     # ----------------------------------------------------------------- drawing
 
@@ -223,8 +212,8 @@ class ValuePane:
             self._editor.draw(canvas.part(0, 2, canvas.width, canvas.height - 2))
             return
         if self._read_count:
-            self._history.update(self._entry, self._read_count)
-        entry = self._history.selected_entry if self.shows_history else self._entry
+            self._history.update(self.entry, self._read_count)
+        entry = self._history.selected_entry if self.shows_history else self.entry
         top = 1
         for text, style in self._metadata(entry, canvas.width):
             canvas.put(0, top, clip(text, canvas.width), style)
@@ -243,15 +232,9 @@ class ValuePane:
             metadata = [("deleted" if version else self._message or "reading…", Style.FAINT)]
         else:
             size_bytes = version.size_bytes if version else len(entry.value)
-            numbers = (
-                f"version {format_count(entry.version)}  index {format_count(entry.mod_index)}"
-            )
-            metadata = [
-                (
-                    f"{self._format_for(entry)}  {format_short_size(size_bytes)}  {numbers}",
-                    Style.FAINT,
-                )
-            ]
+            content = f"{self._format_for(entry)}  {format_short_size(size_bytes)}"
+            count, index = format_count(entry.version), format_count(entry.mod_index)
+            metadata = [(f"{content}  version {count}  index {index}", Style.FAINT)]
         if version is None and self._expiry is not None:
             expiry = self._expiry.after(self._context.model.now - self._read_at)
             metadata.append((str(expiry), Style.FAINT))

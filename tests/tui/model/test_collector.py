@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 
 from anchor.tui.model.collector import Collector, EventsReceived, PollFailed, StatusReceived
 from anchor.tui.model.rates import ClusterRates, RequestStats, total_of
-from anchor.tui.model.status import Requests, parse_event, parse_events, parse_status
+from anchor.tui.model.status import Requests, parse_events, parse_status
 from anchor.tui.views.events import without_duplicates
-from tests.tui.clusters import CLOCK, NOW, status
+from tests.tui.clusters import CLOCK, NOW, parse_event, status
 
 if TYPE_CHECKING:
     from anchor.tui.model.status import Status

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from anchor.tui.canvas import UNKNOWN
-from anchor.tui.model.key_history import KEPT_BYTES, PAGE_VERSIONS
+from anchor.tui.model.client import KEPT_BYTES, PAGE_VERSIONS
 from tests.tui.fake_client import FakeClient
 from tests.tui.fake_dashboard import FakeDashboard
 
