@@ -49,12 +49,7 @@ from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Configuration, HardState, Member
 from anchor.settings import LOCK_FILE, NEWEST_PROTOCOL, join_address, split_address
 from anchor.storage import inspection
-from anchor.storage.directory import (
-    MARK_FILE,
-    RAFT_DATABASE,
-    DataDirectory,
-    generation_path,
-)
+from anchor.storage.directory import MARK_FILE, RAFT_DATABASE, DataDirectory, generation_path
 from anchor.storage.directory_lock import DirectoryLock, check_owner
 from anchor.storage.errors import ForeignDirectoryError, StorageError
 from anchor.storage.formats import unreadable_state

@@ -23,10 +23,6 @@ if TYPE_CHECKING:
     from anchor.diagnostics.findings import Finding
     from anchor.node.inspection import Inspection
 
-
-# --------------------------------------------------------------------- examination
-# Collects the members' reports, runs the checks, and builds the document of ``GET /doctor``.
-
 REPORT_TIMEOUT_SECONDS = 3.5
 CONFIRMATION_SECONDS = 1.5  # the pause before a provisional problem is checked again
 

@@ -114,8 +114,7 @@ def _state_at(archive: Archive, target: Target) -> Iterator[ScratchState]:
 def goal_of(archive: Archive, catalog: Catalog, target: Target) -> Goal | None:
     """Return where the replay for a target stops, or None if the time is outside the archive."""
     if target.time_us is not None:
-        found = find_entry(archive, catalog, target.time_us)
-        return None if found is None else Goal(found.entry_index, is_exact=found.is_exact)
+        return find_entry(archive, catalog, target.time_us)
     return Goal(catalog.last_index) if target.revision is None else Goal(revision=target.revision)
 
 
@@ -217,13 +216,6 @@ def _apply(
 # :mod:`anchor.fsm.mvcc.records` chooses among the candidates, as it does in a running cluster.
 
 
-class Found(NamedTuple):
-    """The last entry at a time. If it is not exact, the entry is missing or unreadable."""
-
-    entry_index: int
-    is_exact: bool = True
-
-
 class _Piece(NamedTuple):
     """A segment, or the last entry of a backup that no dated segment has. Times are in whole ms."""
 
@@ -233,12 +225,12 @@ class _Piece(NamedTuple):
     latest_us: int
 
 
-def find_entry(archive: Archive, catalog: Catalog, time_us: int) -> Found | None:
-    """Return the last entry at a time, or None if the time is before or after the archive."""
+def find_entry(archive: Archive, catalog: Catalog, time_us: int) -> Goal | None:
+    """Return the last entry at a time as a goal, or None if the time is outside the archive."""
     for first, _ in catalog.periods():
         # A period starts at its backup's time, whatever the leader's clock said.
         if first.entry_index is not None and first.time_ms * 1000 == time_us:
-            return Found(first.entry_index)
+            return Goal(first.entry_index)
     stretches = _stretches(catalog)
     search = _Search(archive, catalog, time_us, reads_jumps=len(stretches) > 1)
     results = [each for stretch in stretches for each in search.runs_of(stretch)]
@@ -247,7 +239,7 @@ def find_entry(archive: Archive, catalog: Catalog, time_us: int) -> Found | None
     if found is None or not found.is_exact:  # A damaged segment makes a backup start a period.
         for backup in reversed(catalog.bases):
             if mark_of(backup).time_ms * 1000 == time_us:
-                return Found(index_of(backup))
+                return Goal(index_of(backup))
     return found
 
 
@@ -284,7 +276,7 @@ class _Search:
     time_us: int
     reads_jumps: bool  # Forward jumps matter only if there are several stretches.
 
-    def runs_of(self, stretch: list[_Piece]) -> list[tuple[Run, Found | None]]:
+    def runs_of(self, stretch: list[_Piece]) -> list[tuple[Run, Goal | None]]:
         """Return the times next to the one that is sought, and the entry if it belongs to them."""
         covering, before = Run(self.time_us, self.time_us), None
         for piece in stretch:
@@ -299,35 +291,35 @@ class _Search:
         last = stretch[-1]
         return [(Run(min(self.time_us, last.latest_us), last.latest_us), self._after(last))]
 
-    def _within(self, piece: _Piece, before: _Piece | None) -> Found | None:
+    def _within(self, piece: _Piece, before: _Piece | None) -> Goal | None:
         """Return the entry before the piece's first later one, or None if it has none."""
         index = piece.first_index
         while self.catalog.segments_with(index) and self.time_us > piece.earliest_us - 1000:
             segment = self.archive.segment_with(self.catalog, index)
             if segment is None:
                 if before is not None and self.time_us <= self._known_until(before):
-                    return Found(before.last_index)
-                return Found(index, is_exact=False)
+                    return Goal(before.last_index)
+                return Goal(index, is_exact=False)
             stamps = _stamps(segment.entries[index - segment.name.first_index :])
             later = next((each for each, wall_us, _ in stamps if wall_us > self.time_us), None)
             if later == piece.first_index:
                 break
             if later is not None:
-                return Found(later - 1)
+                return Goal(later - 1)
             index = segment.name.last_index + 1
             if index > piece.last_index:
                 return None
-        return Found(piece.first_index - 1) if before is None else self._after(before)
+        return Goal(piece.first_index - 1) if before is None else self._after(before)
 
-    def _after(self, piece: _Piece) -> Found | None:
+    def _after(self, piece: _Piece) -> Goal | None:
         """Return the entry for a time between a piece and the next, or None after the last."""
         index, catalog = piece.last_index, self.catalog
         while (following := catalog.segments_with(index + 1)) and not following[-1].latest_ms:
             index = following[-1].last_index
         until_us = max(self._known_until(piece), catalog.quiet_until_ms(index) * 1000)
         if following or self.time_us <= until_us:
-            return Found(index)
-        return Found(index + 1, is_exact=False) if index < catalog.last_index else None
+            return Goal(index)
+        return Goal(index + 1, is_exact=False) if index < catalog.last_index else None
 
     def _known_until(self, piece: _Piece) -> int:
         """Return the time until which certainly nothing followed a piece."""

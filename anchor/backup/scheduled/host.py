@@ -30,11 +30,8 @@ class BackupOptions:
     @property
     def address(self) -> str:
         """The location, whatever the working directory is."""
-        return (
-            self.location
-            if isinstance(self.location, str)
-            else str(Path(self.location or "").absolute())
-        )
+        location = self.location
+        return location if isinstance(location, str) else str(Path(location or "").absolute())
 
     @property
     def description(self) -> str:

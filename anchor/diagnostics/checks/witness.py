@@ -7,12 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.diagnostics.deployments import (
-    Variable,
-    client_command,
-    deployment_of,
-    start_fix,
-)
+from anchor.diagnostics.deployments import Variable, client_command, deployment_of, start_fix
 from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
 from anchor.system.quorum import PENDING, UNKNOWN
 from anchor.system.text import counted
