@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.raft.configuration import Member
-    from anchor.transport.codec import Envelope
     from anchor.transport.options import LocalMember
 
 _LOGGER = logging.getLogger("anchor.transport")
@@ -36,12 +35,6 @@ class Rejection(Exception):  # noqa: N818 - reads as a result
         self.reason = reason
         self.detail = detail
         self.sender = ""  # the claimed sender, if that is a member's ID
-
-
-def verified_envelope(header: codec.Header, nodes: frozenset[str] | None) -> Envelope:
-    """Decode a header. Raises Rejection if the connection's certificate is not the sender's."""
-    check_certificate(nodes, header.sender)
-    return codec.envelope(header)
 
 
 def check_certificate(nodes: frozenset[str] | None, sender: str) -> None:
@@ -104,7 +97,7 @@ class PeerAuthenticator:
         """Encode this node's Identify request."""
         return codec.encode_identify(self.cluster_id, self.member_id, self.incarnation)
 
-    def check(self, envelope: Envelope, *, is_leader: bool = False) -> None:
+    def check(self, header: codec.Header, *, is_leader: bool = False) -> None:
         """Raise Rejection unless the message is acceptable.
 
         ``is_leader`` means that the sender is a leader or candidate. Its configuration may be newer
@@ -112,78 +105,78 @@ class PeerAuthenticator:
         other way.
         """
         try:
-            self.check_own_cluster(envelope)
-            self._check_recipient(envelope)
-            self._check_sender(envelope, is_leader=is_leader)
+            self.check_own_cluster(header)
+            self._check_recipient(header)
+            self._check_sender(header, is_leader=is_leader)
         except Rejection as rejection:
-            rejection.sender = envelope.sender if envelope.sender in self.members else ""
-            self._record_claim(envelope)
+            rejection.sender = header.sender if header.sender in self.members else ""
+            self._record_claim(header)
             raise
 
-    def _record_claim(self, envelope: Envelope) -> None:
+    def _record_claim(self, header: codec.Header) -> None:
         """Record a message from another cluster that names this node as its recipient."""
-        cluster_id = envelope.cluster_id
-        if cluster_id not in {"", self.cluster_id} and envelope.recipient == self.member_id:
+        cluster_id = header.cluster_id
+        if cluster_id not in {"", self.cluster_id} and header.recipient == self.member_id:
             self.claim = Claim(
-                cluster_id, envelope.sender, envelope.recipient_incarnation, self._clock()
+                cluster_id, header.sender, header.recipient_incarnation, self._clock()
             )
 
-    def check_protocol(self, envelope: Envelope) -> None:
+    def check_protocol(self, header: codec.Header) -> None:
         """Raise Rejection for an unsupported protocol or another cluster. Allow non-members."""
-        if not OLDEST_PROTOCOL <= envelope.protocol_version <= NEWEST_PROTOCOL:
+        if not OLDEST_PROTOCOL <= header.protocol_version <= NEWEST_PROTOCOL:
             raise Rejection(
                 Status.FAILED_PRECONDITION,
                 "protocol_version",
-                f"protocol version {envelope.protocol_version}, "
+                f"protocol version {header.protocol_version}, "
                 f"but this node supports {OLDEST_PROTOCOL} to {NEWEST_PROTOCOL}",
             )
-        if envelope.cluster_id and self.cluster_id and envelope.cluster_id != self.cluster_id:
+        if header.cluster_id and self.cluster_id and header.cluster_id != self.cluster_id:
             raise Rejection(
                 Status.FAILED_PRECONDITION,
                 "cluster",
-                f"cluster {envelope.cluster_id[:64]!r}, but this node is in {self.cluster_id!r}",
+                f"cluster {header.cluster_id[:64]!r}, but this node is in {self.cluster_id!r}",
             )
 
-    def check_own_cluster(self, envelope: Envelope) -> None:
+    def check_own_cluster(self, header: codec.Header) -> None:
         """Raise Rejection unless the message has this cluster's ID. Allow non-members."""
-        self.check_protocol(envelope)
+        self.check_protocol(header)
         if not self.cluster_id:
             raise Rejection(Status.FAILED_PRECONDITION, "no_cluster", NO_CLUSTER)
-        if envelope.cluster_id != self.cluster_id:
+        if header.cluster_id != self.cluster_id:
             raise Rejection(Status.FAILED_PRECONDITION, "cluster", "the cluster id is missing")
 
-    def _check_recipient(self, envelope: Envelope) -> None:
-        if envelope.recipient != self.member_id:
+    def _check_recipient(self, header: codec.Header) -> None:
+        if header.recipient != self.member_id:
             raise Rejection(
                 Status.NOT_FOUND,
                 "recipient",
-                f"meant for {envelope.recipient[:64]!r}, this is {self.member_id!r}",
+                f"meant for {header.recipient[:64]!r}, this is {self.member_id!r}",
             )
-        if envelope.recipient_incarnation not in {0, self.incarnation}:
+        if header.recipient_incarnation not in {0, self.incarnation}:
             raise Rejection(
                 Status.FAILED_PRECONDITION,
                 "recipient_incarnation",
                 f"meant for another incarnation of {self.member_id!r}",
             )
 
-    def _check_sender(self, envelope: Envelope, *, is_leader: bool) -> None:
+    def _check_sender(self, header: codec.Header, *, is_leader: bool) -> None:
         # This node's configuration may be outdated, or empty while it joins. A sender that knows
         # this node's incarnation got it from a configuration of this cluster.
-        knows_incarnation = envelope.recipient_incarnation == self.incarnation
-        if envelope.sender not in self.members:
-            if not envelope.sender or envelope.sender == self.member_id or not knows_incarnation:
+        knows_incarnation = header.recipient_incarnation == self.incarnation
+        if header.sender not in self.members:
+            if not header.sender or header.sender == self.member_id or not knows_incarnation:
                 raise Rejection(
                     Status.PERMISSION_DENIED,
                     "sender",
-                    f"{envelope.sender[:64]!r} is not a member",
+                    f"{header.sender[:64]!r} is not a member",
                 )
         elif not (is_leader and knows_incarnation) and not self.is_member(
-            envelope.sender, envelope.sender_incarnation
+            header.sender, header.sender_incarnation
         ):
             raise Rejection(
                 Status.PERMISSION_DENIED,
                 "sender_incarnation",
-                f"this is not the {envelope.sender!r} that is a member: "
+                f"this is not the {header.sender!r} that is a member: "
                 "its data directory was recreated; remove the member and join it again",
             )
 

@@ -39,6 +39,7 @@ from anchor.transport import (
     Transport,
     TransportOptions,
 )
+from anchor.transport.outgoing.channel import Stream
 from anchor.transport.rpc import CallFailed
 
 if TYPE_CHECKING:
@@ -228,7 +229,7 @@ class ResponseIterator(Iterator[bytes]):
 
     def __init__(self, channel: Channel, path: str, outbox: Outbox[bytes]) -> None:
         self._responses: Queue[bytes | BaseException] = Queue()
-        self._stream = channel.stream(path, outbox, bytes, self._responses.put)
+        self._stream = Stream(channel, path, outbox, bytes, self._responses.put)
         threading.Thread(target=self._wait, daemon=True).start()
 
     def _wait(self) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from anchor.raft.configuration import Member
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.transport.codec import Envelope
+from anchor.transport.codec import Header
 from anchor.transport.options import LocalMember
 from anchor.transport.peer_auth import (
     Claim,
@@ -21,7 +21,19 @@ from anchor.transport.rpc import Status
 
 LOCAL_INCARNATION = 11
 PEER_INCARNATION = 22
-VALID = Envelope(1, "c", "a", "b", PEER_INCARNATION, LOCAL_INCARNATION)
+VALID = {
+    "protocol_version": 1,
+    "cluster_id": "c",
+    "sender": "a",
+    "recipient": "b",
+    "sender_incarnation": PEER_INCARNATION,
+    "recipient_incarnation": LOCAL_INCARNATION,
+}
+
+
+def make_header(**changes: object) -> Header:
+    """Return the valid header of a message from a to b, with these fields changed."""
+    return Header(**VALID | changes)
 
 
 def make_authenticator(
@@ -36,54 +48,56 @@ def make_authenticator(
 
 def test_member_with_matching_header_is_accepted() -> None:
     """A known sender may omit the recipient's incarnation."""
-    make_authenticator().check(VALID)
-    make_authenticator().check(VALID._replace(recipient_incarnation=0))
+    make_authenticator().check(make_header())
+    make_authenticator().check(make_header(recipient_incarnation=0))
 
 
 @pytest.mark.parametrize(
-    ("reason", "envelope"),
+    ("reason", "header"),
     [
-        ("protocol_version", VALID._replace(protocol_version=NEWEST_PROTOCOL + 1)),
-        ("protocol_version", VALID._replace(protocol_version=0)),
-        ("cluster", VALID._replace(cluster_id="d")),
-        ("cluster", VALID._replace(cluster_id="")),
-        ("recipient", VALID._replace(recipient="z")),
-        ("recipient", VALID._replace(recipient="")),
-        ("recipient_incarnation", VALID._replace(recipient_incarnation=12)),
-        ("sender", VALID._replace(sender="z", recipient_incarnation=0)),
-        ("sender", VALID._replace(sender="")),
-        ("sender", VALID._replace(sender="b")),
-        ("sender_incarnation", VALID._replace(sender_incarnation=23)),
-        ("sender_incarnation", VALID._replace(sender_incarnation=0)),
+        ("protocol_version", make_header(protocol_version=NEWEST_PROTOCOL + 1)),
+        ("protocol_version", make_header(protocol_version=0)),
+        ("cluster", make_header(cluster_id="d")),
+        ("cluster", make_header(cluster_id="")),
+        ("recipient", make_header(recipient="z")),
+        ("recipient", make_header(recipient="")),
+        ("recipient_incarnation", make_header(recipient_incarnation=12)),
+        ("sender", make_header(sender="z", recipient_incarnation=0)),
+        ("sender", make_header(sender="")),
+        ("sender", make_header(sender="b")),
+        ("sender_incarnation", make_header(sender_incarnation=23)),
+        ("sender_incarnation", make_header(sender_incarnation=0)),
     ],
 )
-def test_header_with_one_wrong_field_is_rejected(reason: str, envelope: Envelope) -> None:
+def test_header_with_one_wrong_field_is_rejected(reason: str, header: Header) -> None:
     with pytest.raises(Rejection) as rejected:
-        make_authenticator().check(envelope)
+        make_authenticator().check(header)
     assert rejected.value.reason == reason
 
 
 def test_leader_with_new_incarnation_is_accepted_if_it_knows_ours() -> None:
     """This node can learn of the replacement only from that leader."""
-    other = VALID._replace(sender_incarnation=23)
+    other = make_header(sender_incarnation=23)
     make_authenticator().check(other, is_leader=True)
     with pytest.raises(Rejection, match="recreated"):
         make_authenticator().check(other)
     with pytest.raises(Rejection, match="recreated"):
-        make_authenticator().check(other._replace(recipient_incarnation=0), is_leader=True)
+        make_authenticator().check(
+            make_header(sender_incarnation=23, recipient_incarnation=0), is_leader=True
+        )
 
 
 def test_unknown_sender_is_accepted_if_it_knows_our_incarnation() -> None:
     """This node's configuration may be outdated, or empty while it joins."""
-    make_authenticator().check(VALID._replace(sender="newcomer"))
-    make_authenticator(members=()).check(VALID)
+    make_authenticator().check(make_header(sender="newcomer"))
+    make_authenticator(members=()).check(make_header())
     with pytest.raises(Rejection):
-        make_authenticator(members=()).check(VALID._replace(recipient_incarnation=0))
+        make_authenticator(members=()).check(make_header(recipient_incarnation=0))
 
 
 def test_node_without_cluster_id_rejects_all_messages() -> None:
     with pytest.raises(Rejection) as rejected:
-        make_authenticator(cluster_id="").check(VALID)
+        make_authenticator(cluster_id="").check(make_header())
     assert rejected.value.reason == "no_cluster"
 
 
@@ -91,33 +105,33 @@ def test_newest_claim_of_another_cluster_is_recorded() -> None:
     """Only messages that name this node as their recipient count."""
     authenticator = PeerAuthenticator(LocalMember("b", LOCAL_INCARNATION, "c"), clock=lambda: 7.0)
     others = [
-        VALID._replace(cluster_id="d", recipient="z"),
-        VALID._replace(cluster_id=""),
-        VALID._replace(recipient_incarnation=12),
+        make_header(cluster_id="d", recipient="z"),
+        make_header(cluster_id=""),
+        make_header(recipient_incarnation=12),
     ]
-    for envelope in others:
+    for header in others:
         with pytest.raises(Rejection):
-            authenticator.check(envelope)
+            authenticator.check(header)
         assert authenticator.claim is None
     for sender in ("a", "z"):
         with pytest.raises(Rejection):
             authenticator.check(
-                VALID._replace(cluster_id="d", sender=sender, recipient_incarnation=12)
+                make_header(cluster_id="d", sender=sender, recipient_incarnation=12)
             )
         assert authenticator.claim == Claim("d", sender, 12, 7.0)
     newcomer = make_authenticator(cluster_id="")
     with pytest.raises(Rejection):
-        newcomer.check(VALID)
+        newcomer.check(make_header())
     assert newcomer.claim is not None
     assert newcomer.claim[:3] == ("c", "a", LOCAL_INCARNATION)
 
 
 def test_protocol_check_allows_non_members_unless_they_name_another_cluster() -> None:
     """A joining node does not know the cluster ID yet."""
-    make_authenticator().check_protocol(VALID._replace(cluster_id="", sender="z"))
-    make_authenticator(cluster_id="").check_protocol(VALID)
+    make_authenticator().check_protocol(make_header(cluster_id="", sender="z"))
+    make_authenticator(cluster_id="").check_protocol(make_header())
     with pytest.raises(Rejection):
-        make_authenticator().check_protocol(VALID._replace(cluster_id="d"))
+        make_authenticator().check_protocol(make_header(cluster_id="d"))
 
 
 def test_generation_increases_with_each_change() -> None:

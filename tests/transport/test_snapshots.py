@@ -193,7 +193,7 @@ def test_invalid_transfer_is_rejected_and_does_not_block_the_next(
     with snapshot_network() as (net, b, _receiver):
         channel = Channel(net.members["b"].address, 8 << 20)
         with pytest.raises(CallFailed) as failed:
-            channel.upload(channels.INSTALL_SNAPSHOT, iter(wires)).result()
+            channels.Upload(channel, channels.INSTALL_SNAPSHOT, iter(wires)).result()
         channel.close()
         assert failed.value.status.name == status
         assert b.received == []
@@ -210,7 +210,7 @@ def test_new_transfer_cancels_a_stalled_one() -> None:
             hang.wait(10)
 
         channel = Channel(net.members["b"].address, 8 << 20)
-        upload = channel.upload(channels.INSTALL_SNAPSHOT, hanging())
+        upload = channels.Upload(channel, channels.INSTALL_SNAPSHOT, hanging())
         wait_for_position(receiver, SnapshotPosition(0, 3))
         net.nodes["a"].transport.send_snapshot(MESSAGE, Source((b"whole",)))
         assert b.received == [MESSAGE]

@@ -9,14 +9,7 @@ term.
 # ruff: noqa: F401 - every import is an export
 # mypy: implicit-reexport
 
-from anchor.transport.codec.header import (
-    PROTOCOL_VERSION,
-    Envelope,
-    Header,
-    Malformed,
-    envelope,
-    header,
-)
+from anchor.transport.codec.header import PROTOCOL_VERSION, Header, Malformed, header
 from anchor.transport.codec.messages import (
     decode_append,
     decode_append_response,
@@ -46,20 +39,17 @@ from anchor.transport.codec.requests import (
     decode_remove_response,
     encode_admin_request,
     encode_admin_request_as_join,
-    encode_admin_response,
     encode_compare_digest,
     encode_digest,
     encode_forward_response,
     encode_identification,
     encode_identify,
     encode_inspect,
-    encode_inspect_response,
     encode_join,
-    encode_join_response,
     encode_proposal,
     encode_read_index,
     encode_remove,
-    encode_remove_response,
+    encode_response,
 )
 from anchor.transport.codec.snapshots import (
     SnapshotResult,

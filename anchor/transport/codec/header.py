@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
@@ -22,17 +22,6 @@ class Malformed(Exception):  # noqa: N818 - reads as a condition
     """The bytes are not a valid message, regardless of who sent them."""
 
 
-class Envelope(NamedTuple):
-    """A decoded header: the sender, the recipient and their cluster."""
-
-    protocol_version: int
-    cluster_id: str
-    sender: str
-    recipient: str
-    sender_incarnation: int
-    recipient_incarnation: int
-
-
 def header(
     cluster_id: str,
     sender: str,
@@ -48,18 +37,6 @@ def header(
         recipient=recipient,
         sender_incarnation=sender_incarnation,
         recipient_incarnation=recipient_incarnation,
-    )
-
-
-def envelope(header: Header) -> Envelope:
-    """Convert a protobuf header to an ``Envelope``."""
-    return Envelope(
-        header.protocol_version,
-        header.cluster_id,
-        header.sender,
-        header.recipient,
-        header.sender_incarnation,
-        header.recipient_incarnation,
     )
 
 

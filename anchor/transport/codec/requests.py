@@ -6,15 +6,14 @@ Every decoder raises Malformed for invalid input.
 from __future__ import annotations
 
 import json
-from dataclasses import asdict
-from typing import TYPE_CHECKING
+from dataclasses import asdict, fields
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from anchor.raft.peer_acks import AckedState
 from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 from anchor.transport import forward_pb2, raft_pb2
 from anchor.transport.codec.header import (
     PROTOCOL_VERSION,
-    Envelope,
     Header,
     Malformed,
     check_indexes,
@@ -46,9 +45,38 @@ from anchor.transport.requests import (
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from _typeshed import DataclassInstance
+    from google.protobuf.message import Message
+
     from anchor.transport.requests import AdminOperation
 
+_T = TypeVar("_T", bound="DataclassInstance")
+
 _LastContact = raft_pb2.IdentifyResponse.Heard
+_WIRE_NAMES = {"member_id": "id"}  # the fields that have another name in a protobuf message
+_RESPONSE_MESSAGES: dict[type, type[Message]] = {
+    JoinResponse: raft_pb2.JoinResponse,
+    RemoveResponse: raft_pb2.RemoveResponse,
+    AdminResponse: raft_pb2.OrderResponse,
+    InspectResponse: raft_pb2.InspectResponse,
+}
+
+
+def _wire_fields(record: DataclassInstance) -> dict[str, Any]:
+    """Return the arguments for a protobuf message that has all fields of the dataclass."""
+    return {_WIRE_NAMES.get(name, name): value for name, value in asdict(record).items()}
+
+
+def _from_message(kind: type[_T], message: Message) -> _T:
+    """Build a dataclass from a protobuf message that has all its fields, as scalars."""
+    return kind(*(getattr(message, _WIRE_NAMES.get(each.name, each.name)) for each in fields(kind)))
+
+
+def encode_response(
+    response: JoinResponse | RemoveResponse | AdminResponse | InspectResponse,
+) -> bytes:
+    """Encode the response to a join, removal, admin or inspection request."""
+    return _RESPONSE_MESSAGES[type(response)](**_wire_fields(response)).SerializeToString()
 
 
 def encode_proposal(
@@ -122,17 +150,7 @@ def decode_forward_response(wire: bytes) -> tuple[Header, ForwardResponse]:
 
 def encode_join(header: Header, request: JoinRequest) -> bytes:
     """Encode a JoinRequest."""
-    return raft_pb2.JoinRequest(
-        header=header,
-        id=request.member_id,
-        address=request.address,
-        http_address=request.http_address,
-        incarnation=request.incarnation,
-        voter=request.voter,
-        forwarded=request.forwarded,
-        replace=request.replace,
-        replace_lost=request.replace_lost,
-    ).SerializeToString()
+    return raft_pb2.JoinRequest(header=header, **_wire_fields(request)).SerializeToString()
 
 
 def decode_join(wire: bytes) -> tuple[Header, JoinRequest | AdminRequest]:
@@ -141,67 +159,28 @@ def decode_join(wire: bytes) -> tuple[Header, JoinRequest | AdminRequest]:
     if request.order:
         operation = decode_json_operation(request.order)
         return request.header, AdminRequest(operation, request.forwarded)
-    return request.header, JoinRequest(
-        request.id,
-        request.address,
-        request.http_address,
-        request.incarnation,
-        request.voter,
-        request.forwarded,
-        request.replace,
-        request.replace_lost,
-    )
-
-
-def encode_join_response(response: JoinResponse) -> bytes:
-    """Encode a JoinResponse."""
-    return raft_pb2.JoinResponse(
-        error_code=response.error_code,
-        error_detail=response.error_detail,
-        cluster_id=response.cluster_id,
-        leader_id=response.leader_id,
-        leader_address=response.leader_address,
-        promoted=response.promoted,
-    ).SerializeToString()
+    return request.header, _from_message(JoinRequest, request)
 
 
 def decode_join_response(wire: bytes) -> JoinResponse:
     """Decode a JoinResponse."""
-    response = parse(raft_pb2.JoinResponse, wire)
-    return JoinResponse(
-        response.error_code,
-        response.error_detail,
-        response.cluster_id,
-        response.leader_id,
-        response.leader_address,
-        response.promoted,
-    )
+    return _from_message(JoinResponse, parse(raft_pb2.JoinResponse, wire))
 
 
 def encode_remove(header: Header, request: RemoveRequest) -> bytes:
     """Encode a RemoveRequest."""
-    return raft_pb2.RemoveRequest(
-        header=header, id=request.member_id, forwarded=request.forwarded
-    ).SerializeToString()
+    return raft_pb2.RemoveRequest(header=header, **_wire_fields(request)).SerializeToString()
 
 
 def decode_remove(wire: bytes) -> tuple[Header, RemoveRequest]:
     """Decode a RemoveRequest."""
     request = parse(raft_pb2.RemoveRequest, wire)
-    return request.header, RemoveRequest(request.id, request.forwarded)
-
-
-def encode_remove_response(response: RemoveResponse) -> bytes:
-    """Encode a RemoveResponse."""
-    return raft_pb2.RemoveResponse(
-        error_code=response.error_code, error_detail=response.error_detail
-    ).SerializeToString()
+    return request.header, _from_message(RemoveRequest, request)
 
 
 def decode_remove_response(wire: bytes) -> RemoveResponse:
     """Decode a RemoveResponse."""
-    response = parse(raft_pb2.RemoveResponse, wire)
-    return RemoveResponse(response.error_code, response.error_detail)
+    return _from_message(RemoveResponse, parse(raft_pb2.RemoveResponse, wire))
 
 
 def encode_identify(cluster_id: str, sender: str, sender_incarnation: int) -> bytes:
@@ -214,16 +193,14 @@ def encode_identify(cluster_id: str, sender: str, sender_incarnation: int) -> by
     ).SerializeToString()
 
 
-def decode_identify(wire: bytes) -> Envelope:
-    """Decode an IdentifyRequest. The envelope has no recipient."""
+def decode_identify(wire: bytes) -> Header:
+    """Decode an IdentifyRequest, as a header without a recipient."""
     request = parse(raft_pb2.IdentifyRequest, wire)
-    return Envelope(
-        request.protocol_version,
-        request.cluster_id,
-        request.sender,
-        "",
-        request.sender_incarnation,
-        0,
+    return Header(
+        protocol_version=request.protocol_version,
+        cluster_id=request.cluster_id,
+        sender=request.sender,
+        sender_incarnation=request.sender_incarnation,
     )
 
 
@@ -330,30 +307,18 @@ def decode_digest(wire: bytes) -> tuple[Header, bytes | None]:
 
 def encode_inspect(header: Header, request: InspectRequest) -> bytes:
     """Encode a request for a report."""
-    return raft_pb2.InspectRequest(
-        header=header, topic=request.topic, parameters=request.parameters
-    ).SerializeToString()
+    return raft_pb2.InspectRequest(header=header, **_wire_fields(request)).SerializeToString()
 
 
 def decode_inspect(wire: bytes) -> tuple[Header, InspectRequest]:
     """Decode a request for a report. Raises Malformed."""
     request = parse(raft_pb2.InspectRequest, wire)
-    return request.header, InspectRequest(request.topic, request.parameters)
-
-
-def encode_inspect_response(response: InspectResponse) -> bytes:
-    """Encode a report, or the reason why there is none."""
-    return raft_pb2.InspectResponse(
-        document=response.document,
-        error_code=response.error_code,
-        error_detail=response.error_detail,
-    ).SerializeToString()
+    return request.header, _from_message(InspectRequest, request)
 
 
 def decode_inspect_response(wire: bytes) -> InspectResponse:
     """Decode a report, or the reason why there is none. Raises Malformed."""
-    response = parse(raft_pb2.InspectResponse, wire)
-    return InspectResponse(response.document, response.error_code, response.error_detail)
+    return _from_message(InspectResponse, parse(raft_pb2.InspectResponse, wire))
 
 
 # --------------------------------------------------------------------- admin requests
@@ -369,25 +334,18 @@ _Wire = raft_pb2.OrderRequest
 def encode_admin_request(header: Header, request: AdminRequest) -> bytes:
     """Encode an admin request."""
     wire = _Wire(header=header, forwarded=request.forwarded)
+    values = _wire_fields(request.operation)
     match request.operation:
-        case Promote(member_id):
-            wire.promote.CopyFrom(_Wire.Promote(id=member_id))
-        case Transfer(member_id):
-            wire.transfer.CopyFrom(_Wire.Transfer(id=member_id))
-        case Replace(targets, force):
-            members = [_Wire.Target(**asdict(each)) for each in targets]
-            wire.replace.CopyFrom(_Wire.Replace(targets=members, force=force))
-        case Move(member_id, incarnation, address, http_address):
-            wire.move.CopyFrom(
-                _Wire.Move(
-                    id=member_id,
-                    incarnation=incarnation,
-                    address=address,
-                    http_address=http_address,
-                )
-            )
-        case PlanMove(member_id, address):
-            wire.plan_move.CopyFrom(_Wire.PlanMove(id=member_id, address=address))
+        case Promote():
+            wire.promote.CopyFrom(_Wire.Promote(**values))
+        case Transfer():
+            wire.transfer.CopyFrom(_Wire.Transfer(**values))
+        case Replace():
+            wire.replace.CopyFrom(_Wire.Replace(**values))
+        case Move():
+            wire.move.CopyFrom(_Wire.Move(**values))
+        case PlanMove():
+            wire.plan_move.CopyFrom(_Wire.PlanMove(**values))
         case ChangeWitness(action, location, force):
             change = _Wire.ChangeWitness(action=action.value, location=location, force=force)
             wire.change_witness.CopyFrom(change)
@@ -407,31 +365,21 @@ def _decode_operation(request: raft_pb2.OrderRequest) -> AdminOperation:
         case "transfer":
             return Transfer(request.transfer.id)
         case "replace":
-            targets = request.replace.targets
-            members = [TargetMember(t.id, t.address, t.http_address, t.voter) for t in targets]
-            return Replace(tuple(members), request.replace.force)
+            targets = tuple(_from_message(TargetMember, each) for each in request.replace.targets)
+            return Replace(targets, request.replace.force)
         case "move":
-            move = request.move
-            return Move(move.id, move.incarnation, move.address, move.http_address)
+            return _from_message(Move, request.move)
         case "plan_move":
-            return PlanMove(request.plan_move.id, request.plan_move.address)
+            return _from_message(PlanMove, request.plan_move)
         case "change_witness" if request.change_witness.action in list(WitnessAction):
             change = request.change_witness
             return ChangeWitness(WitnessAction(change.action), change.location, change.force)
     raise Malformed("unknown admin operation")
 
 
-def encode_admin_response(response: AdminResponse) -> bytes:
-    """Encode the response to an admin request."""
-    return raft_pb2.OrderResponse(
-        error_code=response.error_code, error_detail=response.error_detail
-    ).SerializeToString()
-
-
 def decode_admin_response(wire: bytes) -> AdminResponse:
     """Decode an ``OrderResponse`` or the error fields of a ``JoinResponse``. Raises Malformed."""
-    response = parse(raft_pb2.OrderResponse, wire)
-    return AdminResponse(response.error_code, response.error_detail)
+    return _from_message(AdminResponse, parse(raft_pb2.OrderResponse, wire))
 
 
 # --- Legacy format of the first releases ---
@@ -464,13 +412,13 @@ def decode_json_operation(encoded: bytes) -> AdminOperation:
     raise Malformed("unknown admin operation")
 
 
-def _decode_target(fields: object) -> TargetMember:
+def _decode_target(content: object) -> TargetMember:
     if (
-        not isinstance(fields, dict)
-        or {i: type(value) for i, value in fields.items()} != _TARGET_FIELD_TYPES
+        not isinstance(content, dict)
+        or {i: type(value) for i, value in content.items()} != _TARGET_FIELD_TYPES
     ):
         raise TypeError("not a member")
-    return TargetMember(**fields)
+    return TargetMember(**content)
 
 
 def _require_string(value: object) -> str:

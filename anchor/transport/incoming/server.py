@@ -26,7 +26,7 @@ from anchor.transport.incoming.streams import (
     too_many,
 )
 from anchor.transport.outgoing import channel as channels
-from anchor.transport.peer_auth import Rejection, RejectionLog, check_certificate, verified_envelope
+from anchor.transport.peer_auth import Rejection, RejectionLog, check_certificate
 from anchor.transport.requests import AdminRequest
 from anchor.transport.rpc import Method, RpcServer, ServerCall, Status
 
@@ -217,58 +217,60 @@ class PeerServer:
     def _heartbeat(self, wire: bytes, call: ServerCall) -> bytes:
         """Handle an out-of-band heartbeat. Its Raft response returns on the leader's stream."""
         header, message = codec.decode_append(wire)
-        envelope = verified_envelope(header, call.nodes)
-        self._authenticator.check(envelope, is_leader=True)
+        check_certificate(call.nodes, header.sender)
+        self._authenticator.check(header, is_leader=True)
         if message.entries:
             raise Malformed("a heartbeat with entries")
-        self._on_contact(envelope.sender, envelope.sender_incarnation, call.host)
+        self._on_contact(header.sender, header.sender_incarnation, call.host)
         self._handler.on_message(message)
         return b""
 
     def _request_vote(self, wire: bytes, call: ServerCall) -> bytes:
         header, message = codec.decode_vote(wire)
-        envelope = verified_envelope(header, call.nodes)
-        self._authenticator.check(envelope, is_leader=True)
-        self._on_contact(envelope.sender, envelope.sender_incarnation, call.host)
+        check_certificate(call.nodes, header.sender)
+        self._authenticator.check(header, is_leader=True)
+        self._on_contact(header.sender, header.sender_incarnation, call.host)
         timeout = min(_time_left(call), self._options.vote_timeout_ms / 1000)
         response = self._votes.request_vote(message, timeout)
         if response is None:
             raise Rejection(Status.DEADLINE_EXCEEDED, "", "timed out")
-        header = self._authenticator.header_to(envelope.sender, envelope.sender_incarnation)
-        return codec.encode_vote_response(header, response)
+        response_header = self._authenticator.header_to(header.sender, header.sender_incarnation)
+        return codec.encode_vote_response(response_header, response)
 
     def _timeout_now(self, wire: bytes, call: ServerCall) -> bytes:
         header, message = codec.decode_timeout_now(wire)
-        self._authenticator.check(verified_envelope(header, call.nodes))
+        check_certificate(call.nodes, header.sender)
+        self._authenticator.check(header)
         self._handler.on_message(message)
         return b""
 
     def _identify(self, wire: bytes, call: ServerCall) -> bytes:
-        envelope = codec.decode_identify(wire)
-        check_certificate(call.nodes, envelope.sender)
-        if self._authenticator.is_member(envelope.sender, envelope.sender_incarnation):
-            self._on_contact(envelope.sender, envelope.sender_incarnation, call.host)
-        return codec.encode_identification(self._handler.on_identify(envelope.sender_incarnation))
+        header = codec.decode_identify(wire)
+        check_certificate(call.nodes, header.sender)
+        if self._authenticator.is_member(header.sender, header.sender_incarnation):
+            self._on_contact(header.sender, header.sender_incarnation, call.host)
+        return codec.encode_identification(self._handler.on_identify(header.sender_incarnation))
 
     def _compare_digest(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_compare_digest(wire)
-        envelope = verified_envelope(header, call.nodes)
-        self._authenticator.check(envelope)
-        header = self._authenticator.header_to(envelope.sender, envelope.sender_incarnation)
-        return codec.encode_digest(header, self._handler.on_compare_digest(request))
+        check_certificate(call.nodes, header.sender)
+        self._authenticator.check(header)
+        response_header = self._authenticator.header_to(header.sender, header.sender_incarnation)
+        return codec.encode_digest(response_header, self._handler.on_compare_digest(request))
 
     def _inspect(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_inspect(wire)
-        envelope = verified_envelope(header, call.nodes)
-        self._authenticator.check(envelope)
+        check_certificate(call.nodes, header.sender)
+        self._authenticator.check(header)
         # Raft tolerates unknown senders, but a removed member must not read key names any more.
-        if envelope.sender not in self._authenticator.members:
+        if header.sender not in self._authenticator.members:
             raise Rejection(Status.PERMISSION_DENIED, "", "the sender is not a member")
-        return codec.encode_inspect_response(self._handler.on_inspect(request))
+        return codec.encode_response(self._handler.on_inspect(request))
 
     def _join(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_join(wire)
-        self._authenticator.check_protocol(verified_envelope(header, call.nodes))
+        check_certificate(call.nodes, header.sender)
+        self._authenticator.check_protocol(header)
         if isinstance(request, AdminRequest):  # from an older version
             return self._execute_admin_request(request, call)
         with self._membership_slot():
@@ -276,24 +278,26 @@ class PeerServer:
         if response.error_code in _IDENTITY_ERRORS:
             caller, detail = request.member_id, response.error_detail
             self._rejections.rejected(caller, response.error_code, f"join denied: {detail}")
-        return codec.encode_join_response(response)
+        return codec.encode_response(response)
 
     def _remove(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_remove(wire)
-        self._authenticator.check_own_cluster(verified_envelope(header, call.nodes))
+        check_certificate(call.nodes, header.sender)
+        self._authenticator.check_own_cluster(header)
         with self._membership_slot():
             response = self._handler.on_remove(request, _time_left(call))
-        return codec.encode_remove_response(response)
+        return codec.encode_response(response)
 
     def _admin(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_admin_request(wire)
-        self._authenticator.check_protocol(verified_envelope(header, call.nodes))
+        check_certificate(call.nodes, header.sender)
+        self._authenticator.check_protocol(header)
         return self._execute_admin_request(request, call)
 
     def _execute_admin_request(self, request: AdminRequest, call: ServerCall) -> bytes:
         with self._membership_slot():
             response = self._handler.on_admin_request(request, _time_left(call))
-        return codec.encode_admin_response(response)
+        return codec.encode_response(response)
 
     # --- Dispatch and error handling ---
 

@@ -17,7 +17,7 @@ from anchor.transport import codec
 from anchor.transport.codec import Malformed, SnapshotResult
 from anchor.transport.errors import SnapshotRejected
 from anchor.transport.incoming.streams import malformed, too_many
-from anchor.transport.peer_auth import Rejection, verified_envelope
+from anchor.transport.peer_auth import Rejection, check_certificate
 from anchor.transport.rpc import Status
 from anchor.transport.snapshots import SnapshotPosition
 
@@ -67,8 +67,8 @@ class SnapshotService:
         """Serve one call; raises Rejection, Malformed, or whatever ``on_message`` raises."""
         requests = call.messages()
         header, message, manifest = codec.decode_snapshot_manifest(_first_message(requests))
-        envelope = verified_envelope(header, call.nodes)
-        self._authenticator.check(envelope, is_leader=True)
+        check_certificate(call.nodes, header.sender)
+        self._authenticator.check(header, is_leader=True)
         transfer = _Transfer(call)
         self._take_over(transfer)
         try:
@@ -77,8 +77,8 @@ class SnapshotService:
             raise Rejection(Status.FAILED_PRECONDITION, "snapshot", str(error)[:300]) from None
         finally:
             self._lock.release()
-        header = self._authenticator.header_to(envelope.sender, envelope.sender_incarnation)
-        return codec.encode_snapshot_result(header, result)
+        response_header = self._authenticator.header_to(header.sender, header.sender_incarnation)
+        return codec.encode_snapshot_result(response_header, result)
 
     def respond(self, response: InstallSnapshotResponse) -> None:
         """Complete the call that waits for this response."""

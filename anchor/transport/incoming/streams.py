@@ -13,7 +13,7 @@ from anchor.raft.messages import AppendEntriesResponse, RequestVote, RequestVote
 from anchor.transport import codec
 from anchor.transport.codec import Malformed
 from anchor.transport.outbox import Outbox
-from anchor.transport.peer_auth import PeerAuthenticator, Rejection, verified_envelope
+from anchor.transport.peer_auth import PeerAuthenticator, Rejection, check_certificate
 from anchor.transport.requests import ForwardResponse
 from anchor.transport.rpc import OutboxSender, Status
 
@@ -105,15 +105,15 @@ class InboundStream(Generic[R]):
             and self._generation == self._authenticator.generation
         ):
             return False
-        envelope = verified_envelope(header, self._call.nodes)
-        self._authenticator.check(envelope, is_leader=self.is_from_leader)
+        check_certificate(self._call.nodes, header.sender)
+        self._authenticator.check(header, is_leader=self.is_from_leader)
         is_first = not self.sender
-        if not is_first and envelope.sender != self.sender:
+        if not is_first and header.sender != self.sender:
             raise malformed(ValueError("the sender changed within a stream"))
-        self.sender = envelope.sender
+        self.sender = header.sender
         self._authenticated_header = header
         self._generation = self._authenticator.generation
-        self._header = self._authenticator.header_to(self.sender, envelope.sender_incarnation)
+        self._header = self._authenticator.header_to(self.sender, header.sender_incarnation)
         return is_first
 
     def end(self, rejection: Rejection | None = None) -> None:

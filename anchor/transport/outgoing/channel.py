@@ -55,7 +55,7 @@ class Stream(Generic[T]):
         encode: Callable[[T], bytes],
         on_message: Callable[[bytes], None],
     ) -> None:
-        self._outbox = outbox
+        """Open the stream. Raises CallFailed if closed; ``wait`` reports connection errors."""
         self._on_message = on_message
         self._result: AsyncResult[None] = AsyncResult()
         self._call = ClientCall(connector, path, self._on_response, self._on_end)
@@ -97,6 +97,7 @@ class Upload:
     """A client-streaming call with one response. Producing a request may block."""
 
     def __init__(self, connector: Connector, path: str, requests: Iterator[bytes]) -> None:
+        """Stream ``requests`` from a new greenlet. Raises CallFailed if the channel is closed."""
         self._requests = requests
         self._response: bytes | None = None
         self._result: AsyncResult[CallFailed | None] = AsyncResult()
@@ -179,20 +180,6 @@ class Channel(Connector):
         call = ClientCall(self, path, responses.append, on_end, timeout_seconds)
         call.send(wire)
         call.close_sending()
-
-    def stream(
-        self,
-        path: str,
-        outbox: Outbox[T],
-        encode: Callable[[T], bytes],
-        on_message: Callable[[bytes], None],
-    ) -> Stream[T]:
-        """Open a stream. Raises CallFailed if closed; ``wait`` reports connection errors."""
-        return Stream(self, path, outbox, encode, on_message)
-
-    def upload(self, path: str, requests: Iterator[bytes]) -> Upload:
-        """Stream ``requests`` from a new greenlet. Raises CallFailed if the channel is closed."""
-        return Upload(self, path, requests)
 
 
 def _no_response() -> CallFailed:

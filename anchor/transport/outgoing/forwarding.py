@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.transport.dependencies import TransportDependencies
-    from anchor.transport.outgoing.channel import Stream
     from anchor.transport.outgoing.peer import Peer
 
 _LOGGER = logging.getLogger("anchor.transport")
@@ -38,7 +37,7 @@ class ForwardStream:
         self._is_new = True
         self._done = False  # closed, or reported as broken: no more callbacks
         self._is_cancelled = False
-        self._call: Stream[bytes] | None = None
+        self._call: channels.Stream[bytes] | None = None
 
     @property
     def closed(self) -> bool:
@@ -76,8 +75,9 @@ class ForwardStream:
         on_lost.append(self._cancel)
         try:
             if not self._done and not self._is_cancelled:
-                self._call = self._peer.link.channel(TrafficClass.LOG).stream(
-                    channels.FORWARD_STREAM, self._outbox, bytes, self._on_response
+                channel = self._peer.link.channel(TrafficClass.LOG)
+                self._call = channels.Stream(
+                    channel, channels.FORWARD_STREAM, self._outbox, bytes, self._on_response
                 )
                 self._call.wait()
         except (CallFailed, Malformed):

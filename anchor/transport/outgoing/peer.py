@@ -43,7 +43,6 @@ if TYPE_CHECKING:
         TimeoutNow,
     )
     from anchor.transport.dependencies import TransportDependencies
-    from anchor.transport.outgoing.channel import Stream
 
 _LOGGER = logging.getLogger("anchor.transport")
 _IDLE_SECONDS = 10.0  # a stream without appends is closed: this node is no longer the leader
@@ -64,7 +63,7 @@ class Peer:
         self._options = dependencies.options
         self._closed = False
         self._outbox = AppendOutbox(self._options)
-        self._stream: Stream[AppendEntries] | None = None
+        self._stream: channels.Stream[AppendEntries] | None = None
         self._stream_since = 0.0
         self._is_cancelled = (
             False  # this node cancelled the stream, so its end is not a new failure
@@ -157,8 +156,8 @@ class Peer:
         try:
             encode = partial(codec.encode_append, self.link.header())
             channel = self.link.channel(TrafficClass.LOG)
-            self._stream = channel.stream(
-                channels.APPEND_ENTRIES, outbox, encode, self._on_response
+            self._stream = channels.Stream(
+                channel, channels.APPEND_ENTRIES, outbox, encode, self._on_response
             )
             self._wait_for_stream(self._stream, outbox)
         except CallFailed as error:  # the channel was just closed
@@ -167,7 +166,9 @@ class Peer:
             self._stream = None
             self._replace_outbox(outbox)
 
-    def _wait_for_stream(self, stream: Stream[AppendEntries], outbox: AppendOutbox) -> None:
+    def _wait_for_stream(
+        self, stream: channels.Stream[AppendEntries], outbox: AppendOutbox
+    ) -> None:
         try:
             stream.wait()
         except CallFailed as error:

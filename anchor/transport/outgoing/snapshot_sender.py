@@ -77,7 +77,7 @@ class SnapshotSender:
         """Send the manifest and the chunks from ``position``. None only queries the position."""
         link = self._link
         channel = link.channel(TrafficClass.SNAPSHOT)
-        self._upload = channel.upload(channels.INSTALL_SNAPSHOT, self._stream(position))
+        self._upload = channels.Upload(channel, channels.INSTALL_SNAPSHOT, self._stream(position))
         link.on_lost.append(self._cancel_upload)
         try:
             wire = self._upload.result()

@@ -106,7 +106,7 @@ def _peer_requests(header: codec.Header) -> Iterable[tuple[str, bytes]]:
     yield "compare_digest", codec.encode_compare_digest(header, 7, b"d" * 16)
     yield "digest", codec.encode_digest(header, b"d" * 16)
     yield "inspect", codec.encode_inspect(header, InspectRequest("status"))
-    yield "inspect_response", codec.encode_inspect_response(InspectResponse(b"{}"))
+    yield "inspect_response", codec.encode_response(InspectResponse(b"{}"))
     yield "identify", codec.encode_identify("c1u57e4", "n2", 5)
     encoded_configuration = configuration(["n1", "n2"], learners=["n3"]).encode()
     identification = Identification(
@@ -121,10 +121,10 @@ def _membership_messages(header: codec.Header) -> Iterable[tuple[str, bytes]]:
         request = AdminRequest(admin_request, forwarded=True)
         yield "admin_request", codec.encode_admin_request(header, request)
         yield "join", codec.encode_admin_request_as_join(header, request)
-    yield "admin_response", codec.encode_admin_response(AdminResponse("not_a_member", "no"))
+    yield "admin_response", codec.encode_response(AdminResponse("not_a_member", "no"))
     yield (
         "join_response",
-        codec.encode_join_response(JoinResponse("", "", "c1u57e4", "n1", "h:1", True)),
+        codec.encode_response(JoinResponse("", "", "c1u57e4", "n1", "h:1", True)),
     )
     yield "remove", codec.encode_remove(header, RemoveRequest("n3"))
-    yield "remove_response", codec.encode_remove_response(RemoveResponse("last_voter", "no"))
+    yield "remove_response", codec.encode_response(RemoveResponse("last_voter", "no"))

@@ -102,5 +102,5 @@ def _handle_admin_request(request: requests.AdminOperation) -> set[str]:
         texts = [f"{each.id} {each.address} {each.http_address}" for each in request.targets]
     else:
         texts = [request.member_id]
-    codec.encode_admin_response(AdminResponse("not_a_member", " ".join(texts)))
+    codec.encode_response(AdminResponse("not_a_member", " ".join(texts)))
     return {type(request).__name__}

@@ -12,8 +12,7 @@ from anchor.raft import (
     RequestVoteResponse,
     TimeoutNow,
 )
-from anchor.settings import OLDEST_PROTOCOL
-from anchor.transport.codec.header import Envelope
+from anchor.transport import codec
 from anchor.transport.options import LocalMember
 from anchor.transport.peer_auth import PeerAuthenticator, Rejection
 
@@ -65,25 +64,22 @@ class Identity:
         self._known.update(configuration.members)
         self._admission.set_members(self._known.values())
 
-    def envelope(self, message: Message) -> Envelope:
-        """Return the envelope for a message. A response is addressed to any incarnation."""
+    def header(self, message: Message) -> codec.Header:
+        """Return the header for a message. A response is addressed to any incarnation."""
         known = None if isinstance(message, RESPONSES) else self._known.get(message.recipient)
         incarnation = known.incarnation if known else 0
-        return Envelope(
-            OLDEST_PROTOCOL, CLUSTER_ID, self._id, message.recipient, self.incarnation, incarnation
-        )
+        return codec.header(CLUSTER_ID, self._id, self.incarnation, message.recipient, incarnation)
 
-    def accepts(self, message: Message, envelope: Envelope) -> bool:
-        """Return whether this node accepts a message with this envelope."""
+    def accepts(self, message: Message, header: codec.Header) -> bool:
+        """Return whether this node accepts a message with this header."""
         if isinstance(message, RESPONSES):
-            is_known = envelope.sender in self._known
-            return envelope.cluster_id == self._admission.cluster_id and (
-                not is_known
-                or self._admission.is_member(envelope.sender, envelope.sender_incarnation)
+            is_known = header.sender in self._known
+            return header.cluster_id == self._admission.cluster_id and (
+                not is_known or self._admission.is_member(header.sender, header.sender_incarnation)
             )
         leads = not isinstance(message, TimeoutNow)
         try:
-            self._admission.check(envelope, is_leader=leads)
+            self._admission.check(header, is_leader=leads)
         except Rejection:
             return False
         return True

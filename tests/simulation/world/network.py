@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from anchor.raft import Message
-    from anchor.transport.codec.header import Envelope
+    from anchor.transport.codec import Header
     from tests.simulation.world.node import Node
     from tests.simulation.world.scheduler import Scheduler
     from tests.simulation.world.trace import Trace
@@ -113,12 +113,12 @@ class Network:
             self._trace.lost(number, message)
             return
         sender = self._nodes[message.sender].identity
-        envelope = sender.envelope(message) if self.checks_incarnations else None
-        self._agenda.after(self.delay_ms(), self._arrive, number, message, envelope)
+        header = sender.header(message) if self.checks_incarnations else None
+        self._agenda.after(self.delay_ms(), self._arrive, number, message, header)
         if conditions.duplication and self._rng.random() < conditions.duplication:
-            self._agenda.after(self.delay_ms(), self._arrive, number, message, envelope)
+            self._agenda.after(self.delay_ms(), self._arrive, number, message, header)
 
-    def _arrive(self, number: int, message: Message, envelope: Envelope | None) -> None:
+    def _arrive(self, number: int, message: Message, header: Header | None) -> None:
         recipient = self._nodes.get(message.recipient)
         cut = self._cuts.get((message.sender, message.recipient), 0) > 0
         is_dropped = self._dropped_up_to and number <= max(
@@ -128,7 +128,7 @@ class Network:
         if recipient is None or not recipient.up or cut or is_dropped:
             self._trace.lost(number, message)
             return
-        if envelope is not None and not recipient.identity.accepts(message, envelope):
+        if header is not None and not recipient.identity.accepts(message, header):
             self._trace.count("wrong incarnation rejected")
             self._trace.lost(number, message)
             return

@@ -434,7 +434,7 @@ class Node(Machine):
         records = self.disk.snapshots.get(message.snapshot.last_included_index)
         recipient = self._cluster.nodes[message.recipient]
         number = self._trace.sent(message)
-        start_count, envelope = self.start_count, self.identity.envelope(message)
+        start_count, header = self.start_count, self.identity.header(message)
 
         def arrive() -> None:
             arrived = (
@@ -442,7 +442,7 @@ class Node(Machine):
                 and recipient.up
                 and not recipient.is_paused
                 and not self._cluster.network.is_cut(self.id, recipient.id)
-                and recipient.identity.accepts(message, envelope)
+                and recipient.identity.accepts(message, header)
             )
             if arrived and records is not None:
                 self._trace.count("snapshot sent")

@@ -21,7 +21,7 @@ from anchor.http2.grpc_framing import request_headers
 from anchor.http2.headers import encode_headers
 from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing import channel as channels
-from anchor.transport.outgoing.channel import Channel
+from anchor.transport.outgoing.channel import Channel, Upload
 from anchor.transport.rpc import (
     CallFailed,
     ClientCall,
@@ -348,7 +348,7 @@ def test_upload_raises_the_error_of_its_request_iterator() -> None:
 
     with echo_server() as (address, server), channel_to(address) as channel:
         with pytest.raises(OSError, match="the disk is gone"):
-            channel.upload(MANY, failing()).result()
+            Upload(channel, MANY, failing()).result()
         soon(lambda: not server._calls)
 
 
