@@ -22,7 +22,8 @@ from anchor.api.net.accounting import HttpAccounting
 from anchor.api.router import RawRouter
 from anchor.api.routes import create_routes
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.gateway import PATHS, encode_error
+from anchor.etcd.gateway.decoding import PATHS
+from anchor.etcd.gateway.encoding import encode_error
 from anchor.etcd.service import EtcdService
 from anchor.node.recorders.slow_requests import TOPIC, SlowLog, SlowRecorder
 from anchor.replica.errors import NodeError

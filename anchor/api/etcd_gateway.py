@@ -31,18 +31,20 @@ from anchor.api.net.streaming import StreamHandoff, run_while_connected
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.accounting import record_call
 from anchor.etcd.errors import Code, EtcdError, server_error
-from anchor.etcd.gateway import (
+from anchor.etcd.gateway.decoding import (
     MAX_BODY_BYTES,
     PATHS,
+    method_at,
+    parse_request,
+    parse_requests,
+    too_large,
+)
+from anchor.etcd.gateway.encoding import (
     encode_error,
     encode_large_response,
     encode_response,
     encode_stream_error,
     encode_stream_response,
-    method_at,
-    parse_request,
-    parse_requests,
-    too_large,
 )
 from anchor.etcd.methods import WAITING_METHODS
 from anchor.etcd.responses.chunked import ChunkedMessage

@@ -6,11 +6,11 @@ import logging
 import time
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.http2.grpc_framing import Status
 from anchor.security.names import covers_node
 from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 from anchor.system.text import counted
 from anchor.transport import codec
-from anchor.transport.rpc import Status
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

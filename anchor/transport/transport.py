@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, TypeVar
 import gevent
 from gevent.pool import Group
 
+from anchor.http2.grpc_framing import CallFailed
 from anchor.raft.errors import InvalidMessage
 from anchor.raft.messages import (
     AppendEntries,
@@ -35,7 +36,6 @@ from anchor.transport.outgoing.link import TrafficClass
 from anchor.transport.outgoing.peer import Peer
 from anchor.transport.outgoing.snapshot_sender import SnapshotSender
 from anchor.transport.peer_auth import PeerAuthenticator
-from anchor.transport.rpc import CallFailed
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

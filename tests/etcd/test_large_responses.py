@@ -13,7 +13,7 @@ import pytest
 from anchor.api.kv.transactions import get_result
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.gateway import encode_large_response, encode_response
+from anchor.etcd.gateway.encoding import encode_large_response, encode_response
 from anchor.etcd.responses import large, sorting
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse, serialize

@@ -9,13 +9,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.http2.grpc_framing import (
+    CallFailed,
     MessageAssembler,
+    Status,
     parse_trailers,
     request_headers,
     timeout_seconds,
     trailers,
 )
-from anchor.transport.rpc import CallFailed, Status
 from tests.http2.messages import with_prefix
 
 

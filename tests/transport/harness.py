@@ -10,6 +10,7 @@ from dataclasses import replace
 from queue import Queue
 from typing import TYPE_CHECKING, TypeVar
 
+from anchor.http2.grpc_framing import CallFailed
 from anchor.raft.configuration import Member
 from anchor.raft.entry import Entry, EntryKind
 from anchor.raft.errors import InvalidMessage
@@ -40,7 +41,6 @@ from anchor.transport import (
     TransportOptions,
 )
 from anchor.transport.outgoing.channel import Stream
-from anchor.transport.rpc import CallFailed
 
 if TYPE_CHECKING:
     from collections.abc import Callable

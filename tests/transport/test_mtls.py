@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.http2.frames import PREFACE
+from anchor.http2.grpc_framing import CallFailed, Status
 from anchor.raft.configuration import Member
 from anchor.raft.messages import AppendEntriesResponse, RequestVote, TimeoutNow
 from anchor.security.credentials import Credentials
@@ -19,7 +20,6 @@ from anchor.transport.mtls import PeerTls
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
 from anchor.transport.requests import AdminRequest, Promote
-from anchor.transport.rpc import CallFailed, Status
 from tests.security.pki import create_pki, files_in
 from tests.transport.harness import CLUSTER, FakeNode, Network, append, incarnation_of
 from tests.transport.incoming.caller import Caller

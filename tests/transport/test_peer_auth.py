@@ -6,6 +6,7 @@ import logging
 
 import pytest
 
+from anchor.http2.grpc_framing import Status
 from anchor.raft.configuration import Member
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.transport.codec import Header
@@ -17,7 +18,6 @@ from anchor.transport.peer_auth import (
     RejectionLog,
     check_certificate,
 )
-from anchor.transport.rpc import Status
 
 LOCAL_INCARNATION = 11
 PEER_INCARNATION = 22

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from anchor.http2.grpc_framing import CallFailed
 from anchor.security.credentials import Credentials
 from anchor.settings import CredentialFiles, IdentityRules, TlsFiles
 from anchor.transport import codec
 from anchor.transport.mtls import PeerTls
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
-from anchor.transport.rpc import CallFailed
 from tests.security.ordinary import BOTH, CLIENT, Issued
 from tests.transport.harness import CLUSTER, Network
 

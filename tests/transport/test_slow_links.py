@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
     import pytest
 
-    from anchor.transport.rpc import Method
+    from anchor.transport.rpc.server import Method
     from tests.transport.harness import FakeNode
 
 OPTIONS = TransportOptions(

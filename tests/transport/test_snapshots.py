@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from anchor.http2.grpc_framing import CallFailed
 from anchor.raft.messages import (
     InstallSnapshotResponse,
 )
@@ -23,7 +24,6 @@ from anchor.transport import (
 from anchor.transport.codec import Malformed
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
-from anchor.transport.rpc import CallFailed
 from tests.transport.harness import CLUSTER, Network, incarnation_of, running_network
 from tests.transport.snapshot_peers import (
     CONTENTS,

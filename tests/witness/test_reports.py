@@ -11,7 +11,7 @@ from anchor.node.events import Events
 from anchor.node.witness import service
 from anchor.node.witness.reporter import WitnessReporter
 from anchor.node.witness.service import Seen, WitnessMemory
-from anchor.node.witness.stores import UnsafeStorageError
+from anchor.node.witness.stores.interface import UnsafeStorageError
 from anchor.node.witness.vetting import Vetting
 from anchor.node.witness_status import holders_of, lost_survivor_advice
 from anchor.raft import Configuration, Witness, WitnessRecord, WitnessState

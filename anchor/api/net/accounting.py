@@ -23,7 +23,8 @@ from anchor.api.http.target import KEY_PREFIX, KEY_ROUTE, origin_form, path_form
 from anchor.api.net.connection import DISCONNECTED
 from anchor.api.net.streaming import StreamHandoff
 from anchor.etcd.errors import Code
-from anchor.etcd.gateway import PATHS, http_status
+from anchor.etcd.gateway.decoding import PATHS
+from anchor.etcd.gateway.encoding import http_status
 from anchor.etcd.methods import TIMED_METHODS
 from anchor.fsm import Write, decode_command, prefix_end
 from anchor.node.recorders.load_meter import (

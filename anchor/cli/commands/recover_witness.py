@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.node.witness import fencing
-from anchor.node.witness.stores import WitnessError
+from anchor.node.witness.stores.interface import WitnessError
 from anchor.node.witness_status import name_nodes
 from anchor.storage import StorageError
 from anchor.system.text import printable
@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.backup.recovery import Survivor
-    from anchor.node.witness.stores import WitnessCredentials
     from anchor.raft import Witness, WitnessRecord
+    from anchor.security.witness_location import WitnessCredentials
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,43 +11,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeAlias
 
-from anchor.etcd.gateway.decoding import (
-    MAX_BODY_BYTES,
-    MAX_MESSAGE_BYTES,
-    PATHS,
-    method_at,
-    parse_request,
-    parse_requests,
-    too_large,
-)
-from anchor.etcd.gateway.encoding import (
-    encode_error,
-    encode_large_response,
-    encode_response,
-    encode_stream_error,
-    encode_stream_response,
-    http_status,
-)
-
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
 AnyMessage: TypeAlias = "Message"
 """A protobuf request or response."""
-
-__all__ = [
-    "MAX_BODY_BYTES",
-    "MAX_MESSAGE_BYTES",
-    "PATHS",
-    "AnyMessage",
-    "encode_error",
-    "encode_large_response",
-    "encode_response",
-    "encode_stream_error",
-    "encode_stream_response",
-    "http_status",
-    "method_at",
-    "parse_request",
-    "parse_requests",
-    "too_large",
-]

@@ -11,7 +11,7 @@ import struct
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.gateway import encode_response
+from anchor.etcd.gateway.encoding import encode_response
 from anchor.etcd.responses.key_values import encode_key_values
 from anchor.fsm import KEY_PREFIX, prefix_end
 from anchor.fsm.encoding.fast_path import varint

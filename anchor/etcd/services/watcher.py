@@ -8,7 +8,7 @@ import gevent
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, server_error
-from anchor.etcd.gateway import encode_stream_response
+from anchor.etcd.gateway.encoding import encode_stream_response
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.services.watch_events import batch_at
 from anchor.replica.errors import Compacted

@@ -25,7 +25,7 @@ from gevent.lock import Semaphore
 
 from anchor.node.membership.coordinator import probe_members
 from anchor.node.witness.reporter import UNTRUSTED
-from anchor.node.witness.stores import WitnessError
+from anchor.node.witness.stores.interface import WitnessError
 from anchor.node.witness.vetting import record_in
 from anchor.raft import NotLeader, Role, Witness, WitnessRecord
 from anchor.raft.configuration import WITNESS_PROTOCOL
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 
     from anchor.node.membership.coordinator import ChangeCoordinator
     from anchor.node.witness.driver import StoreSlot
-    from anchor.node.witness.stores import Stored
+    from anchor.node.witness.stores.interface import Stored
     from anchor.node.witness.vetting import Vetting
     from anchor.raft import Configuration
     from anchor.transport.requests import ChangeWitness

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING
 from gevent.event import Event
 from gevent.pool import Pool
 
-from anchor.node.witness.stores import UnsafeStorageError, WitnessError, open_store
+from anchor.node.witness.stores.interface import UnsafeStorageError, WitnessError
+from anchor.node.witness.stores.store import open_store
 from anchor.raft import WitnessState
 from anchor.system.quorum import MAX_WITNESS_LATENCY_SECONDS
 
@@ -22,7 +23,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.node.dependencies import NodeDependencies
-    from anchor.node.witness.stores import Stored, WitnessStore
+    from anchor.node.witness.stores.interface import Stored
+    from anchor.node.witness.stores.store import WitnessStore
     from anchor.node.work_loop import WorkLoop
     from anchor.raft import Raft, WitnessRequest
 

@@ -10,12 +10,14 @@ from __future__ import annotations
 from contextlib import closing
 from typing import TYPE_CHECKING
 
-from anchor.node.witness.stores import WitnessError, open_store
+from anchor.node.witness.stores.interface import WitnessError
+from anchor.node.witness.stores.store import open_store
 from anchor.node.witness.vetting import record_in
 
 if TYPE_CHECKING:
-    from anchor.node.witness.stores import Stored, WitnessCredentials
+    from anchor.node.witness.stores.interface import Stored
     from anchor.raft import Witness, WitnessRecord
+    from anchor.security.witness_location import WitnessCredentials
 
 ATTEMPTS = 5
 

@@ -23,7 +23,7 @@ from anchor.node.membership.stale_directory import stale_directory_message
 from anchor.node.witness.changes import WitnessChanges, check_protocol, pending_location
 from anchor.node.witness.driver import StoreSlot, WitnessDriver, WriteCheck
 from anchor.node.witness.reporter import WitnessReporter
-from anchor.node.witness.stores import WitnessError
+from anchor.node.witness.stores.interface import WitnessError
 from anchor.node.witness.vetting import Vetting, record_in
 from anchor.node.witness_status import lost_survivor_advice, witness_status
 from anchor.raft import Role, WitnessRecord, WitnessState

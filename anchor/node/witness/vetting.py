@@ -10,7 +10,7 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from anchor.node.witness.stores import UnsafeStorageError, WitnessError, probe
+from anchor.node.witness.stores.interface import UnsafeStorageError, WitnessError
 from anchor.raft import WitnessRecord
 from anchor.replica.errors import (
     UNREACHABLE,
@@ -24,7 +24,7 @@ from anchor.replica.errors import (
 if TYPE_CHECKING:
     from anchor.node.inspection import Document, Inspection
     from anchor.node.witness.driver import StoreSlot
-    from anchor.node.witness.stores import Stored
+    from anchor.node.witness.stores.interface import Stored
     from anchor.raft import Raft
 
 MAX_SECONDS = 20.0
@@ -63,7 +63,7 @@ class Vetting:
         if is_automatic and location == self._unsafe[0]:
             raise UnsafeStorageError(self._unsafe[1])
         try:
-            probe(self._stores.at(location))
+            self._stores.at(location).probe()
         except UnsafeStorageError as error:
             self._unsafe = (location, str(error))
             raise

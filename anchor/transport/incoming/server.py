@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import gevent
 
-from anchor.http2.grpc_framing import STOPPING
+from anchor.http2.grpc_framing import STOPPING, Status
 from anchor.raft.errors import InvalidMessage
 from anchor.transport import codec
 from anchor.transport.codec import Malformed
@@ -28,7 +28,7 @@ from anchor.transport.incoming.streams import (
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.peer_auth import Rejection, RejectionLog, check_certificate
 from anchor.transport.requests import AdminRequest
-from anchor.transport.rpc import Method, RpcServer, ServerCall, Status
+from anchor.transport.rpc.server import Method, RpcServer, ServerCall
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -13,12 +13,12 @@ import gevent
 from gevent.event import AsyncResult
 from gevent.lock import BoundedSemaphore
 
+from anchor.http2.grpc_framing import Status
 from anchor.transport import codec
 from anchor.transport.codec import Malformed, SnapshotResult
 from anchor.transport.errors import SnapshotRejected
 from anchor.transport.incoming.streams import malformed, too_many
 from anchor.transport.peer_auth import Rejection, check_certificate
-from anchor.transport.rpc import Status
 from anchor.transport.snapshots import SnapshotPosition
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     from anchor.raft.messages import InstallSnapshot, InstallSnapshotResponse
     from anchor.transport.dependencies import TransportDependencies
-    from anchor.transport.rpc import ServerCall
+    from anchor.transport.rpc.server import ServerCall
     from anchor.transport.snapshots import SnapshotManifest, SnapshotReceiver, SnapshotSink
 
 _SILENCE_SECONDS = 30.0  # between two chunks; the sender's disk may be slow

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 import gevent
 from gevent.event import AsyncResult
 
+from anchor.http2.grpc_framing import Status
 from anchor.raft.errors import InvalidMessage
 from anchor.raft.messages import AppendEntriesResponse, RequestVote, RequestVoteResponse
 from anchor.transport import codec
@@ -15,13 +16,13 @@ from anchor.transport.codec import Malformed
 from anchor.transport.outbox import Outbox
 from anchor.transport.peer_auth import PeerAuthenticator, Rejection, check_certificate
 from anchor.transport.requests import ForwardResponse
-from anchor.transport.rpc import OutboxSender, Status
+from anchor.transport.rpc.call import OutboxSender
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.transport.dependencies import TransportHandler
-    from anchor.transport.rpc import ServerCall
+    from anchor.transport.rpc.server import ServerCall
 
 _LOGGER = logging.getLogger("anchor.transport")
 _MAX_RESPONSES = 4096

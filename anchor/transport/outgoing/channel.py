@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 import gevent
 from gevent.event import AsyncResult, Event
 
+from anchor.http2.grpc_framing import CallFailed, Status
 from anchor.settings import split_address
 from anchor.transport.errors import CallRejected, CallTimeout, TransportError, Unreachable
-from anchor.transport.rpc import CallFailed, ClientCall, Connector, OutboxSender, Status
-from anchor.transport.rpc.client import connect
+from anchor.transport.rpc.call import OutboxSender
+from anchor.transport.rpc.client import ClientCall, Connector, connect
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

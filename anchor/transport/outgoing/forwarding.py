@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
+from anchor.http2.grpc_framing import CallFailed
 from anchor.transport import codec
 from anchor.transport.codec import Malformed
 from anchor.transport.errors import ForwardClosed
@@ -12,7 +13,6 @@ from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import MIN_SAMPLE_BYTES
 from anchor.transport.outgoing.link import TrafficClass
-from anchor.transport.rpc import CallFailed
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -21,13 +21,12 @@ from typing import TYPE_CHECKING
 
 from gevent.event import Event
 
-from anchor.http2.grpc_framing import STOPPING, TIMED_OUT, channel_closed
+from anchor.http2.grpc_framing import STOPPING, TIMED_OUT, CallFailed, channel_closed
 from anchor.transport import codec
 from anchor.transport.codec import Malformed
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
 from anchor.transport.peer_auth import JOIN_SECONDS, NO_CLUSTER
-from anchor.transport.rpc import CallFailed
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -26,13 +26,13 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
+from anchor.http2.grpc_framing import CallFailed, Status
 from anchor.raft.errors import InvalidMessage
 from anchor.transport import codec
 from anchor.transport.codec import Malformed
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.append_outbox import AppendOutbox, out_of_band_heartbeat
 from anchor.transport.outgoing.link import Link, TrafficClass
-from anchor.transport.rpc import CallFailed, Status
 
 if TYPE_CHECKING:
     from anchor.raft.configuration import Member

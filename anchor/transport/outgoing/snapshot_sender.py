@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING
 
 from gevent.event import Event
 
+from anchor.http2.grpc_framing import CallFailed
 from anchor.transport import codec
 from anchor.transport.codec import Malformed
 from anchor.transport.errors import CallRejected, SnapshotRejected, TransportError, Unreachable
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import ChunkSizer
 from anchor.transport.outgoing.link import TrafficClass
-from anchor.transport.rpc import CallFailed
 from anchor.transport.snapshots import MAX_CHUNK_BYTES, SnapshotPosition
 
 if TYPE_CHECKING:

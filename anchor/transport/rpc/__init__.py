@@ -10,21 +10,3 @@ socket from their own greenlets. Compression and metadata are not supported, bec
 them. :mod:`anchor.http2` implements the protocol, and :mod:`anchor.transport.mtls` the TLS
 handshakes.
 """
-
-from __future__ import annotations
-
-from anchor.http2.grpc_framing import CallFailed, Status
-from anchor.transport.rpc.call import OutboxSender
-from anchor.transport.rpc.client import ClientCall, Connector
-from anchor.transport.rpc.server import Method, RpcServer, ServerCall
-
-__all__ = [
-    "CallFailed",
-    "ClientCall",
-    "Connector",
-    "Method",
-    "OutboxSender",
-    "RpcServer",
-    "ServerCall",
-    "Status",
-]

@@ -16,7 +16,7 @@ from anchor.api.kv.ndjson import NdjsonReader
 from anchor.api.limits import Limits
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
-from anchor.etcd.gateway import parse_request
+from anchor.etcd.gateway.decoding import parse_request
 from anchor.etcd.methods import METHODS
 from anchor.system import json_limits
 from anchor.system.json_limits import JsonLimitError, check_json_limits

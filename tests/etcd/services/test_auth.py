@@ -17,7 +17,7 @@ from anchor.etcd import election_pb2, health_pb2, lock_pb2
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.gateway import PATHS
+from anchor.etcd.gateway.decoding import PATHS
 from anchor.etcd.methods import AUTH_METHODS, METHODS
 from anchor.etcd.services.watch import WatchService
 from anchor.fsm import encode_put

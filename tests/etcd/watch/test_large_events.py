@@ -14,7 +14,7 @@ from anchor.api.kv.watch_format import ChangeFormat
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.gateway import encode_stream_response
+from anchor.etcd.gateway.encoding import encode_stream_response
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.services import watch_events
 from anchor.etcd.services.watch import WatchService

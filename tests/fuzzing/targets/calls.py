@@ -13,10 +13,10 @@ from unittest import mock
 
 from gevent import get_hub
 
+from anchor.http2.grpc_framing import CallFailed, Status
 from anchor.transport import TransportOptions, codec
 from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing import channel as channels
-from anchor.transport.rpc import CallFailed, Status
 from tests.fuzzing.support.peer_messages import sample_messages
 from tests.fuzzing.target import Target, kind_of, require
 from tests.transport.harness import (

@@ -13,10 +13,15 @@ from typing import TYPE_CHECKING, Any
 from gevent.server import StreamServer
 from hpack import Encoder
 
-from anchor.http2.grpc_framing import RESPONSE_HEADERS, Status, request_headers, trailers
+from anchor.http2.grpc_framing import (
+    RESPONSE_HEADERS,
+    CallFailed,
+    Status,
+    request_headers,
+    trailers,
+)
 from anchor.transport import TransportOptions, codec
 from anchor.transport.outgoing import channel as channels
-from anchor.transport.rpc import CallFailed
 from tests.api.serving import shut_down_writing
 from tests.etcd.grpc.raw_client import (
     DATA,

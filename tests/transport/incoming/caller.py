@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from anchor.http2.grpc_framing import CallFailed, Status
 from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing.channel import Channel
-from anchor.transport.rpc import CallFailed, Status
 from tests.transport.harness import ResponseIterator
 
 

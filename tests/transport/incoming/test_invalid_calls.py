@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from anchor.http2.grpc_framing import CallFailed, Status
 from anchor.raft.configuration import Member
 from anchor.raft.entry import Entry, EntryKind
 from anchor.raft.messages import RequestVote, TimeoutNow
 from anchor.transport import JoinRequest, TransportOptions, codec, raft_pb2
 from anchor.transport.outgoing import channel as channels
-from anchor.transport.rpc import CallFailed, Status
 from tests.transport.harness import (
     CLUSTER,
     FakeNode,

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
+from anchor.http2.grpc_framing import CallFailed, Status
 from anchor.raft.configuration import Member
 from anchor.transport import LocalMember
 from anchor.transport.options import TransportOptions
 from anchor.transport.outgoing.link import Link
 from anchor.transport.peer_auth import PeerAuthenticator
-from anchor.transport.rpc import CallFailed, Status
 
 if TYPE_CHECKING:
     from collections.abc import Callable

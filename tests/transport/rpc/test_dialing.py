@@ -10,7 +10,8 @@ import gevent.socket
 import pytest
 from gevent.event import Event
 
-from anchor.transport.rpc import CallFailed, client
+from anchor.http2.grpc_framing import CallFailed
+from anchor.transport.rpc import client
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

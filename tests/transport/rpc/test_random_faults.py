@@ -11,13 +11,17 @@ import gevent
 import pytest
 
 from anchor.transport.outbox import Outbox
-from anchor.transport.rpc import CallFailed, ClientCall, Connector, OutboxSender, RpcServer
+from anchor.transport.rpc.call import OutboxSender
+from anchor.transport.rpc.client import ClientCall, Connector
+from anchor.transport.rpc.server import RpcServer
 from tests.seeds import FIRST_SEED
 from tests.transport.grpcio import MANY, ONE
 from tests.transport.rpc.support import LIMIT, echo_methods, soon
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from anchor.http2.grpc_framing import CallFailed
 
 SIZES = (0, 100, 20_000, 400_000)
 

@@ -17,23 +17,15 @@ from gevent.server import StreamServer
 
 from anchor.http2 import frames
 from anchor.http2.frames import END_HEADERS, HEADERS, PREFACE, frame
-from anchor.http2.grpc_framing import request_headers
+from anchor.http2.grpc_framing import CallFailed, Status, request_headers
 from anchor.http2.headers import encode_headers
 from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel, Upload
-from anchor.transport.rpc import (
-    CallFailed,
-    ClientCall,
-    Connector,
-    Method,
-    OutboxSender,
-    RpcServer,
-    ServerCall,
-    Status,
-)
+from anchor.transport.rpc.call import OutboxSender
+from anchor.transport.rpc.client import ClientCall, Connector
 from anchor.transport.rpc.connection import LIMITS
-from anchor.transport.rpc.server import MAX_CONNECTIONS
+from anchor.transport.rpc.server import MAX_CONNECTIONS, Method, RpcServer, ServerCall
 from tests.http2.messages import with_prefix
 from tests.transport.grpcio import FAIL, MANY, ONE
 from tests.transport.harness import ResponseIterator, running_network

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.witness.stores import WitnessCredentials, open_store
+from anchor.node.witness.stores.store import open_store
 from anchor.security import pki_directory
+from anchor.security.witness_location import WitnessCredentials
 from tests import minio, seaweedfs
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.cluster.processes import running_cluster

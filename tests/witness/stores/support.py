@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from anchor.node.witness.stores import WitnessCredentials
 from anchor.node.witness.stores.worker import load_backend
+from anchor.security.witness_location import WitnessCredentials
 
 PATIENT_SECONDS = 60.0
 

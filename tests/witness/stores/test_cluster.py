@@ -9,8 +9,9 @@ from dataclasses import replace
 
 import pytest
 
-from anchor.node.witness.stores import UnsafeStorageError, WitnessCredentials, WitnessError, probe
+from anchor.node.witness.stores.interface import UnsafeStorageError, WitnessError
 from anchor.security import pki_directory
+from anchor.security.witness_location import WitnessCredentials
 from tests.witness.stores.support import backend
 
 MISSING = 404, {"X-Raft-Term": "1"}, b""
@@ -31,7 +32,7 @@ def test_the_location_names_an_ordinary_key(plain_hq, store):
 def test_a_key_in_the_same_cluster_is_refused(plain_hq, store):
     location = plain_hq.new_location()
     opened = store(location, None, plain_hq.node.status()["cluster_id"])
-    for call in (lambda: probe(opened), lambda: opened.create(b"0")):
+    for call in (opened.probe, lambda: opened.create(b"0")):
         with pytest.raises(UnsafeStorageError, match="cannot be its own witness"):
             call()
     assert plain_hq.keys(location) == []

@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from anchor.backup.locations import open_location
-from anchor.node.witness.stores import probe
 from anchor.node.witness.stores.interface import MAX_RECORD_BYTES
 from tests.scale import scaled
 from tests.witness.stores.support import backend
@@ -46,7 +45,7 @@ def test_a_record_is_probed_created_swapped_and_deleted(storage, store):
     first = theirs.read()
     assert first.data == b"\x00first\xff"
 
-    probe(ours)
+    ours.probe()
     assert len(contents()) == 1
     assert ours.read() == first
 

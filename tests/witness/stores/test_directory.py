@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from anchor.node.witness.stores import WitnessError, directory
+from anchor.node.witness.stores import directory
 from anchor.node.witness.stores.directory import RECORD_DIRECTORY, DirectoryBackend
+from anchor.node.witness.stores.interface import WitnessError
 from anchor.system import fsync
 
 STEPS = "utime", "listdir", "mkdir", "chmod", "fchmod", "fsync", "rename", "rmdir", "unlink"

@@ -9,7 +9,7 @@ import pytest
 
 from anchor.cli import preflight
 from anchor.cli.parse.parser import parse_command_line
-from anchor.node.witness.stores import WitnessCredentials, parse_location
+from anchor.security.witness_location import WitnessCredentials, parse_location
 
 
 def parse(*flags):

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from anchor.node.witness.stores import WitnessError, probe
+from anchor.node.witness.stores.interface import WitnessError
 from tests import debian
 from tests.cluster.processes import ROOT
 from tests.scale import scaled
@@ -83,7 +83,7 @@ def test_hosts_with_their_own_caches_agree(mount):
 def test_an_unmounted_share_gets_no_record_and_works_again_once_mounted(mount, store):
     location, server = mount("nas")
     opened = store(location)
-    probe(opened)
+    opened.probe()
     assert opened.create(b"0")
     stored = opened.read()
     subprocess.run(["umount", location.parent], check=True)  # fails if a descriptor is open
@@ -103,7 +103,9 @@ def test_a_hung_mount_times_out_and_does_not_prevent_an_exit(mount, store):
     assert store(location).create(b"0")
     server.send_signal(signal.SIGSTOP)
     program = f"""
-from anchor.node.witness.stores import WitnessError, open_store, store
+from anchor.node.witness.stores.interface import WitnessError
+from anchor.node.witness.stores.store import open_store
+from anchor.node.witness.stores import store
 store._GRACE_SECONDS = 0.1
 try:
     open_store({str(location)!r}, timeout=0.1).read()

@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from anchor.node.witness.stores import UnsafeStorageError, WitnessError, probe
 from anchor.node.witness.stores.directory import DirectoryBackend
+from anchor.node.witness.stores.interface import UnsafeStorageError, WitnessError
 from anchor.node.witness.stores.probing import probe_backend
 from tests.seaweedfs import WRITER, use_environment
 from tests.witness.stores.http_server import FaultyS3
@@ -54,10 +54,10 @@ def test_a_refusal_reaches_the_node_and_differs_from_an_outage(use_s3, store):
     server = FaultyS3("ignores If-Match")
     opened = store(use_s3(lambda request: server(request) if server else (403, {}, b"")))
     with pytest.raises(UnsafeStorageError, match="does not support atomic conditional writes"):
-        probe(opened)
+        opened.probe()
     server = None
     with pytest.raises(WitnessError, match="access is denied") as outage:
-        probe(opened)
+        opened.probe()
     assert not isinstance(outage.value, UnsafeStorageError)
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import gevent
 import pytest
 
-from anchor.node.witness.stores import WitnessError
+from anchor.node.witness.stores.interface import WitnessError
 from anchor.node.witness.stores.store import MAX_BLOCKED_PROCESSES
 from tests.cluster.processes import is_running
 from tests.waiting import run_until

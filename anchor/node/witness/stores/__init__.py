@@ -3,12 +3,12 @@
 The caller's duties, in order:
 
 1. Call ``open_store`` with a location from ``parse_location``. This does not access it yet.
-2. Call ``probe`` before the first ``create``. It raises :class:`UnsafeStorageError` if the storage
-   does not enforce conditional writes.
+2. Call the store's ``probe`` before the first ``create``. It raises ``UnsafeStorageError`` if the
+   storage does not enforce conditional writes.
 3. Call ``read`` and ``swap``. Never write the same data twice, because a tag may be its hash.
 4. Call ``close``.
 
-Every call blocks only the calling greenlet, has a timeout, and raises :class:`WitnessError`. A
+Every call blocks only the calling greenlet, has a timeout, and raises ``WitnessError``. A
 write that raises may still take effect.
 
 ================  =================================================================================
@@ -20,20 +20,3 @@ write that raises may still take effect.
 ``cluster.py``    the backend for another anchor cluster
 ================  =================================================================================
 """
-
-from __future__ import annotations
-
-from anchor.node.witness.stores.interface import Stored, UnsafeStorageError, WitnessError
-from anchor.node.witness.stores.store import WitnessStore, open_store, probe
-from anchor.security.witness_location import WitnessCredentials, parse_location
-
-__all__ = [
-    "Stored",
-    "UnsafeStorageError",
-    "WitnessCredentials",
-    "WitnessError",
-    "WitnessStore",
-    "open_store",
-    "parse_location",
-    "probe",
-]

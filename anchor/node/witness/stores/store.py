@@ -52,7 +52,10 @@ class WitnessStore:
         self._call("delete", self._setup_timeout)
 
     def probe(self) -> None:
-        """Test the storage on a scratch record. Other calls to this store wait meanwhile."""
+        """Test the storage on a scratch record. Other calls to this store wait meanwhile.
+
+        Raises UnsafeStorageError if the storage ignores or races conditional writes.
+        """
         self._call("probe", self._setup_timeout)
 
     def read_scratch(self, suffix: str) -> str | None:
@@ -115,8 +118,3 @@ def open_store(
     except ValueError as error:
         raise UnsafeStorageError(f"the location is invalid: {error}") from None
     return WitnessStore(location, credentials or WitnessCredentials(), cluster_id, timeout)
-
-
-def probe(store: WitnessStore) -> None:
-    """Raise UnsafeStorageError if the storage ignores or races conditional writes."""
-    store.probe()
