@@ -32,7 +32,6 @@ from anchor.security.access_policy import (
     CALL_REQUIREMENTS,
     Requirement,
     current_caller,
-    meets_requirement,
 )
 from anchor.security.tokens import parse_authorization
 from anchor.settings import decode_message
@@ -182,22 +181,20 @@ class AuthMiddleware:
             )
         elif resp.stream is not None and need is Requirement.STATE:
             chunks = cast("Iterable[bytes]", resp.stream)
-            resp.stream = AuthorizedStream(chunks, self._authorizer, Requirement.STATE)
+            resp.stream = AuthorizedStream(chunks, self._authorizer)
 
 
 class AuthorizedStream:
-    """A response stream that ends when the caller loses the required permission."""
+    """A response stream that ends when the caller loses the permission to see the state."""
 
-    def __init__(self, chunks: Iterable[bytes], authorizer: Authorizer, need: Requirement) -> None:
+    def __init__(self, chunks: Iterable[bytes], authorizer: Authorizer) -> None:
         self._chunks = chunks
         self._authorizer = authorizer
-        self._need = need
 
     def __iter__(self) -> Iterator[bytes]:
         for chunk in self._chunks:
-            if not meets_requirement(
-                self._authorizer.permissions(), self._need, current_caller.get().name
-            ):
+            permissions = self._authorizer.permissions()
+            if permissions is None or not permissions.sees_state:
                 return
             yield chunk
 

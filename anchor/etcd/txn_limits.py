@@ -18,9 +18,8 @@ if TYPE_CHECKING:
 
 
 _UNCHECKED_BYTES = 16 << 10
-_MAX_FIELDS = (
-    3 * MAX_TOTAL_OPERATIONS
-)  # A step is at most two fields: in its list and in a ``RequestOp``.
+# A step is at most two fields: in its list and in a ``RequestOp``.
+_MAX_FIELDS = 3 * MAX_TOTAL_OPERATIONS
 _VARINT, _FIXED_64, _LENGTH_DELIMITED, _FIXED_32 = 0, 1, 2, 5
 _OPERATION_LISTS = pb.TxnRequest.SUCCESS_FIELD_NUMBER, pb.TxnRequest.FAILURE_FIELD_NUMBER
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from _queue import SimpleQueue  # the native one: gevent patches what queue exports
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 import gevent
 from gevent import get_hub, getcurrent
@@ -19,22 +19,10 @@ if TYPE_CHECKING:
 
     from greenlet import greenlet
 
+    from anchor.storage.log.rocks_log import RocksLog
+
 
 _READ = 1  # libev's event mask for a readable descriptor
-
-
-class AsyncSyncLog(Protocol):
-    """A log that can sometimes sync asynchronously, without the thread: ``storage.RocksLog``."""
-
-    @property
-    def synced_event(self) -> int | None:
-        """A descriptor that becomes readable when a sync completes; None if unsupported."""
-
-    def begin_sync(self) -> bool:
-        """Start an asynchronous sync. Return False if that is not possible this time."""
-
-    def end_sync(self) -> None:
-        """Finish the completed sync, and raise its error if it failed."""
 
 
 class LogSyncer:
@@ -43,7 +31,7 @@ class LogSyncer:
     Call ``begin`` again only after ``wait`` has returned. ``wait`` raises the sync's error.
     """
 
-    def __init__(self, sync: Callable[[], None], async_log: AsyncSyncLog | None = None) -> None:
+    def __init__(self, sync: Callable[[], None], async_log: RocksLog | None = None) -> None:
         allocate_lock = get_original("_thread", "allocate_lock")
         self._sync = sync
         self._async_log = async_log
@@ -111,7 +99,7 @@ class LogSyncer:
             self._watcher.send()
         self._exited.release()
 
-    def _on_synced(self, async_log: AsyncSyncLog) -> None:
+    def _on_synced(self, async_log: RocksLog) -> None:
         try:
             async_log.end_sync()
         except Exception as error:  # noqa: BLE001 - as above

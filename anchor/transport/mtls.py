@@ -66,9 +66,8 @@ class PeerTls:
     def __init__(self, credentials: Credentials, *, is_permissive: bool) -> None:
         self._credentials = credentials
         self._is_permissive = is_permissive
-        self._plaintext_until: dict[
-            object, float
-        ] = {}  # address -> until when to dial it in plaintext
+        # address -> until when to dial it in plaintext
+        self._plaintext_until: dict[object, float] = {}
         self.on_rejected: Callable[[str, str], None] = lambda _host, _reason: None
         self.on_rejected_by_peer: Callable[[str, str], None] = lambda _host, _reason: None
         self.warn: Callable[[str], None] = _log.warning

@@ -6,6 +6,7 @@ import heapq
 from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.key_json import bytes_field
+from anchor.api.http.request_headers import raw_query
 from anchor.api.http.responses import bad_request, json_response, send
 from anchor.api.http.target import parse_query
 from anchor.api.store import caller_permissions
@@ -40,8 +41,7 @@ _Fields = dict[str, Any]
 
 def get_top(store: ApiStore, req: falcon.Request, resp: falcon.Response) -> None:
     """Respond with the part of the recent load that the caller may see; raises Problem."""
-    query = req.env["QUERY_STRING"].encode("latin-1")
-    parameters = parse_query(query, ("prefix", "seconds", "limit"))
+    parameters = parse_query(raw_query(req), ("prefix", "seconds", "limit"))
     prefix = parameters.get("prefix", b"")
     seconds = _integer(parameters, "seconds", SLOT_SECONDS, WINDOW_SECONDS) or WINDOW_SECONDS
     limit = _integer(parameters, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT

@@ -176,9 +176,8 @@ class RequestCheck:
         name = current_caller.get().name
         if idempotency is None or not name:
             return idempotency
-        user_digest = idempotency_digest(
-            b"%b\0%b" % (name.encode(), idempotency.digest)
-        )  # keys contain no NUL
+        # keys contain no NUL
+        user_digest = idempotency_digest(b"%b\0%b" % (name.encode(), idempotency.digest))
         digests = (
             (idempotency.digest, user_digest)
             if self._authorizer.access.is_permissive_cluster

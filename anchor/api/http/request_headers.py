@@ -115,6 +115,12 @@ def read_json_body(req: falcon.Request, limit: int) -> bytes:
     return body
 
 
+def raw_query(req: falcon.Request) -> bytes:
+    """Return the raw query string."""
+    query: str = req.env["QUERY_STRING"]
+    return query.encode("latin-1")
+
+
 def reject_query(req: falcon.Request) -> None:
     """Raise Problem if there is a query string, because ignoring it would mislead the client."""
     if req.env["QUERY_STRING"]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.api.http.request_headers import CONDITION_HEADER_NAMES, request_headers
+from anchor.api.http.request_headers import CONDITION_HEADER_NAMES, raw_query, request_headers
 from anchor.api.http.responses import Problem, bad_request, json_response, send
 from anchor.api.http.revision_header import require_revisions, revision_header
 from anchor.api.http.target import parse_query
@@ -147,12 +147,6 @@ def request_consistency(req: falcon.Request) -> Consistency:
     """Parse the X-Consistency header; raises Problem."""
     header = req.get_header("X-Consistency")
     return parse_consistency(None if header is None else header.encode("latin-1"))
-
-
-def raw_query(req: falcon.Request) -> bytes:
-    """Return the raw query string."""
-    query: str = req.env["QUERY_STRING"]
-    return query.encode("latin-1")
 
 
 # --------------------------------------------------------------------- bulk import

@@ -8,11 +8,11 @@ import struct
 from typing import TYPE_CHECKING
 
 from anchor.api.http.body import parse_object
-from anchor.api.http.request_headers import read_json_body, reject_query
+from anchor.api.http.request_headers import raw_query, read_json_body, reject_query
 from anchor.api.http.responses import Problem, Response, bad_request, json_response, send
 from anchor.api.http.revision_header import require_revisions, revision_header
 from anchor.api.http.target import parse_choice, parse_query
-from anchor.api.kv.collection import raw_query, request_consistency
+from anchor.api.kv.collection import request_consistency
 from anchor.api.kv.history_json import change_fields, difference_fields
 from anchor.api.kv.listing import parse_limit
 from anchor.api.kv.points import Points

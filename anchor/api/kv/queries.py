@@ -18,10 +18,10 @@ from anchor.api.net.subscribers import DISCONNECT_POLL_SECONDS, has_hung_up
 from anchor.fsm import KEY_PREFIX
 from anchor.node.consistency import Consistency
 from anchor.node.requests.request import Read, execute
-from anchor.node.watch.fan_out import WatchScope
+from anchor.node.watch.fan_out import NullFormat, WatchScope
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Mapping
 
     import falcon
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from anchor.api.kv.single_key import SingleKeyHandler
     from anchor.api.limits import Limits
     from anchor.api.net.subscribers import WatchLimit
-    from anchor.fsm import Change, KeyValue
+    from anchor.fsm import KeyValue
     from anchor.node.store import Store
     from anchor.replica.errors import NodeError
 
@@ -158,23 +158,7 @@ def _mod_index(entry: KeyValue | None) -> int | None:
     return None if entry is None else entry.mod_index
 
 
-class _NullFormat:
-    """A watch format that encodes nothing, for a watcher that only needs to wake up."""
-
-    def changes(self, _changes: Sequence[Change]) -> Iterator[bytes]:
-        return iter(())
-
-    def page(self, changes: Sequence[Change], *, is_first: bool, is_last: bool) -> bytes:  # noqa: ARG002
-        return b""
-
-    def head(self, _revision: int, _size: int) -> bytes:
-        return b""
-
-    def progress(self, _revision: int) -> bytes:
-        return b""
-
-
-_NULL_FORMAT = _NullFormat()
+_NULL_FORMAT = NullFormat()
 
 
 class _ChangeWaiter:

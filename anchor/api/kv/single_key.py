@@ -203,9 +203,8 @@ class SingleKeyHandler:
         store = self._store
         problem = to_problem(error)
         if self._authorizer is not None and self._authorizer.permissions() is None:
-            return problem.to_response(
-                None
-            )  # an unauthenticated client learns nothing about the cluster
+            # an unauthenticated client learns nothing about the cluster
+            return problem.to_response(None)
         response = problem.to_response(store.state.leader_id)
         state = self._state_lines(problem.revision or store.state.revision)
         return response._replace(headers=response.headers + state)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from gevent import get_hub
 
+from anchor.api.http.request_headers import raw_query
 from anchor.api.http.responses import bad_request
 from anchor.api.http.revision_header import require_revisions
 from anchor.api.http.target import parse_query, parse_revision
@@ -45,8 +46,7 @@ class WatchHandler:
 
     def start(self, req: falcon.Request, resp: falcon.Response) -> None:
         """Start a watch stream; raises Problem or NodeError."""
-        query: str = req.env["QUERY_STRING"]
-        parameters = parse_query(query.encode("latin-1"), _PARAMETERS)
+        parameters = parse_query(raw_query(req), _PARAMETERS)
         scope = _parse_scope(parameters)
         as_events = "text/event-stream" in (req.get_header("Accept") or "")
         last_seen = req.get_header("Last-Event-ID") if as_events else None

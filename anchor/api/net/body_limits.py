@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import weakref
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from gunicorn.http import errors as parser_errors
 
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     import falcon
     from gunicorn.http.message import Request
 
+    from anchor.api.http.body import Readable
     from anchor.api.net.connection import Connection
     from anchor.api.net.streaming import ResponseStreamer
 
@@ -37,10 +38,6 @@ _BODY_ERRORS = (
     parser_errors.InvalidChunkSize,
     parser_errors.ChunkMissingTerminator,
 )
-
-
-class _Stream(Protocol):
-    def read(self, size: int) -> bytes: ...
 
 
 class ParserSource:
@@ -74,7 +71,7 @@ class LimitedBody:
     """
 
     def __init__(self, request: Request, connection: Connection) -> None:
-        self._inner: _Stream = request.body
+        self._inner: Readable = request.body
         self._request = weakref.proxy(request)  # which refers to this object as its body
         self.connection = connection
         self._limits = connection.connections.limits

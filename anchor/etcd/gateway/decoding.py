@@ -140,9 +140,8 @@ def _message_fields(descriptor: Descriptor) -> dict[str, _Field]:
     """Return a message's fields, keyed by both their ``snake_case`` and ``camelCase`` names."""
     fields = _fields_by_message.get(descriptor)
     if fields is None:
-        fields = _fields_by_message[
-            descriptor
-        ] = {}  # cache it first, because transactions are recursive
+        # cache it first, because transactions are recursive
+        fields = _fields_by_message[descriptor] = {}
         for field in descriptor.fields:
             oneof = field.containing_oneof.name if field.containing_oneof else ""
             entry = _Field(field.name, _field_reader(field), oneof)

@@ -55,9 +55,8 @@ CONNECTION_WINDOW = 1 << 20
 STREAM_WINDOW = 16 << 10
 WIDE_WINDOW = 256 << 10
 MAX_WIDE_CONNECTIONS = 16
-_WIDE_IDLE_SECONDS = (
-    5.0  # after this long without a large message, another connection may take over
-)
+# after this long without a large message, another connection may take over
+_WIDE_IDLE_SECONDS = 5.0
 CONNECTION_REQUEST_BYTES = 8 << 20
 EXPRESS_BYTES = 256 << 10
 NODE_EXPRESS_BYTES = 16 << 20

@@ -101,7 +101,33 @@ def _damaged(reason: str) -> EtcdError:
 # The request queue of a streaming call, and the body of a request that is not gRPC.
 
 
-class RequestQueue:
+class _Queue:
+    """What the client has sent on a stream, and the handler has not taken yet."""
+
+    _unread: deque[bytes] | bytearray
+
+    def __init__(self, on_drained: Callable[[], None]) -> None:
+        self._on_drained = on_drained
+        self._is_ended = False
+        self._changed = Event()
+
+    @property
+    def has_unread(self) -> bool:
+        """Whether a complete message, or a part of a plain body, waits for the handler."""
+        return bool(self._unread)
+
+    def end(self) -> None:
+        """Mark the end of the requests or the body."""
+        self._is_ended = True
+        self._changed.set()
+
+    def close(self) -> None:
+        """Discard what is unread, and drop the callback, which refers back to the call."""
+        self._unread.clear()
+        self._on_drained = lambda: None
+
+
+class RequestQueue(_Queue):
     """A blocking iterator over the requests of a call. It ends when the client half-closes.
 
     ``on_drained`` is called when the handler has taken every queued request, so that the receive
@@ -109,46 +135,29 @@ class RequestQueue:
     """
 
     def __init__(self, parse: Callable[[bytes], Message], on_drained: Callable[[], None]) -> None:
+        super().__init__(on_drained)
         self._parse = parse
-        self._on_drained = on_drained
-        self._messages: deque[bytes] = deque()
-        self._is_ended = False
-        self._changed = Event()
-
-    @property
-    def has_unread(self) -> bool:
-        """Whether a complete message waits for the handler."""
-        return bool(self._messages)
+        self._unread: deque[bytes] = deque()
 
     def add(self, message: bytes) -> None:
-        self._messages.append(message)
+        self._unread.append(message)
         self._changed.set()
-
-    def end(self) -> None:
-        """Mark the end of the requests."""
-        self._is_ended = True
-        self._changed.set()
-
-    def close(self) -> None:
-        """Discard the unread requests, and drop the callback, which refers back to the call."""
-        self._messages.clear()
-        self._on_drained = lambda: None
 
     def __iter__(self) -> RequestQueue:
         return self
 
     def __next__(self) -> Message:
         """Wait for the next request."""
-        while not self._messages:
+        while not self._unread:
             if self._is_ended:
                 raise StopIteration
             self._changed.clear()
             self._changed.wait()
-        message = self._messages[0]
+        message = self._unread[0]
         if isinstance(message, Compressed):
             message = self._decompress(message)
-        self._messages.popleft()
-        if not self._messages:
+        self._unread.popleft()
+        if not self._unread:
             self._on_drained()
         return parse_request(self._parse, message)
 
@@ -157,38 +166,21 @@ class RequestQueue:
         if content is not None:
             return content
         yield_fairly()
-        if not self._messages:
+        if not self._unread:
             raise EtcdError(Code.CANCELLED, "context canceled")
         return decompress(message)
 
 
-class BodyQueue:
+class BodyQueue(_Queue):
     """Like :class:`RequestQueue`, for the bytes of a body that has no messages."""
 
     def __init__(self, on_drained: Callable[[], None]) -> None:
-        self._on_drained = on_drained
-        self._unread = bytearray()
-        self._is_ended = False
-        self._changed = Event()
-
-    @property
-    def has_unread(self) -> bool:
-        """Whether bytes wait for ``take``."""
-        return bool(self._unread)
+        super().__init__(on_drained)
+        self._unread: bytearray = bytearray()
 
     def add(self, data: bytes) -> None:
         self._unread += data
         self._changed.set()
-
-    def end(self) -> None:
-        """Mark the end of the body."""
-        self._is_ended = True
-        self._changed.set()
-
-    def close(self) -> None:
-        """Discard the unread bytes, and drop the callback, which refers back to the call."""
-        self._unread.clear()
-        self._on_drained = lambda: None
 
     def take(self) -> bytes:
         """Wait for bytes and return all of them. The result is empty at the end of the body."""

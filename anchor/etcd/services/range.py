@@ -22,7 +22,8 @@ from anchor.fsm import key_range_of, prefix_end, reads
 from anchor.fsm.encoding.records import unpack_header
 from anchor.fsm.reads import Scan, batches_of
 from anchor.node.reads.caches import Block
-from anchor.node.reads.snapshot import MAX_UNSCANNED_BYTES, is_single_key
+from anchor.node.reads.snapshot import MAX_UNSCANNED_BYTES
+from anchor.security.permissions import is_single_key
 from anchor.settings import MAX_KEY_BYTES
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.fsm import iterate_with_overlay, key_range_of
 from anchor.fsm.reads import MAX_RANGE_KEYS
-from anchor.node.reads.snapshot import is_single_key
+from anchor.security.permissions import is_single_key
 from anchor.settings import MAX_KEY_BYTES
 
 if TYPE_CHECKING:

@@ -305,14 +305,11 @@ class StateCompactor:
         state, spare_bytes = self._directory.state, self._directory.full_compaction_limit_bytes()
         if not spare_bytes or self._can_compact_slices():
             return False
-        fits = False
 
-        def check_fit() -> None:
-            nonlocal fits
-            fits = self._directory.state is state and state.is_within(spare_bytes)
+        def fits() -> bool:
+            return self._directory.state is state and state.is_within(spare_bytes)
 
-        self._snapshots.run_exclusive(check_fit)
-        if not fits:
+        if not self._snapshots.run_exclusive(fits):
             self._last_misfit = applied_index, spare_bytes
             return False
         if state.has_stopped_compacting() and not self._snapshots.reopen_state():

@@ -87,9 +87,8 @@ class AddressOverrides:
     """The actual addresses of members that are not at their configured address."""
 
     def __init__(self) -> None:
-        self._overrides: dict[
-            str, tuple[Member, str]
-        ] = {}  # by id: configured member, actual address
+        # by id: configured member, actual address
+        self._overrides: dict[str, tuple[Member, str]] = {}
 
     def record(self, known: Member, address: str) -> None:
         """Record that the member was reached at this address."""

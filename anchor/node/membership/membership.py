@@ -169,13 +169,10 @@ class Membership:
             if before.members:
                 self._record_event(f"{member_id} is now a member")
         for member_id in sorted(configuration.members.keys() & before.members.keys()):
-            address = configuration.members[member_id].address
-            if before.members[member_id].address != address:
-                self._record_event(f"{member_id} moved to {address}")
-            if (
-                before.members[member_id].incarnation
-                != configuration.members[member_id].incarnation
-            ):
+            old, new = before.members[member_id], configuration.members[member_id]
+            if old.address != new.address:
+                self._record_event(f"{member_id} moved to {new.address}")
+            if old.incarnation != new.incarnation:
                 self._record_event(f"{member_id} has a new data directory")
         for member_id in sorted(removed):
             self._record_event(f"{member_id} is no longer a member")

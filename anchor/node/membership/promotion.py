@@ -39,13 +39,8 @@ def promote(raft: Raft) -> bool:
 def promotable(raft: Raft) -> list[str]:
     """As leader, return the learners that are marked for promotion and have caught up."""
     configuration = raft.configuration
-    learners = []
-    for learner in sorted(configuration.learners):
-        member = configuration.members[learner]
-        if not member.promote or not is_caught_up(raft, learner):
-            continue
-        learners.append(learner)
-    return learners
+    marked = [i for i in sorted(configuration.learners) if configuration.members[i].promote]
+    return [learner for learner in marked if is_caught_up(raft, learner)]
 
 
 def promote_together(raft: Raft, learners: Sequence[str]) -> bool:

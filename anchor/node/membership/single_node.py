@@ -170,11 +170,8 @@ class SingleNodeGuard:
 
     def _find_conflict(self) -> ClusterConflict | None:
         if self._has_other_members:
-            return (
-                self._peer_conflict
-                if self._peer_conflict is not None and self._peer_conflict.may_serve
-                else None
-            )
+            conflict = self._peer_conflict
+            return conflict if conflict is not None and conflict.may_serve else None
         identity, claim = self._directory.identity, self._transport.claim
         if not identity.cluster_id:
             if claim is None or self._deps.peers or claim.incarnation == identity.incarnation:

@@ -150,9 +150,8 @@ class ElectionTracker:
         self._silent_seconds = silent_seconds
         self._election_timeout_seconds = election_timeout_seconds
         self._clock = clock
-        self._losses: deque[float] = deque(
-            maxlen=FLAPPING_LOSSES
-        )  # times of the latest leader losses
+        # times of the latest leader losses
+        self._losses: deque[float] = deque(maxlen=FLAPPING_LOSSES)
         self._elected_at = 0.0
         self._seen: tuple[int, str | None, Role] = (0, None, Role.FOLLOWER)
         self._leaderless_since: float | None = clock()

@@ -85,9 +85,8 @@ class ReadContext:
         self.waits = 0  # how often it has waited for a budget, and lost its cache
         self.requester = current_requester.get()
         self._budget: ReclaimingBudget | None = None
-        self._share: tuple[ReclaimingBudget, int] | None = (
-            None  # what it holds, or held until suspended
-        )
+        # what it holds, or held until suspended
+        self._share: tuple[ReclaimingBudget, int] | None = None
         self._has_resumed = self._has_spare_bytes = False
         self._idle_since: float | None = None
         self._waited_seconds = 0.0

@@ -24,7 +24,7 @@ from gevent.lock import Semaphore
 from anchor.fsm import KEY_PREFIX, prefix_end
 from anchor.fsm.encoding.records import expires, expiry_of, header_bytes, unpack_header
 from anchor.node.reads.context import ReadContext
-from anchor.node.watch.fan_out import WatchScope
+from anchor.node.watch.fan_out import NullFormat, WatchScope
 from anchor.replica.errors import Compacted
 from anchor.system.yielding import Yielder
 
@@ -174,7 +174,7 @@ class LockQueues:
         return watch
 
 
-class QueueWatch:
+class QueueWatch(NullFormat):
     """Keeps one queue current for all of its users.
 
     It is its own watch format, because the hub shows the changes themselves only to a format.
@@ -274,15 +274,6 @@ class QueueWatch:
         elif self._missed is not None:
             self._missed += changes
         return iter(())
-
-    def page(self, changes: Sequence[Change], *, is_first: bool, is_last: bool) -> bytes:  # noqa: ARG002
-        return b""
-
-    def head(self, _revision: int, _size: int) -> bytes:
-        return b""
-
-    def progress(self, _revision: int) -> bytes:
-        return b""
 
     def deliver(self, _payload: bytes, _revision: int) -> bool:
         return True

@@ -15,6 +15,7 @@ from anchor.fsm.encoding.records import unpack_header
 from anchor.fsm.reads import Scan, batches_of, stored_batches
 from anchor.fsm.transaction import common_prefix
 from anchor.replica.errors import Compacted
+from anchor.security.permissions import is_single_key
 from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
@@ -56,11 +57,6 @@ def pause_of(check_serving: Callable[[], None]) -> Pause:
             check_serving()
 
     return pause
-
-
-def is_single_key(key_range: KeyRange) -> bool:
-    """Return whether the key range can contain only one key."""
-    return key_range[1] == key_range[0] + b"\0"
 
 
 def read_at_once(  # noqa: PLR0913, PLR0917 - those of ``Cursor.read``, and its result so far

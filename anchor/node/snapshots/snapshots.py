@@ -150,14 +150,15 @@ class SnapshotManager:
 
     def discard(self, metadata: SnapshotMetadata) -> None:
         """Delete a corrupt snapshot."""
-        self._exclusively(lambda: self._directory.snapshots.discard(metadata))
+        self.run_exclusive(lambda: self._directory.snapshots.discard(metadata))
 
-    def run_exclusive(self, call: Callable[[], None]) -> None:
+    def run_exclusive(self, call: Callable[[], _T]) -> _T:
         """Run ``call`` in a native thread, excluding other file operations.
 
         Blocks this greenlet.
         """
-        self._exclusively(call)
+        with self._lock:
+            return self._in_thread(call)
 
     def reopen_state(self) -> bool:
         """Reopen the state, which blocks the node for a few ms; False if it is being read."""
@@ -329,7 +330,7 @@ class SnapshotManager:
         last_dropped = min(last_dropped, self.archived_index())
         if last_dropped - log.first_index() + 1 >= at_least:
             log.drop_prefix(last_dropped)
-            self._exclusively(log.reclaim)
+            self.run_exclusive(log.reclaim)
 
     def free_space(self) -> None:
         """If disk space is low, delete all snapshots that no member is about to receive.
@@ -383,7 +384,7 @@ class SnapshotManager:
 
     def _clean_up(self) -> None:
         try:
-            self._exclusively(self._retire)
+            self.run_exclusive(self._retire)
         except Stopping:
             pass  # the next start cleans up
         except StorageError as error:
@@ -405,7 +406,7 @@ class SnapshotManager:
 
         Blocks this greenlet. Raises CorruptionError.
         """
-        return self._exclusively(self._scrub_slice)
+        return self.run_exclusive(self._scrub_slice)
 
     def _scrub_slice(self) -> bool:
         return self._scrubber.step()
@@ -423,10 +424,6 @@ class SnapshotManager:
                 return False
         self._scrubber.close()
         return True
-
-    def _exclusively(self, call: Callable[[], _T]) -> _T:
-        with self._lock:
-            return self._in_thread(call)
 
     def _in_thread(self, call: Callable[[], _T]) -> _T:
         # The previous job may still be running if the greenlet that waited for it was killed.

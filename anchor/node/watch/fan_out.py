@@ -85,6 +85,22 @@ class WatchFormat(Protocol):
         """Encode a progress notification: all changes up to ``revision`` have been sent."""
 
 
+class NullFormat:
+    """A watch format that encodes nothing, for a watcher that only needs to wake up."""
+
+    def changes(self, _changes: Sequence[Change]) -> Iterator[bytes]:
+        return iter(())
+
+    def page(self, changes: Sequence[Change], *, is_first: bool, is_last: bool) -> bytes:  # noqa: ARG002
+        return b""
+
+    def head(self, _revision: int, _size: int) -> bytes:
+        return b""
+
+    def progress(self, _revision: int) -> bytes:
+        return b""
+
+
 def _call_later(seconds: float, callback: Callable[[], None]) -> None:
     def fire() -> None:
         timer.close()

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import OrderedDict
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from anchor.fsm import RevokedChanges
 from anchor.replica.errors import Compacted
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from anchor.fsm import Change
-    from anchor.node.watch.fan_out import WatchFormat, WatchScope
+    from anchor.node.watch.fan_out import WatchFormat, WatchHub, WatchScope
 
 MAX_CACHE_BYTES = 16 << 20
 _OVERHEAD_BYTES = 500
@@ -42,27 +42,18 @@ class HistoryChunk(NamedTuple):
     revision: int
 
 
-class HistorySource(Protocol):
-    """The part of :class:`anchor.node.watch.fan_out.WatchHub` that reads the history."""
-
-    def changes_after(
-        self, revision: int, scope: WatchScope
-    ) -> tuple[list[Change] | RevokedChanges, int]: ...
-
-
 class ChunkCache:
     """Encodes and caches history chunks. Enter it with ``with`` while catching up.
 
     The cache is cleared when the last user leaves.
     """
 
-    def __init__(self, watches: HistorySource) -> None:
+    def __init__(self, watches: WatchHub) -> None:
         self._watches = watches
         self.sending_time = TimeSlice()  # for sending chunks, shared by all watchers
         self._cache: OrderedDict[tuple[_Cursor, int], HistoryChunk] = OrderedDict()
-        self._newest: dict[
-            _Cursor, int
-        ] = {}  # the revision of the last chunk cached at each cursor
+        # the revision of the last chunk cached at each cursor
+        self._newest: dict[_Cursor, int] = {}
         self._cached_bytes = 0
         self._pages = PageCache()
         self._lock = FairLock()

@@ -202,9 +202,8 @@ def to_transport_error(error: CallFailed, address: str) -> TransportError:
 # A message in flight is lost if the connection breaks, and it delays everything behind it. So the
 # send time of each chunk is measured, and the next chunk is sized to be sent within a target time.
 
-INITIAL_CHUNK_BYTES = (
-    64 << 10
-)  # the kernel accepts this much at once, so the first sample says little
+# the kernel accepts this much at once, so the first sample says little
+INITIAL_CHUNK_BYTES = 64 << 10
 MIN_CHUNK_BYTES = 16 << 10
 MIN_SAMPLE_BYTES = MIN_CHUNK_BYTES // 2
 

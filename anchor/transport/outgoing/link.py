@@ -34,9 +34,8 @@ if TYPE_CHECKING:
     from anchor.raft.configuration import Member
     from anchor.transport.dependencies import TransportDependencies
 
-_BACKOFF_RESET_SECONDS = (
-    0.25  # minimum interval between backoffs that a member's request ends early
-)
+# minimum interval between backoffs that a member's request ends early
+_BACKOFF_RESET_SECONDS = 0.25
 _REJECTED_BACKOFF_SECONDS = 0.25  # a member that rejects the stream is up and may soon accept it
 _RTT_MAX_AGE_SECONDS = 10.0  # how long a round-trip sample is reported
 _RTT_PROBE_SECONDS = 10.0  # interval and timeout of the probes that measure round-trip time
@@ -67,9 +66,8 @@ class Link:
         self.retry = Event()  # set to end the backoff early
         self.last_activity_at = time.monotonic()
         self.last_response_at = 0.0
-        self.last_contact_at: float | None = (
-            None  # last authenticated contact with the member itself
-        )
+        # last authenticated contact with the member itself
+        self.last_contact_at: float | None = None
         self._source_host = ""  # the source host of the member's own connections
         self._round_trip_seconds = 0.0  # of the last successful ping
         self._rtt_samples: deque[float] = deque(maxlen=_MAX_RTT_SAMPLES)
@@ -394,9 +392,8 @@ class LinkLog:
         self._peer = f"{member_id} at {address}"
         self._clock = clock
         self._is_connected = False  # according to the last line logged
-        self._logged_reasons: set[str] = (
-            set()
-        )  # reasons logged in this outage, without their digits
+        # reasons logged in this outage, without their digits
+        self._logged_reasons: set[str] = set()
         self._logged_at = 0.0
         self._joining_since: float | None = None
 

@@ -65,9 +65,8 @@ class Peer:
         self._outbox = AppendOutbox(self._options)
         self._stream: channels.Stream[AppendEntries] | None = None
         self._stream_since = 0.0
-        self._is_cancelled = (
-            False  # this node cancelled the stream, so its end is not a new failure
-        )
+        # this node cancelled the stream, so its end is not a new failure
+        self._is_cancelled = False
         # the validated header of this stream's responses
         self._validated_header: codec.Header | None = None
         self._last_response: AppendEntriesResponse | None = None
@@ -229,9 +228,8 @@ class Peer:
             self.link.min_rtt_seconds,
         )
         silent_seconds = now - max(self.link.last_response_at, self._stream_since)
-        if (
-            silent_seconds >= timeout_seconds + 2 * rtt_seconds
-        ):  # one round trip for the append and one for the ping
+        # one round trip for the append and one for the ping
+        if silent_seconds >= timeout_seconds + 2 * rtt_seconds:
             self.link.on_failure(f"no response for {silent_seconds:.1f} s")
         elif now - self._last_append > _IDLE_SECONDS:
             self._outbox.close()

@@ -256,9 +256,8 @@ def noop() -> None:
 # peer that uses only one. So the window starts small and doubles with each update for as long as
 # the observed rate would fill it in less time. On a fast link it reaches its maximum quickly.
 
-INITIAL_WINDOW_BYTES = (
-    64 << 10
-)  # at least the default, which applies before SETTINGS (RFC 9113 §6.9.2)
+# at least the default, which applies before SETTINGS (RFC 9113 §6.9.2)
+INITIAL_WINDOW_BYTES = 64 << 10
 _TARGET_SECONDS = 0.5
 # Updates also show the sender that its peer is alive, so a link that has slowed gets them earlier.
 _SLOW_UPDATE_BYTES, _SLOW_UPDATE_SECONDS = 64 << 10, 0.05

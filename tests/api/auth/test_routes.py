@@ -295,7 +295,7 @@ def test_a_transaction_is_authorized_by_one_version_of_the_permissions(app: Secu
 
 def test_an_event_stream_ends_when_its_permission_is_revoked(app: SecuredApp) -> None:
     app.authorizer.authorize(b"monitor", "")
-    expected = iter(AuthorizedStream(iter([b"1", b"2", b"3"]), app.authorizer, Requirement.STATE))
+    expected = iter(AuthorizedStream(iter([b"1", b"2", b"3"]), app.authorizer))
     assert next(expected) == b"1"
     app.grant("monitor", Permissions())
     assert list(expected) == []
