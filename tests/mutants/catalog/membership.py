@@ -42,8 +42,8 @@ MEMBERSHIP = (
         "stale-learner-promoted",
         "a learner is promoted before it has caught up (thesis §4.2.1)",
         "node/membership/promotion.py",
-        "if not member.promote or not is_caught_up(raft, learner):",
-        "if not member.promote:",
+        "for learner in marked if is_caught_up(raft, learner)]",
+        "for learner in marked]",
         Simulated(plans.JOINING, "lagging learner promoted"),
     ),
     Mutant(
