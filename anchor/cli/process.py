@@ -36,6 +36,7 @@ def reset_streams_and_signals() -> None:
         except OSError:
             # Otherwise the next file opened, possibly the database, would receive our output.
             os.open(os.devnull, os.O_RDWR)  # takes the lowest free descriptor, which is this one
+            os.set_inheritable(number, True)
             setattr(sys, name, open(number, "r+" if number else "r", closefd=False))  # noqa: SIM115 - stays open
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     if signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN:

@@ -16,6 +16,7 @@ import signal
 import sys
 import time
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
 from anchor.cli import logs, preflight, process
@@ -85,19 +86,29 @@ def run(plan: RunNode) -> NoReturn:
             has_console=not settings.no_ui,
         )
         limits = Limits.from_settings(settings)
-        on_failure = partial(_on_failure, settings, manager, sys.orig_argv[1:])
+        log_options = settings.node_id, settings.log_level, settings.log_format
+        arguments = sys.orig_argv[1:]
+        on_failure = partial(_on_failure, log_options, directory, manager.variables, arguments)
         application.serve(limits, starter, listener, on_failure, directory, security)
 
 
-def _on_failure(
-    settings: Settings, manager: ServiceManager, arguments: list[str], message: str, code: int
+def _on_failure(  # noqa: PLR0913, PLR0917 - only built-in types are pickled
+    log_options: tuple[str, str, str],
+    directory: str,
+    systemd_variables: dict[str, str],
+    arguments: list[str],
+    message: str,
+    code: int,
 ) -> int:
-    """Handle an unexpected exit of the node's process. This runs in the supervisor."""
-    logs.configure(settings.node_id, settings.log_level, settings.log_format)
+    """Handle an unexpected exit of the node's process.
+
+    The supervisor imports this only then, possibly after an upgrade, so keep its signature.
+    """
+    logs.configure(*log_options)
     if message:
         _log.critical("%s", message)
     if code == DISK_FULL_EXIT_CODE:
-        _restart_when_space_is_free(settings, manager, arguments)
+        _restart_when_space_is_free(Path(directory), ServiceManager(systemd_variables), arguments)
     return code
 
 
@@ -120,7 +131,7 @@ def _origin_policy(settings: Settings, credentials: Credentials | None) -> Origi
 
 
 def _restart_when_space_is_free(
-    settings: Settings, manager: ServiceManager, arguments: list[str]
+    directory: Path, manager: ServiceManager, arguments: list[str]
 ) -> NoReturn:
     """Wait for free disk space, then re-execute the program so that RocksDB is reopened.
 
@@ -133,7 +144,7 @@ def _restart_when_space_is_free(
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, signal.SIG_DFL)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
-    disk = DiskSpace(settings.directory)
+    disk = DiskSpace(directory)
     disk.release_ballast()
     needed = max(START_BYTES, disk.flush_reserve_bytes)
     message = f"disk full: waiting for {needed >> 20} MiB of free space before restarting"
@@ -145,7 +156,7 @@ def _restart_when_space_is_free(
         manager.notify("READY=1", "WATCHDOG=1", f"STATUS={message}")  # unblock dependent units
         time.sleep(_DISK_POLL_SECONDS)
     _log.info("disk space is available; restarting")
-    manager.restore_environment(os.environ)
+    os.environ.update(manager.variables)
     os.execv(sys.executable, [sys.executable, *arguments])  # noqa: S606 - our own command line
 
 

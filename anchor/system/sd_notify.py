@@ -22,8 +22,9 @@ class ServiceManager:
 
     def __init__(self, environ: MutableMapping[str, str]) -> None:
         names = (_SOCKET, _INTERVAL, _PROCESS)
-        self._variables = {name: environ.pop(name) for name in names if name in environ}
-        address = os.fsencode(self._variables.get(_SOCKET, ""))
+        # A program that replaces this one by ``exec`` needs them again.
+        self.variables = {name: environ.pop(name) for name in names if name in environ}
+        address = os.fsencode(self.variables.get(_SOCKET, ""))
         self._address = b"\0" + address[1:] if address.startswith(b"@") else address
 
     @property
@@ -34,7 +35,7 @@ class ServiceManager:
     @property
     def watchdog_seconds(self) -> float:
         """The interval within which WATCHDOG=1 must be sent to avoid a restart; 0 if disabled."""
-        interval = self._variables.get(_INTERVAL, "")
+        interval = self.variables.get(_INTERVAL, "")
         return int(interval) / 1e6 if interval.isdecimal() else 0.0
 
     def notify(self, *lines: str) -> None:
@@ -42,7 +43,3 @@ class ServiceManager:
         if self._address:
             with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
                 sock.sendto("\n".join(lines).encode(), self._address)
-
-    def restore_environment(self, environ: MutableMapping[str, str]) -> None:
-        """Put the variables back, for the program that replaces this one by exec."""
-        environ.update(self._variables)

@@ -36,23 +36,36 @@ SIGNALS = _STOP_SIGNALS | _IGNORED_SIGNALS | {signal.SIGCHLD, signal.SIGALRM}
 """Block these before the fork, so that none is lost while the parent starts again."""
 
 _STATE_VARIABLE = "ANCHOR_SUPERVISOR_STATE"
+_NAME_FILE = "/proc/self/comm"
 
 
 def become_supervisor(child: int, on_failure: OnFailure) -> NoReturn:
-    """Supervise the child in a new interpreter, and exit when it has exited."""
-    import pickle  # noqa: PLC0415 - the new interpreter needs it only after a failure
+    """Supervise the child in a new interpreter, and exit when it has exited.
 
-    state = pickle.dumps((sys.path, pickle.dumps(on_failure))).hex()
-    # The original arguments are not used, but let ``ps`` and ``pkill -f`` identify the node.
-    command = [sys.executable, "-I", "-S", __file__, str(child), *sys.orig_argv[1:]]
-    try:
-        os.execve(sys.executable, command, {**os.environ, _STATE_VARIABLE: state})  # noqa: S606 - our own file
-    except (OSError, ValueError):  # The interpreter cannot be started, so this one continues.
-        sys.exit(_supervise(child, on_failure))
+    ``on_failure`` may hold only built-in types: an upgrade may replace the code before it runs.
+    """
+    import pickle  # noqa: PLC0415 - the new interpreter needs it only after a failure
+    from contextlib import suppress  # noqa: PLC0415 - as above
+    from pathlib import Path  # noqa: PLC0415 - as above
+
+    script, name = Path(__file__), ""
+    with suppress(OSError, ValueError):
+        name = Path(_NAME_FILE).read_text().rstrip("\n")
+    path = [*sys.path, str(script.parents[2])]  # An editable installation is not on ``sys.path``.
+    state = pickle.dumps((path, pickle.dumps(on_failure))).hex()
+    flags = "-IS" if sys.flags.isolated else "-PS"
+    # The original command is not used, but lets ``ps`` and ``pkill -f`` identify the node.
+    command = [sys.executable, flags, __file__, str(child), name, *sys.orig_argv]
+    if script.is_file():
+        with suppress(OSError, ValueError):
+            os.execve(sys.executable, command, {**os.environ, _STATE_VARIABLE: state})  # noqa: S606 - our own file
+    sys.exit(_supervise(child, on_failure))  # No interpreter could be started, so this one stays.
 
 
 def _supervise(child: int, on_failure: OnFailure) -> int:
     """Wait for the child and return the exit code. ``SIGNALS`` must be blocked."""
+    for ignored in _IGNORED_SIGNALS:  # One that stayed pending would kill a restarted node.
+        signal.signal(ignored, signal.SIG_IGN)
     is_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
     awaited = SIGNALS - {signal.SIGHUP} if is_nohup else SIGNALS
     # Outside Linux, a SIGCHLD without a handler is discarded, so one may have been missed.
@@ -91,9 +104,23 @@ def _call_pickled(message: str, code: int) -> int:
 
     state = bytes.fromhex(os.environ.pop(_STATE_VARIABLE))
     sys.path[:], function = pickle.loads(state)  # noqa: S301 - ``become_supervisor`` wrote it
-    on_failure: OnFailure = pickle.loads(function)  # noqa: S301 - as above
+    try:
+        on_failure: OnFailure = pickle.loads(function)  # noqa: S301 - as above
+    except (ImportError, AttributeError) as error:  # anchor was removed or replaced meanwhile
+        sys.stderr.write(f"anchor: {message or 'the node has failed'} ({error})\n")
+        return code
     return on_failure(message, code)
 
 
+def _restore_name(name: str) -> None:
+    """Undo the renaming by ``exec``, so that ``pkill anchor`` reaches this process too."""
+    try:
+        with open(_NAME_FILE, "w") as file:  # noqa: PTH123 - ``pathlib`` is large
+            file.write(name)
+    except OSError:  # There is no /proc.
+        pass
+
+
 if __name__ == "__main__":
+    _restore_name(sys.argv[2])
     sys.exit(_supervise(int(sys.argv[1]), _call_pickled))

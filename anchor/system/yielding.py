@@ -156,6 +156,11 @@ class TimeSlice:
     def wait(self) -> None:
         """Block the calling greenlet until a step may run."""
         if not self.has_time:
+            self.take_turn()
+
+    def take_turn(self) -> None:
+        """Like ``wait``, but let the waiting steps run first, even if the slice has time."""
+        if self._queue or not self.has_time:
             waiter: Waiter[None] = Waiter()
             self.call_later(partial(waiter.switch, None))
             with Queueing():

@@ -16,7 +16,7 @@ import pytest
 
 from anchor.cli import preflight, run_node
 from anchor.cli.preflight import StartError
-from anchor.settings import LOCK_FILE, Settings
+from anchor.settings import LOCK_FILE
 from anchor.storage import DiskSpace
 from anchor.system.sd_notify import ServiceManager
 
@@ -233,6 +233,6 @@ def test_restart_after_disk_full_waits_even_if_space_appears_free(
     monkeypatch.setattr(os, "execv", start)
     monkeypatch.setattr(DiskSpace, "free_bytes", lambda _self: next(free))
     with pytest.raises(_Restarted):
-        run_node._restart_when_space_is_free(Settings("n", 7001, tmp_path), ServiceManager({}), [])
+        run_node._restart_when_space_is_free(tmp_path, ServiceManager({}), [])
     assert len(slept) == len(free_readings)
     assert min(slept) >= 1

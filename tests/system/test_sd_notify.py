@@ -25,7 +25,7 @@ def test_notifications_are_sent_and_the_variables_are_hidden_until_restored(
         assert service.watchdog_seconds == manager.watchdog_seconds
         service.notify("READY=1", "STATUS=serves Größe")
         assert manager.receive().lines == ["READY=1", "STATUS=serves Größe"]
-        service.restore_environment(environ)
+        environ.update(service.variables)
         assert environ == {"PATH": "/bin", **manager.variables}
 
 

@@ -218,7 +218,7 @@ class HttpWatcher:
         if self._error is not None:
             raise self._error
         while not self._store.watches.subscribe(self, self._scope, self._format, self._revision):
-            self._handler.history_cache.sending_time.wait()
+            self._handler.history_cache.sending_time.take_turn()
             self._revision = self._send(self._revision)
             if time.monotonic() >= self._sent_at + PROGRESS_SECONDS:
                 self._connection.send_stream(self._format.progress(self._revision))

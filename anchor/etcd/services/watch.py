@@ -125,7 +125,7 @@ class _WatchStream:
         lagging = self._store.watches.lagging
         try:
             while True:
-                lagging.add(self, ETCD_JSON if self._as_json else GRPC)
+                self._mark_lagging()
                 while self._unsent:
                     self._send_next()
                 if self._catch_up_greenlet is None:
@@ -149,6 +149,9 @@ class _WatchStream:
             del self._greenlet, self._progress
             for references in (self._watchers, self._unsent, self._unsynced, self._leaderless):
                 references.clear()
+
+    def _mark_lagging(self) -> None:
+        self._store.watches.lagging.add(self, ETCD_JSON if self._as_json else GRPC)
 
     def _send_next(self) -> None:
         response = self._unsent.popleft()
@@ -439,8 +442,9 @@ class _WatchStream:
         if watcher.revision == self._store.state.revision:
             self._leaderless.append(watcher)
             return
+        self._mark_lagging()
         self._is_drained.wait()
-        self._service.history.sending_time.wait()
+        self._service.history.sending_time.take_turn()
         try:
             part = self._service.history.after(
                 (watcher.scope, watcher.event_format, watcher.revision)

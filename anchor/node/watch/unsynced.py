@@ -4,7 +4,7 @@ Many watchers can be behind for a long time, because their clients read slowly o
 reconnect at once. Therefore:
 
 - a chunk is encoded once for all watchers at the same position, with a yield after each chunk;
-- all watchers together send chunks for one time slice per iteration of the event loop;
+- watchers send one chunk each in turn, for one time slice per iteration of the event loop;
 - no watcher holds a chunk while its client is not reading. The latest chunks are cached, up to
   ``MAX_CACHE_BYTES``, and an evicted one is encoded again when it is needed. The result is the same
   bytes, because history can be compacted but never changes.

@@ -67,7 +67,7 @@ class EtcdClient(WatchRequests):
         except grpc.RpcError:
             pass  # the stream was closed
 
-    def request_vote(self, request: pb.WatchRequest) -> None:
+    def send_request(self, request: pb.WatchRequest) -> None:
         self._requests.put(request)
 
     def read(self) -> pb.WatchResponse:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
 import gevent
@@ -25,35 +26,48 @@ TIMEOUT_SECONDS = 60  # long enough that only a hang reaches it, even on a busy 
 class WatchRequests:
     """Builds and sends watch requests."""
 
-    def request_vote(self, request: pb.WatchRequest) -> None:
+    def send_request(self, request: pb.WatchRequest) -> None:
         raise NotImplementedError
 
     def create(self, key: bytes, range_end: bytes = b"", **fields: object) -> None:
         request = pb.WatchCreateRequest(key=key, range_end=range_end, **fields)
-        self.request_vote(pb.WatchRequest(create_request=request))
+        self.send_request(pb.WatchRequest(create_request=request))
 
     def cancel(self, watch_id: int) -> None:
-        self.request_vote(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=watch_id)))
+        self.send_request(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=watch_id)))
 
     def request_progress(self) -> None:
-        self.request_vote(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+        self.send_request(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
 
     def send_empty_request(self) -> None:
-        self.request_vote(pb.WatchRequest())
+        self.send_request(pb.WatchRequest())
 
 
 class WatchClient(WatchRequests):
-    """One watch stream, which buffers up to ``capacity`` unread responses."""
+    """One watch stream, which buffers up to ``capacity`` unread responses.
 
-    def __init__(self, service: WatchService, capacity: int = 1000) -> None:
+    With ``sends_directly`` the service may bypass its queue, as it does over gRPC.
+    """
+
+    def __init__(
+        self, service: WatchService, capacity: int = 1000, *, sends_directly=False
+    ) -> None:
         self._requests: Queue[pb.WatchRequest | None] = Queue()
         self._responses: deque[pb.WatchResponse] = deque()
         self._capacity = capacity
         self._has_read, self._has_response = Event(), Event()
-        self.greenlet = gevent.spawn(
-            service.watch, iter(self._requests.get, None), self._on_response
-        )
+        send = partial(self._on_response)
+        if sends_directly:
+            send.try_send = self._try_send
+        self.greenlet = gevent.spawn(service.watch, iter(self._requests.get, None), send)
         self.greenlet.link(lambda _: self._has_response.set())
+
+    def _try_send(self, messages) -> bool:
+        if len(self._responses) + len(messages) > self._capacity:
+            return False
+        for head, body in messages:
+            self._on_response(head + body)
+        return True
 
     def _on_response(self, response: pb.WatchResponse | bytes | ChunkedMessage) -> None:
         while len(self._responses) >= self._capacity:
@@ -67,7 +81,7 @@ class WatchClient(WatchRequests):
         self._responses.append(response)
         self._has_response.set()
 
-    def request_vote(self, request: pb.WatchRequest) -> None:
+    def send_request(self, request: pb.WatchRequest) -> None:
         self._requests.put(request)
 
     def half_close(self) -> None:
@@ -116,9 +130,11 @@ def events_of(response: pb.WatchResponse) -> list[tuple[int, bytes, bytes | None
 
 
 @contextmanager
-def open_watch_stream(service: WatchService, capacity: int = 1000) -> Iterator[WatchClient]:
+def open_watch_stream(
+    service: WatchService, capacity: int = 1000, *, sends_directly=False
+) -> Iterator[WatchClient]:
     """Open a stream, and kill it on exit."""
-    client = WatchClient(service, capacity)
+    client = WatchClient(service, capacity, sends_directly=sends_directly)
     try:
         yield client
     finally:

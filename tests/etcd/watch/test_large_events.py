@@ -101,7 +101,7 @@ def test_json_events_equal_the_json_of_the_protobuf_events(
     requests = iter([pb.WatchRequest(create_request=create)])
     json_watch = gevent.spawn(service.watch, requests, send, as_json=True)
     with open_watch_stream(service) as client, gevent.Timeout(60):
-        client.request_vote(pb.WatchRequest(create_request=create))
+        client.send_request(pb.WatchRequest(create_request=create))
         responses = [client.read()]
         for size in (10, 100_000):
             node.put_in_txn(*((b"a%d" % each, bytes([each]) * size) for each in range(3)))

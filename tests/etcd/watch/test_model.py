@@ -129,8 +129,8 @@ def test_each_watch_receives_exactly_its_events(
     service = WatchService(ServiceContext(node, 1.0))
     with (
         open_watch_stream(service, capacity=1) as one,
-        open_watch_stream(service, capacity=3) as other,
-        open_watch_stream(service) as third,
+        open_watch_stream(service, capacity=3, sends_directly=True) as other,
+        open_watch_stream(service, sends_directly=seed % 2 == 0) as third,
     ):
         streams = [CheckedStream(client, node) for client in (one, other, third)]
         for _ in range(400):

@@ -39,10 +39,8 @@ def test_unsynced_watchers_take_turns(store):
 
     def catch_up(name):
         for _ in range(3):
-            cache.sending_time.wait()
+            cache.sending_time.take_turn()
             log.append(name)
-            while cache.sending_time.has_time:
-                pass
 
     gevent.joinall([gevent.spawn(catch_up, name) for name in "abc"], raise_error=True)
     assert "".join(log) == "abcabcabc"
