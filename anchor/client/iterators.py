@@ -157,6 +157,9 @@ class Items(_Iterator[Entry]):
 
     _source: ItemReader
 
+    def __init__(self, reader: ItemReader) -> None:
+        super().__init__(reader)
+
     @property
     def revision(self) -> int:
         """The revision of the snapshot. A watch with this ``since`` yields every later change."""
@@ -171,6 +174,9 @@ class History(BaseHistory[T], _Iterator[T]):
     """
 
     _source: PageReader[T]
+
+    def __init__(self, reader: PageReader[T]) -> None:
+        super().__init__(reader)
 
 
 # --------------------------------------------------------------------- ticks

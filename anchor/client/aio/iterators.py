@@ -114,6 +114,9 @@ class Items(_Iterator[Entry]):
 
     _source: ItemReader
 
+    def __init__(self, reader: ItemReader) -> None:
+        super().__init__(reader)
+
     @property
     def revision(self) -> int:
         """The revision of the snapshot. Raises RuntimeError before the start has determined it."""
@@ -124,6 +127,9 @@ class History(BaseHistory[T], _Iterator[T]):
     """See :class:`anchor.client.History`. It starts when it is awaited, entered or iterated."""
 
     _source: PageReader[T]
+
+    def __init__(self, reader: PageReader[T]) -> None:
+        super().__init__(reader)
 
 
 # --------------------------------------------------------------------- ticks
