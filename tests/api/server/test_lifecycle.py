@@ -207,7 +207,12 @@ def test_no_response_is_truncated_by_a_shutdown_under_load() -> None:
         for thread in crowd:
             thread.join()
     assert not truncated
-    assert {response.status for response in responses} == {404}
+    # A client that was between two requests when the node stopped is told to go elsewhere.
+    refused = [response for response in responses if response.status != 404]
+    assert len(refused) <= len(crowd)
+    for response in refused:
+        assert (response.status, response.headers["connection"]) == (503, "close")
+        assert b"the node is stopping" in response.body
 
 
 def test_the_parent_stays_small() -> None:
