@@ -94,9 +94,10 @@ class Configuration:
 
     def quorum_value(self, value_of: Callable[[str], int]) -> int:
         """Return the highest value that a quorum has reached, such as a match index."""
-        value = _majority_value(self.voters, value_of)
-        if self.voters_outgoing:
-            value = min(value, _majority_value(self.voters_outgoing, value_of))
+        first, *others = self._voter_sets()
+        value = _majority_value(first, value_of)
+        for voters in others:
+            value = min(value, _majority_value(voters, value_of))
         return value
 
     @property
