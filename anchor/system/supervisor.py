@@ -53,9 +53,9 @@ def become_supervisor(child: int, on_failure: OnFailure) -> NoReturn:
         name = Path(_NAME_FILE).read_text().rstrip("\n")
     path = [*sys.path, str(script.parents[2])]  # An editable installation is not on ``sys.path``.
     state = pickle.dumps((path, pickle.dumps(on_failure))).hex()
-    flags = "-IS" if sys.flags.isolated else "-PS"
+    flags = "-I" if sys.flags.isolated else "-P", "-S"
     # The original command is not used, but lets ``ps`` and ``pkill -f`` identify the node.
-    command = [sys.executable, flags, __file__, str(child), name, *sys.orig_argv]
+    command = [sys.executable, *flags, __file__, str(child), name, *sys.orig_argv]
     if script.is_file():
         with suppress(OSError, ValueError):
             os.execve(sys.executable, command, {**os.environ, _STATE_VARIABLE: state})  # noqa: S606 - our own file
