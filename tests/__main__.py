@@ -4,6 +4,7 @@
 ``python3 -m tests --coverage``     requires full branch coverage of the pure packages
 ``python3 -m tests --system``       runs the system tier
 ``python3 -m tests --extended``     runs the extended tier
+``python3 -m tests --exclusive``    runs the tests that need all cores, one at a time
 ``python3 -m tests --all``          runs all of the above, with a fresh seed for the random tests
 ``python3 -m tests ARGUMENT…``      passes the arguments to pytest instead: paths, -k, -x …
 ``python3 -m tests --environment``  only creates the environment and prints its interpreter's path
@@ -93,8 +94,13 @@ def run_default_tier(*arguments: str) -> int:
 
 def run_tier(tier: str, extra_workers: int, *arguments: str) -> int:
     """Run a later tier with more workers than cores, because its tests wait for other processes."""
-    selection = f"--tier={tier}", "-m", "not traced"  # ``--coverage`` runs those
+    selection = f"--tier={tier}", "-m", "not traced and not exclusive"  # other steps run those
     return run_in_parallel(environment(), _CORES + extra_workers, *selection, *arguments)
+
+
+def run_exclusive(*arguments: str) -> int:
+    """Run the tests that need all cores, one at a time."""
+    return run(environment(), "pytest", "-m", "exclusive", *arguments)
 
 
 def check_coverage(*arguments: str) -> int:
@@ -112,6 +118,7 @@ STEPS = {
     "--coverage": check_coverage,
     "--system": partial(run_tier, "system", 4),
     "--extended": partial(run_tier, "extended", 3),
+    "--exclusive": run_exclusive,
 }
 
 

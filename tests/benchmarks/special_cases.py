@@ -79,7 +79,7 @@ SPECIAL_CASES = {
     ),
     "fast-gateway": SpecialCase(
         "anchor/api/http/fast_parser.py",
-        " or _GATEWAY_LINE.match(buffer)",
+        " or _CALL_LINE.match(buffer)",
         "",
         (Case("read", 64, keys=1000),),
     ),

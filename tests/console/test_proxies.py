@@ -50,3 +50,4 @@ def test_the_page_names_the_flag_that_allows_the_proxy(tabs, tmp_path, settings)
             cluster.leader()
             page.reload()
             expect(page.get_by_role("heading", level=1)).to_have_text("Cluster")
+            expect(page.locator(".view-cluster")).to_contain_text(node.node_id)  # loaded later

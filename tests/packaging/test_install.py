@@ -110,7 +110,16 @@ def test_the_readme_command_installs_only_the_client_and_the_fixtures(pyz, tmp_p
     assert new.installed() == {"anchor-client": Version(VERSION)}
     assert not next(iter(distributions(path=[str(new.packages)]))).requires
     contents = {path.name for path in (new.packages / "anchor").iterdir()} - {"__pycache__"}
-    assert contents == {"__init__.py", "py.typed", "client", "testing", "security", "settings.py"}
+    assert contents == {
+        "__init__.py",
+        "py.typed",
+        "client",
+        "testing",
+        "security",
+        "settings.py",
+        "durations.py",
+        "key_paths.py",
+    }
     assert missing_imports(new.packages) == set()
 
     (tmp_path / "test_application.py").write_text(APPLICATION_TEST)
@@ -240,7 +249,7 @@ def test_every_imported_package_is_a_declared_dependency() -> None:
     """A transitive dependency could disappear with the next version of its parent."""
     declared = {each.name for each in DEPENDENCIES}
     owners = {
-        name: {each.replace("_", "-") for each in distributions}
+        name: {each.replace("_", "-").lower() for each in distributions}
         for name, distributions in packages_distributions().items()
     }
     paths = set((ROOT / "anchor").rglob("*.py")) - {ROOT / "anchor/testing/plugin.py"}

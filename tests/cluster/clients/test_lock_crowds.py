@@ -52,7 +52,7 @@ async def serve_crowd(cluster, count, client_count, fault):
     [
         (300, 1, "kill"),  # Larger crowds need more CPU time than parallel tests leave them.
         *(
-            pytest.param(*each, marks=[pytest.mark.extended, pytest.mark.long])
+            pytest.param(*each, marks=[pytest.mark.extended, pytest.mark.exclusive])
             for each in (
                 (1500, 1, "kill"),
                 (1500, 1500, "kill"),

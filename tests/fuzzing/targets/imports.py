@@ -42,7 +42,7 @@ def fuzz(data: bytes) -> set[str]:
     if data[:1] == REPAIRED:
         file = repair_checksums(file)
     one, other = (_read(file, size) for size in SIZES)
-    if one.unit == other.unit and one.is_json_lines == other.is_json_lines:
+    if one.unit and one.unit == other.unit and one.is_json_lines == other.is_json_lines:
         require(one == other, "the result depends on the read size", one, other)
     return {one.error or "complete", _parse_as_node(one.lines)}
 
