@@ -32,6 +32,7 @@ from anchor.security.access_policy import (
     CALL_REQUIREMENTS,
     Requirement,
     current_caller,
+    meets_requirement,
 )
 from anchor.security.tokens import parse_authorization
 from anchor.settings import decode_message
@@ -194,7 +195,7 @@ class AuthorizedStream:
     def __iter__(self) -> Iterator[bytes]:
         for chunk in self._chunks:
             permissions = self._authorizer.permissions()
-            if permissions is None or not permissions.sees_state:
+            if not meets_requirement(permissions, Requirement.STATE, current_caller.get().name):
                 return
             yield chunk
 
