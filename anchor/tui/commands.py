@@ -15,7 +15,7 @@ from anchor.tui.widgets import ConfirmDialog, LineInput
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
-    from anchor.client import Client, KeyPage
+    from anchor.client import KeyPage
     from anchor.tui.canvas import Canvas
     from anchor.tui.model.cluster import Cluster
     from anchor.tui.views.context import ViewContext

@@ -207,7 +207,7 @@ def test_no_response_is_truncated_by_a_shutdown_under_load() -> None:
         for thread in crowd:
             thread.join()
     assert not truncated
-    # A client that was between two requests when the node stopped is told to go elsewhere.
+    # A client that was between two requests when the node stopped gets a complete refusal.
     refused = [response for response in responses if response.status != 404]
     assert len(refused) <= len(crowd)
     for response in refused:
