@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from anchor.storage.log.rocks_log import RocksLog
     from anchor.storage.log.stable import Identity
 
-FORMAT_OF_PROTOCOL = {5: 2, 6: 3}
+FORMAT_OF_PROTOCOL = {5: 2, 6: 3, 7: 4}
 """Each new protocol gets a new format. Protocols 1 to 4 share format 1."""
 
 

@@ -36,6 +36,14 @@ _PLANS = {
 }
 _WITH_ALL_FLAGS = {name: ["settings"] for name in ("all flags", "all variables", "a file")}
 _UNPINNED = "An unpinned node's plan states the newest protocol."
+_SINCE_PROTOCOL_5 = (
+    Correction("a file", "The file has a temporary name.", "/plan/options/config"),
+    *(
+        Correction(request, _UNPINNED, f"/plan/{path}/stay_at_protocol")
+        for request, paths in (_PLANS | _WITH_ALL_FLAGS).items()
+        for path in paths
+    ),
+)
 
 INTERFACE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "ada5cf3": tuple(
@@ -56,14 +64,8 @@ INTERFACE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         for request, paths in (_PLANS | _WITH_ALL_FLAGS).items()
         for path in paths
     ),
-    "bc17e58": (
-        Correction("a file", "The file has a temporary name.", "/plan/options/config"),
-        *(
-            Correction(request, _UNPINNED, f"/plan/{path}/stay_at_protocol")
-            for request, paths in (_PLANS | _WITH_ALL_FLAGS).items()
-            for path in paths
-        ),
-    ),
+    "bc17e58": _SINCE_PROTOCOL_5,
+    "6a110e1": _SINCE_PROTOCOL_5,
 }
 """Corrections of ``anchor.client`` signatures and command-line parsing, by release."""
 
@@ -118,6 +120,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         _USERS,
         _RESTORE_ADVICE,
     ),
+    "6a110e1": (),
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""
 
@@ -138,6 +141,7 @@ OLD_CLI_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "ada5cf3": _ON_A_NEWER_BACKUP,
     "48be48a": (*_ON_A_NEWER_BACKUP, _USERS),
     "bc17e58": (*_ON_A_NEWER_BACKUP, _USERS),
+    "6a110e1": _ON_A_NEWER_BACKUP,
 }
 """Corrections of what a release's own subcommands do against a current cluster."""
 

@@ -1,16 +1,16 @@
-"""Archives, backups and witness records of the first release that has them."""
+"""Archives, backups and witness records of the releases that have them."""
 
 import pytest
 
 from tests.cluster.backups.support import archive_of, await_archived, run_cli
 from tests.cluster.harness.writers import Writers
 from tests.released.running import restart, run_subcommand
-from tests.released.versions import PROTOCOL_5
+from tests.released.versions import SINCE_PROTOCOL_5
 from tests.waiting import eventually
 from tests.witness.pair import Pair
 
 
-@pytest.mark.parametrize("released", [PROTOCOL_5], ids=str)
+@pytest.mark.parametrize("released", SINCE_PROTOCOL_5, ids=str)
 def test_rolling_upgrade_keeps_the_witness_and_leaves_no_gap_in_the_archive(tmp_path, sources):
     (location := tmp_path / "archive").mkdir()
     flags = f"--backup-to={location}", "--backup-continuous", "--snapshot-entries=40"

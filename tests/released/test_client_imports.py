@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from tests.released.versions import PROTOCOL_5, ROOT
+from tests.released.versions import ROOT, SINCE_PROTOCOL_5
 
 # Runs in a new process, so that the module is imported first, as in a user's program.
 FIND_MISSING = """
@@ -66,9 +66,9 @@ def test_released_module_paths_and_names_can_be_imported(sources):
     assert all_missing(names_by_module) == []
 
 
-@pytest.mark.parametrize("released", [PROTOCOL_5], ids=str)
+@pytest.mark.parametrize("released", SINCE_PROTOCOL_5, ids=str)
 def test_module_paths_and_exported_names_can_be_imported(sources):
-    """The manual of this release guarantees only these, not the names in other modules."""
+    """The manuals of these releases guarantee only these, not the names in other modules."""
     names_by_module = {module: [] for module in client_modules(sources)}
     for package in "anchor.client", "anchor.client.aio", "anchor.testing":
         path = sources.joinpath(*package.split("."), "__init__.py")

@@ -1,4 +1,4 @@
-"""This client against released nodes, which know no key in a query and no route to wait at."""
+"""This client against released nodes. Before 0.4.0 they lack keys in a query, and lock waits."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -30,9 +30,12 @@ def test_keys_and_locks_work_with_every_release(tmp_path, released, sources):
             if released.protocol > 3:
                 contend(client)
         with plain_nginx(tmp_path, node) as url, Client(url) as client:
-            for call in (client.get, client.delete, lambda key: client.put(key, "")):
-                with pytest.raises(Refused, match="a proxy would change this key"):
-                    call("a//b")
+            if released.protocol < 6:
+                for call in (client.get, client.delete, lambda key: client.put(key, "")):
+                    with pytest.raises(Refused, match="a proxy would change this key"):
+                        call("a//b")
+            else:
+                assert client.get("a//b") == b"a//b"
             assert client.get("a/b") == b"a/b"
             for key in ("dir/", "100%", "a;b", "what?"):  # nginx passes these on unchanged
                 client.put(key, key)

@@ -5,6 +5,7 @@ import tarfile
 
 import pytest
 
+from anchor.settings import NEWEST_PROTOCOL
 from tests.cluster.processes import running_cluster
 from tests.diagnostics.doctor.fixing import EXPECTED, apply, doctor, problems_in, wait_for
 from tests.released.versions import RELEASED
@@ -35,4 +36,4 @@ def test_an_older_member_is_found_and_upgraded_by_the_command(tmp_path, sources)
         assert names >= {"status.json", "metrics.txt", "events.json"}
 
         apply(finding, cluster)
-        wait_for(new, "versions", "pass", "protocol 6")
+        wait_for(new, "versions", "pass", f"protocol {NEWEST_PROTOCOL}")

@@ -29,9 +29,10 @@ RELEASED = (
     Released("ada5cf324aefb75b504d42c6e78f9933180a37a5", protocol=3),
     Released("48be48a2d0c67b3bc6852571734b7bb6b4627cd8", protocol=4),
     Released("bc17e58ebe49bb6a26ccd4907416e2dbe10e597e", protocol=5),
+    Released("6a110e139b4e8f77ad1411a663dafff25f11fabf", protocol=6),
 )
-PROTOCOL_5 = RELEASED[2]
-"""The first release with archives and a witness."""
+SINCE_PROTOCOL_5 = RELEASED[2:]
+"""The releases with archives, a witness and ``anchor.testing``."""
 
 
 class NoHistoryError(Exception):

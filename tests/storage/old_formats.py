@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 CLUSTER_ID = "old"
 COMMANDS = 40  # entries 2 to 41, in terms 2 and 3
 HARD_STATE = HardState(4, "node2")
-each_protocol = pytest.mark.parametrize(("protocol", "expected"), [(4, 1), (5, 2), (6, 3)])
+each_protocol = pytest.mark.parametrize(("protocol", "expected"), [(4, 1), (5, 2), (6, 3), (7, 4)])
 
 
 def archive(format_version: int) -> Path:

@@ -25,7 +25,7 @@ from anchor.system.text import counted
 # the sync mark. A directory starts with the first format, so that older releases can open it, and
 # gets a later one when its cluster enables a protocol that needs it (anchor.storage.formats).
 FIRST_FORMAT = 1
-DIRECTORY_FORMAT = 3  # the newest that this version reads
+DIRECTORY_FORMAT = 4  # the newest that this version reads
 FORMAT_NEEDS = "0.1.0"
 RECORD_FORMAT = 1
 

@@ -6,6 +6,7 @@ from anchor.cli.parse.parser import parse_command_line
 from anchor.diagnostics import doctor
 from anchor.diagnostics.findings import Cluster
 from anchor.node.inspection import Report
+from anchor.settings import NEWEST_PROTOCOL
 
 IDS = ("node1", "node2", "node3")
 
@@ -30,7 +31,8 @@ def healthy_report(member_id="node1", member_ids=("node1", "node2", "node3"), la
         "commit_index": 10, "applied_index": 10, "first_log_index": 1, "last_log_index": 10,
         "peers": [{"id": i, **peer, **addresses(i)} for i in member_ids if i != member_id],
         "disk": disk | {"quota_bytes": 0, "full": False, "over_quota": False},
-        "archive": None, "version": "0.4.0", "protocol_version": 6, "uptime_seconds": 100.0,
+        "archive": None, "version": "0.4.0", "protocol_version": NEWEST_PROTOCOL,
+        "uptime_seconds": 100.0,
     }  # fmt: skip
     options = {"id": member_id, "dir": f"/data/{member_id}"}
     process = {

@@ -14,6 +14,7 @@ import pytest
 
 from anchor.security import pki_directory
 from anchor.security.pki_directory import CERTIFICATE_DAYS
+from anchor.settings import NEWEST_PROTOCOL
 from tests.backup.replay.archives import alter
 from tests.cluster.backups.support import await_archived, endpoints, run_cli
 from tests.cluster.harness.clocks import HostClock
@@ -196,7 +197,7 @@ def test_an_exceeded_quota_and_a_pinned_protocol(tmp_path):
         assert node.request("PUT", "/kv/last", b"fits")[0] == 200
 
         apply(wait_for(node, "versions", "warn", "at protocol 4"), cluster)
-        wait_for(node, "versions", "pass", "protocol 6")
+        wait_for(node, "versions", "pass", f"protocol {NEWEST_PROTOCOL}")
 
 
 @contextmanager
