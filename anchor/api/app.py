@@ -21,6 +21,7 @@ from anchor.api.limits import Limits
 from anchor.api.net.accounting import HttpAccounting
 from anchor.api.router import RawRouter
 from anchor.api.routes import create_routes
+from anchor.effects import Effect
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.gateway.decoding import PATHS
 from anchor.etcd.gateway.encoding import encode_error
@@ -221,7 +222,7 @@ class ErrorHandler:
             if req.path in {"/", "/ui", "/ui/"} and "text/html" in req.accept:  # the console
                 send(rejection_page(error), resp)
                 return
-        send(self._key_values.error_response(error), resp)
+        send(self._key_values.error_response(error, is_read=req.method in {"GET", "HEAD"}), resp)
 
 
 # --------------------------------------------------------------------- message
@@ -242,7 +243,7 @@ class MessageHeader:
         try:
             current_message.set(decode_message(field.encode("latin-1")) if field else "")
         except ValueError as error:
-            detail = f"X-Message: {error}; nothing was done"
             if "call" in params:  # etcd's JSON gateway
+                detail = Effect.NONE.explain(f"X-Message: {error}")
                 raise GatewayError(EtcdError(Code.INVALID_ARGUMENT, detail), encode_error) from None
-            raise Problem(400, "bad_message", detail) from None
+            raise Problem(400, "bad_message", str(error)).at("X-Message") from None

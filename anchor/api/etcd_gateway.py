@@ -79,7 +79,7 @@ class GatewayError(Problem):
         status, self._body = encode(error)
         super().__init__(status, error.code.name.lower(), error.text)
 
-    def to_response(self, leader_id: str | None) -> Response:  # noqa: ARG002 - the format has no such field
+    def to_response(self, leader_id: str | None, *, is_read: bool = False) -> Response:  # noqa: ARG002 - the format has no such fields
         """Return the HTTP response."""
         return Response(self.status, _JSON_LINES, self._body)
 

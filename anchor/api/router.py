@@ -87,7 +87,9 @@ class RawRouter:
             return endpoint, endpoint, parameters, endpoint.path
         if target == b"*" or req.method == "CONNECT":
             raise method_not_allowed(req.method, "GET, HEAD, PUT, POST, DELETE")
-        raise not_found("there is no such route")
+        problem = not_found("there is no such route")  # Released clients match this text.
+        problem.extra = {"unknown_route": True}
+        raise problem
 
     def match(self, target: bytes) -> tuple[Endpoint, dict[str, Any]] | None:
         """Return the endpoint of a target in origin form with the parameters of its handler."""

@@ -72,13 +72,13 @@ class Sessions:
         """Open a session; raises Problem or NodeError."""
         ttl_ms = _ttl_ms(parse_object(body, {"ttl_seconds": float}) if body else {})
         if not self._store.state.cluster_id:
-            raise NoLeader("this node is in no cluster yet; nothing was done")
+            raise NoLeader("this node is in no cluster yet")
         random_part = int.from_bytes(os.urandom(_RANDOM_BYTES), "big") or 1  # a token is never 0
         token = cluster_digest(self._store.state.cluster_id) << _RANDOM_BITS | random_part
         result = self._apply(OpenSession(ttl_ms, token, self._limits.max_sessions))
         if result.status is Status.ABORTED:
             detail = f"all sessions hold keys (--max-sessions is {self._limits.max_sessions})"
-            raise Problem(503, "overloaded", f"{detail}; nothing was done", retryable=True)
+            raise Problem(503, "overloaded", detail, retryable=True)
         content = _describe_session(SessionId(result.number, token), result.ttl_ms)
         return json_response(content)._replace(status=201)
 
@@ -150,7 +150,7 @@ def missing_session_error(session: SessionId, store: Store) -> Problem:
         return Problem(404, "session_foreign", "the session belongs to another cluster")
     if session.number >> BATCH_POSITION_BITS > store.state.applied_index:
         return Problem(404, "session_unknown", "there never was such a session")
-    return Problem(410, "session_expired", "the session has ended; this request did nothing")
+    return Problem(410, "session_expired", "the session has ended")
 
 
 def _ttl_ms(fields: dict[str, object]) -> int:

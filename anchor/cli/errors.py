@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from typing import TextIO
 
+    from anchor.client import Unreachable
+
 _ENDPOINTS_HINT = "; specify your nodes with --endpoints HOST:PORT,… or ANCHOR_ENDPOINTS"
 
 _MAX_SUBJECT_LENGTH = 200
@@ -54,14 +56,13 @@ def describe_file_error(error: OSError) -> str:
     return f"{prefix}{error.strerror or error}"
 
 
-def endpoints_hint(endpoints: tuple[str, ...], reason: object) -> str:
+def endpoints_hint(endpoints: tuple[str, ...], error: Unreachable) -> str:
     """Return a hint about ``--endpoints`` to append to an "unreachable" error.
 
     Returns "" if the user specified endpoints, or if a node was reached and a certificate was
     rejected.
     """
-    was_reached = "certificate" in str(reason)
-    return _ENDPOINTS_HINT if endpoints == DEFAULT_ENDPOINTS and not was_reached else ""
+    return _ENDPOINTS_HINT if endpoints == DEFAULT_ENDPOINTS and not error.certificate else ""
 
 
 # --------------------------------------------------------------------- journald

@@ -43,7 +43,7 @@ def describe_error(error: ClientError) -> str:
             "authentication failed: the request had no valid token and no certificate of a known "
             "user; see --token-file and 'user grant'"
         )
-    is_too_early = "the cluster is younger" in error.detail  # Its code, compacted, would mislead.
+    is_too_early = error.details.get("before_cluster")  # Its code, compacted, would mislead.
     return f"rejected: {error.detail if is_too_early else error}"
 
 

@@ -31,6 +31,9 @@ _MAX_RESPONSE_BYTES = 4 << 20
 _MAX_SHOWN_KEY_BYTES = 100
 _READY = b"/readyz"
 _NOT_FOUND = 3  # the exit code
+_PARSE_ERRORS = (
+    AttributeError, KeyError, RecursionError, StopIteration, SystemError, TypeError, ValueError,
+)  # fmt: skip
 
 
 class DeclinedError(Exception):
@@ -107,7 +110,7 @@ def _get(node: _Node, key: bytes) -> int:
             _require_printable(body)
             body += b"\n"
         return _output(body)
-    if status != 404 or b"no such key" not in body:
+    if status != 404 or b"x-consistency" not in node.fields:  # An unknown route lacks it.
         raise DeclinedError
     _report_missing(node, key, b"anchor: get %b: not found\n")
     return _NOT_FOUND
@@ -132,15 +135,7 @@ def _list(node: _Node, prefix: bytes) -> int:
         page = _parse_json(body)
         keys = [each["key"].encode() for each in page["entries"] if each["key_encoding"] == "utf-8"]
         is_complete = page["next"] is None and len(keys) == len(page["entries"])
-    except (
-        AttributeError,
-        KeyError,
-        RecursionError,
-        StopIteration,
-        SystemError,
-        TypeError,
-        ValueError,
-    ):
+    except _PARSE_ERRORS:
         raise DeclinedError from None
     if status != 200 or not is_complete:
         raise DeclinedError
@@ -151,7 +146,7 @@ def _list(node: _Node, prefix: bytes) -> int:
 
 def _parse_json(text: bytes) -> Any:  # noqa: ANN401 - any JSON value
     """Use the scanner of ``json`` directly. That package imports ``re``, which is slow."""
-    from _json import make_scanner  # noqa: PLC0415 - only for ``ls``
+    from _json import make_scanner  # noqa: PLC0415 - rarely needed
 
     hooks = dict.fromkeys(("object_hook", "object_pairs_hook", "parse_constant"))
     decoder = type("Decoder", (), {"strict": True, "parse_int": int, "parse_float": float, **hooks})
@@ -176,10 +171,18 @@ def _write(node: _Node, method: bytes, key: bytes, value: bytes) -> int:
     except DeclinedError:
         raise DeclinedError(idempotency_key) from None
     if status != 200:
-        is_rejected = 400 <= status < 500 and b'"retryable"' in body  # by the node, not a proxy
-        has_no_effect = is_rejected or b"nothing was done" in body
-        raise DeclinedError("" if has_no_effect else idempotency_key)
+        raise DeclinedError("" if _had_no_effect(status, body) else idempotency_key)
     return _output(b"OK\n")
+
+
+def _had_no_effect(status: int, body: bytes) -> bool:
+    """Return whether an error is from a node, not a proxy, and says that the write did nothing."""
+    try:
+        problem = _parse_json(body)
+        is_rejected = 400 <= status < 500 and "retryable" in problem  # for a node up to 0.4.0
+        return bool(problem["effect"] == "none") if "effect" in problem else is_rejected
+    except _PARSE_ERRORS:
+        return False
 
 
 def _require_printable(text: bytes) -> None:

@@ -31,7 +31,7 @@ Guarantees
   writes once and exits, each write carries a random idempotency key instead, which the cluster
   retains for 10 minutes.
 - :class:`CommitUnknown` is raised if a write's outcome is still unknown at the deadline, or if the
-  cluster lost the session in the meantime. Any other error means that the write had no effect.
+  cluster lost the session in the meantime. Every error's ``effect`` says what the call did.
 - The client discovers the other members through the given endpoints, and fails over to them.
 - During a rolling upgrade from a version without sessions, a write is retried only if it certainly
   had no effect. Membership changes always follow that rule.
@@ -84,6 +84,7 @@ from anchor.client.iterators import History, Items, Ticks, Watch
 from anchor.client.lock import Election, Lock
 from anchor.client.ticks.protocol import Tick
 from anchor.client.transactions import Key, Outcome, Result
+from anchor.effects import Effect
 
 __all__ = [
     "BadCredentials",
@@ -97,6 +98,7 @@ __all__ = [
     "ConfigTimeout",
     "ConfigUpdate",
     "Difference",
+    "Effect",
     "Election",
     "Entry",
     "History",

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Protocol
 from anchor.client.clock import clock
 from anchor.client.core.fork_safety import reset_after_fork
 from anchor.client.endpoints import host_and_path
+from anchor.client.errors import Unreachable
 from anchor.settings import HTTP_PORT_OFFSET
 
 if TYPE_CHECKING:
@@ -42,7 +43,17 @@ _LINE_END = re.compile("[\r\n\0]")
 
 
 class ExchangeError(Exception):
-    """The request got no response."""
+    """The request got no response. ``certificate`` is as in :class:`Unreachable`."""
+
+    def __init__(self, message: str = "", *, certificate: str = "") -> None:
+        super().__init__(message)
+        self.certificate = certificate
+
+    def to_unreachable(self) -> Unreachable:
+        """Return the error for the client's caller."""
+        error = Unreachable(str(self))
+        error.certificate = self.certificate
+        return error
 
 
 class NotSent(ExchangeError):  # noqa: N818 - reads as a condition
@@ -296,11 +307,13 @@ def _exchange_error(endpoint: str, error: Exception) -> ExchangeError:
     hint = f"is that its peer port (--port)? The HTTP port is usually {HTTP_PORT_OFFSET} higher"
     if _is_certificate_rejected(error):  # with TLS 1.3, after the handshake but before processing
         if "REQUIRED" in str(error):
-            return NotSent(f"{endpoint} requires a node certificate; {hint}")
+            return NotSent(
+                f"{endpoint} requires a node certificate; {hint}", certificate="rejected"
+            )
         rejection = f"{endpoint} rejected this client's certificate"
         if "UNKNOWN_CA" in str(error):
             rejection += ": its CA is not trusted, or its file lacks an intermediate certificate"
-        return NotSent(rejection)
+        return NotSent(rejection, certificate="rejected")
     is_closed = isinstance(error, http.client.RemoteDisconnected)  # a kind of BadStatusLine
     if isinstance(error, http.client.BadStatusLine) and not is_closed:
         return NotHTTP(f"{endpoint} is not an HTTP server; {hint}")

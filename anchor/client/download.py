@@ -32,7 +32,7 @@ def open_download(client: Client, request: Request) -> Download:
             try:
                 return _start_download(client, endpoint, request, remaining)
             except NotSent as error:
-                last_error = more_informative(last_error, Unreachable(str(error)))
+                last_error = more_informative(last_error, error.to_unreachable())
             except TryAgain as retry:
                 last_error = more_informative(last_error, retry.error)
                 give_up_at, paused_until[endpoint] = deadline, clock() + retry.retry_after
@@ -58,7 +58,7 @@ def _start_download(client: Client, endpoint: str, request: Request, remaining: 
         return Download(connection, response, client.timeout)
     except ConnectionBroken as error:
         connection.close()
-        raise TryAgain(Unreachable(str(error))) from None
+        raise TryAgain(error.to_unreachable()) from None
     except TimeoutError:
         connection.close()
         raise TryAgain(Unreachable(f"{endpoint} did not respond in time")) from None

@@ -2,9 +2,38 @@
 
 from __future__ import annotations
 
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any, Self
+
+from anchor.effects import Effect
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
 
 class ClientError(Exception):
-    """The base class of all client errors."""
+    """The base class of all client errors. ``effect`` says what the failed call did."""
+
+    effect = Effect.NONE
+    _reason = ""
+
+    @property
+    def reason(self) -> str:
+        """The message without the effect."""
+        return self._reason or str(self)
+
+    @reason.setter
+    def reason(self, text: str) -> None:
+        self._reason = text
+
+    def with_effect(self, effect: Effect) -> Self:
+        """Set the effect, and state it in the message."""
+        self._reason, self.effect = self.reason, effect
+        self._set_message(effect.explain(self._reason))
+        return self
+
+    def _set_message(self, text: str) -> None:
+        self.args = (text,)
 
     def __reduce__(self) -> tuple[object, ...]:
         """Pickle without calling ``__init__``, whose arguments differ from ``args``."""
@@ -16,15 +45,24 @@ def _restore(kind: type[ClientError], args: tuple[object, ...]) -> ClientError:
 
 
 class Unreachable(ClientError):  # noqa: N818 - reads better in an except
-    """No endpoint responded in time. A write that raises this had no effect."""
+    """No endpoint responded in time.
+
+    ``certificate`` is "expired" or "rejected" if a certificate prevented the connection.
+    """
+
+    certificate = ""
 
 
 class NoLeader(ClientError):  # noqa: N818 - reads better in an except
-    """Endpoints respond, but the cluster has no leader. A write that raises this had no effect."""
+    """Endpoints respond, but the cluster has no leader."""
 
 
 class CommitUnknown(ClientError):  # noqa: N818 - reads better in an except
     """A write was sent and its outcome is unknown: it may be applied now, later or never."""
+
+    def __init__(self, *args: object) -> None:
+        super().__init__(*args)
+        self.with_effect(Effect.UNKNOWN)
 
 
 class BadCredentials(ClientError):  # noqa: N818 - reads better in an except
@@ -74,16 +112,22 @@ class PreconditionFailed(ClientError):  # noqa: N818 - reads better in an except
 class Refused(ClientError):  # noqa: N818 - reads better in an except
     """A node rejected the request. ``code`` is the stable error code, ``status`` the HTTP status.
 
-    A write that raises this had no effect, except that ``load`` applied its first ``lines_done``
-    lines.
+    ``details`` has all fields of the response. ``load`` applied its first ``lines_done`` lines.
     """
 
+    details: Mapping[str, Any] = MappingProxyType({})
+
     def __init__(self, code: str, detail: str, status: int) -> None:
-        super().__init__(f"{code}: {detail}" if detail else code)
+        super().__init__()
         self.code = code
-        self.detail = detail
         self.status = status
         self.lines_done = 0
+        self._reason = detail
+        self._set_message(detail)
+
+    def _set_message(self, text: str) -> None:
+        self.detail = text
+        self.args = (f"{self.code}: {text}" if text else self.code,)
 
 
 class Compacted(Refused):

@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 
     from anchor.client.connections import Response
 
-_VALUES_UNSUPPORTED = "there is no parameter 'values'"
 _TOO_OLD = "items() needs revisions, which this cluster is too old for; upgrade all of its nodes"
 
 
@@ -102,7 +101,7 @@ class ItemReader:
             try:
                 return await self._get(f"{path}&values=true")
             except Refused as error:
-                if not error.detail.startswith(_VALUES_UNSUPPORTED):
+                if error.code != "bad_request":  # An old node does not know the parameter.
                     raise
             self._lists_values = False
         return await self._get(path)

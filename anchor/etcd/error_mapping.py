@@ -6,6 +6,7 @@ DEADLINE_EXCEEDED and CANCELLED.
 
 from __future__ import annotations
 
+from anchor.effects import Effect
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.replica.errors import (
     CommitUnknown,
@@ -29,7 +30,7 @@ from anchor.replica.errors import (
     WrongCluster,
 )
 
-_STATUS_BY_ERROR: dict[type[NodeError], tuple[Code, str]] = {
+_STATUS_BY_ERROR: dict[type, tuple[Code, str]] = {
     NoLeader: (Code.UNAVAILABLE, "no leader"),
     RequestTimeout: (Code.UNAVAILABLE, "request timed out"),
     CommitUnknown: (Code.UNAVAILABLE, "request timed out"),
@@ -55,5 +56,19 @@ def to_etcd_error(error: NodeError) -> EtcdError:
     if isinstance(error, StalledWrite):
         # etcd's Go client retries a write on its next endpoint only after exactly this text.
         return EtcdError(Code.UNAVAILABLE, "there is no connection available")
-    status = _STATUS_BY_ERROR.get(type(error))
-    return EtcdError(Code.UNKNOWN, str(error)) if status is None else server_error(*status)
+    if error.effect in {Effect.PARTIAL, Effect.APPLIED}:
+        return error_after_write(error.effect)
+    # etcd's other errors tell a client that its write did nothing.
+    kind = CommitUnknown if error.effect is Effect.UNKNOWN else type(error)
+    for base in kind.__mro__:
+        if base in _STATUS_BY_ERROR:
+            return server_error(*_STATUS_BY_ERROR[base])
+    return EtcdError(Code.UNKNOWN, str(error))
+
+
+def error_after_write(effect: Effect = Effect.APPLIED) -> EtcdError:
+    """Return the error for any failure after a call has changed something.
+
+    It omits the cause, because clients repeat a call whose error has certain texts.
+    """
+    return server_error(Code.UNAVAILABLE, effect.explain("the call failed before its response"))

@@ -370,7 +370,7 @@ class Node:
             self._archiver.finish(min(FINAL_UPLOAD_SECONDS, deadline - time.monotonic()))
         self.loop.is_stopping = True
         self.stats.stalls.stop()
-        self._fail_all("the node is stopping; nothing was done")
+        self._fail_all("the node is stopping")
         gevent.killall(self._greenlets, timeout=1)
         if self._witness is not None:
             self._witness.stop()

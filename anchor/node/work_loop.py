@@ -143,7 +143,7 @@ class WorkLoop:
     def check_serving(self) -> None:
         """Raise a NodeError unless the node accepts client requests."""
         if self.is_stopping or self.is_dead:
-            raise Stopping("the node is stopping; nothing was done")
+            raise Stopping("the node is stopping")
         if self._raft.is_removed:
             raise Removed("this node was removed from its cluster")
 
@@ -196,4 +196,4 @@ class ReadGuard:
         if not isinstance(error, StorageError | FsmError):
             return None
         self._stop(error)
-        return Stopping("the node is stopping; nothing was read")
+        return Stopping("the node is stopping")

@@ -1,13 +1,16 @@
 """The errors that a node returns to clients.
 
-Each has a stable ``code``, an HTTP ``status`` and a ``retryable`` flag. The flag is true only if
-the request certainly had no effect, or if repeating it is harmless.
+Each has a stable ``code``, an HTTP ``status``, an ``effect`` and a ``retryable`` flag. The flag is
+true only if the request certainly had no effect, or if repeating it is harmless. A message gives
+only the reason: the API that sends it adds the effect in words.
 """
 
 from __future__ import annotations
 
 from types import MappingProxyType
 from typing import TYPE_CHECKING
+
+from anchor.effects import Effect
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -19,23 +22,36 @@ class NodeError(Exception):
     code = "internal"
     status = 500
     retryable = False
+    effect = Effect.UNKNOWN
     details: Mapping[str, object] = MappingProxyType({})  # extra fields for the error response
 
 
-class NoLeader(NodeError):  # noqa: N818 - named after the condition
-    """No leader was known or reachable before the timeout. The request had no effect."""
+class Rejection(NodeError):  # noqa: N818 - named after the condition
+    """The base class of the errors that are raised before a request has changed anything."""
+
+    effect = Effect.NONE
+
+
+class NoLeader(Rejection):
+    """No leader was known or reachable before the timeout."""
 
     code = "no_leader"
     status = 503
     retryable = True
 
 
-class RequestTimeout(NodeError):  # noqa: N818 - named after the condition
-    """A read or a membership change timed out."""
+class RequestTimeout(Rejection):
+    """A read timed out."""
 
     code = "timeout"
     status = 504
     retryable = True
+
+
+class ChangeTimeout(RequestTimeout):
+    """A change of the members or the witness timed out. It may still be committed."""
+
+    effect = Effect.UNKNOWN
 
 
 class CommitUnknown(NodeError):  # noqa: N818 - named after the condition
@@ -45,15 +61,15 @@ class CommitUnknown(NodeError):  # noqa: N818 - named after the condition
     status = 504
 
 
-class Overloaded(NodeError):  # noqa: N818 - named after the condition
-    """The node's queues are full. The request had no effect."""
+class Overloaded(Rejection):
+    """The node's queues are full."""
 
     code = "overloaded"
     status = 503
     retryable = True
 
 
-class Stalled(NodeError):  # noqa: N818 - named after the condition
+class Stalled(Rejection):
     """This node cannot apply committed entries, so the client should use another node.
 
     It shares the code of Overloaded, on which every released client tries the next node.
@@ -65,18 +81,18 @@ class Stalled(NodeError):  # noqa: N818 - named after the condition
 
 
 class StalledWrite(Stalled):
-    """A stalled node rejected a write before any leader received it. Nothing was done."""
+    """A stalled node rejected a write before any leader received it."""
 
 
-class DiskFull(NodeError):  # noqa: N818 - named after the condition
-    """This node, or too many members, lack the disk space for a write. It had no effect."""
+class DiskFull(Rejection):
+    """This node, or too many members, lack the disk space for a write."""
 
     code = "disk_full"
     status = 507
     retryable = True
 
 
-class QuotaExceeded(NodeError):  # noqa: N818 - named after the condition
+class QuotaExceeded(Rejection):
     """The data exceeds the quota. Writes are rejected until keys are deleted."""
 
     code = "quota_exceeded"
@@ -87,23 +103,23 @@ class CorruptAlarm(QuotaExceeded):
     """An etcd client has activated that alarm, which rejects all writes."""
 
 
-class Stopping(NodeError):  # noqa: N818 - named after the condition
-    """The node is shutting down. The request had no effect."""
+class Stopping(Rejection):
+    """The node is shutting down."""
 
     code = "stopping"
     status = 503
     retryable = True
 
 
-class Removed(NodeError):  # noqa: N818 - named after the condition
+class Removed(Rejection):
     """This node was removed from its cluster, and its data is no longer current."""
 
     code = "removed"
     status = 410
 
 
-class WrongCluster(NodeError):  # noqa: N818 - named after the condition
-    """This single node seems to belong to another cluster. The request had no effect.
+class WrongCluster(Rejection):
+    """This single node seems to belong to another cluster.
 
     The condition lasts until an operator acts. It is retryable so that clients try another node.
     """
@@ -113,7 +129,7 @@ class WrongCluster(NodeError):  # noqa: N818 - named after the condition
     retryable = True
 
 
-class Compacted(NodeError):  # noqa: N818 - named after the condition
+class Compacted(Rejection):
     """The requested revision has been compacted."""
 
     code = "compacted"
@@ -124,21 +140,21 @@ class Compacted(NodeError):  # noqa: N818 - named after the condition
         self.details = {"oldest_revision": oldest_revision}
 
 
-class FutureRevision(NodeError):  # noqa: N818 - named after the condition
+class FutureRevision(Rejection):
     """The requested revision does not exist yet."""
 
     code = "future_revision"
     status = 400
 
 
-class BeforeHistory(NodeError):  # noqa: N818 - named after the condition
+class BeforeHistory(Rejection):
     """The requested point is before the oldest one that the history has."""
 
     code = Compacted.code
     status = Compacted.status
 
 
-class ReversedRange(NodeError):  # noqa: N818 - named after the condition
+class ReversedRange(Rejection):
     """A range of the history starts after its end."""
 
     code = "bad_request"
@@ -148,28 +164,30 @@ class ReversedRange(NodeError):  # noqa: N818 - named after the condition
 class PartialBatchError(NodeError):
     """The command at ``index`` of a batch failed with code ``reason``; others were applied."""
 
+    effect = Effect.PARTIAL
+
     def __init__(self, index: int, reason: int) -> None:
-        super().__init__("one write of the batch failed; others were applied")
+        super().__init__("one write of the batch failed")
         self.index = index
         self.reason = reason
 
 
-class Unauthenticated(NodeError):  # noqa: N818 - named after the condition
-    """The caller could not be authenticated; the cause is not disclosed. Nothing was done."""
+class Unauthenticated(Rejection):
+    """The caller could not be authenticated; the cause is not disclosed."""
 
     code = "unauthenticated"
     status = 401
 
 
-class Forbidden(NodeError):  # noqa: N818 - named after the condition
-    """The caller lacks permission. The request had no effect."""
+class Forbidden(Rejection):
+    """The caller lacks permission."""
 
     code = "forbidden"
     status = 403
 
 
 class ForeignSession(Forbidden):
-    """A write used another user's session. The request had no effect.
+    """A write used another user's session.
 
     Clients react to this code by opening a new session, which is what a client must do after its
     token has changed to another user's.
@@ -178,26 +196,26 @@ class ForeignSession(Forbidden):
     code = "session_foreign"
 
 
-class PermissionsChanged(NodeError):  # noqa: N818 - named after the condition
-    """Permissions changed while the request was queued. It had no effect; authorize it again."""
+class PermissionsChanged(Rejection):
+    """Permissions changed while the request was queued. Authorize it again."""
 
     code = "rights_changed"
     status = 503
     retryable = True
 
 
-class UpgradeInProgress(NodeError):  # noqa: N818 - named after the condition
-    """Not all members support this feature yet. The request had no effect."""
+class UpgradeInProgress(Rejection):
+    """Not all members support this feature yet."""
 
     code = "upgrade_in_progress"
     status = 503
     retryable = True
 
     def __init__(self) -> None:
-        super().__init__("a member runs a version without this feature; nothing was done")
+        super().__init__("a member runs a version without this feature")
 
 
-class NoTimes(NodeError):  # noqa: N818 - named after the condition
+class NoTimes(Rejection):
     """A request has a time or an age, but the cluster does not record times yet."""
 
     code = UpgradeInProgress.code
@@ -205,7 +223,7 @@ class NoTimes(NodeError):  # noqa: N818 - named after the condition
     retryable = True
 
 
-class MembershipError(NodeError):
+class MembershipError(Rejection):
     """A membership change was rejected, and the configuration is unchanged."""
 
     def __init__(self, detail: str, code: str = "membership_conflict") -> None:

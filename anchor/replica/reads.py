@@ -144,10 +144,10 @@ class ReadQueue:
 
     def _timeout_error(self, leader_known: Callable[[], bool]) -> NodeError:
         if self.waiting_reason and not leader_known():
-            return NoLeader(f"{self.waiting_reason}; nothing was read")
+            return NoLeader(self.waiting_reason)
         if leader_known():
             return RequestTimeout("the leader did not confirm the read in time")
-        return NoLeader("no leader was known in time; nothing was read")
+        return NoLeader("no leader was known in time")
 
     def fail_all(self, error: Callable[[str], NodeError], message: str) -> None:
         """Fail all waiting reads with ``error(message)``."""

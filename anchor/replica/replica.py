@@ -567,7 +567,7 @@ class Replica:
         except StaleAuthRevisionError as error:
             self.writes_rejected(batches, PermissionsChanged(str(error)))
         except NoSpace as error:
-            self.writes_rejected(batches, DiskFull(f"{error}; nothing was done"))
+            self.writes_rejected(batches, DiskFull(str(error)))
         except RejectedError:
             self.writes_rejected(batches)
 

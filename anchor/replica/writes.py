@@ -385,7 +385,7 @@ class WriteQueue:
 
     def reauthorize_queued(self) -> None:
         """Fail all queued writes with ``PermissionsChanged``, so that they are authorized again."""
-        changed = PermissionsChanged("permissions have changed meanwhile; nothing was written")
+        changed = PermissionsChanged("permissions have changed meanwhile")
         self.reject_queued(lambda _: changed)
 
     def abandon(self, batches: Sequence[Batch], cause: str) -> None:
@@ -394,7 +394,7 @@ class WriteQueue:
             if self._in_flight.pop(batch.number, None) is not None:
                 self._leave_round(batch)
                 for waiter in batch.waiters:
-                    waiter.resolve(CommitUnknown(f"{cause}; the write's outcome is unknown"))
+                    waiter.resolve(CommitUnknown(cause))
 
     def connection_lost(self) -> None:
         """Mark all batches in flight for resending, because the leader connection was lost."""
@@ -498,12 +498,12 @@ class WriteQueue:
 
     def _timeout_error(self, batch: Batch, leader_known: Callable[[], bool]) -> NodeError:
         if batch.in_doubt:
-            return CommitUnknown("the write was sent to the leader, and its outcome is unknown")
+            return CommitUnknown("the leader did not confirm the write in time")
         if self.waiting_reason:
-            return NoLeader(f"{self.waiting_reason}; nothing was written")
+            return NoLeader(self.waiting_reason)
         if leader_known():
-            return Overloaded("the leader did not accept the write in time; nothing was written")
-        return NoLeader("no leader was known in time; nothing was written")
+            return Overloaded("the leader did not accept the write in time")
+        return NoLeader("no leader was known in time")
 
     def fail_all(self, error: Callable[[str], NodeError], message: str) -> None:
         """Fail all waiting writes with ``error(message)``, or with CommitUnknown if in doubt."""

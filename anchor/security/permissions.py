@@ -95,12 +95,15 @@ class Permissions:
     compacts: bool = False
 
     def may_read(self, key_range: KeyRange) -> bool:
-        """Return whether all keys in the range may be read."""
-        return contains_range(self.reads, key_range)
+        """Return whether all keys in the range may be read.
+
+        As in etcd, only an administrator may use an empty range.
+        """
+        return self.administers or contains_range(self.reads, key_range)
 
     def may_write(self, key_range: KeyRange) -> bool:
         """Return whether all keys in the range may be written and deleted."""
-        return contains_range(self.writes, key_range)
+        return self.administers or contains_range(self.writes, key_range)
 
     def prefixes(self) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
         """Return the readable and the writable prefixes, as tuples for ``bytes.startswith``."""

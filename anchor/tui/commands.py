@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from os.path import commonprefix
 from typing import TYPE_CHECKING, Any
 
-from anchor.client import Client, CommitUnknown
+from anchor.client import Client, ClientError
+from anchor.effects import Effect
 from anchor.system.text import counted
 from anchor.tui.canvas import Style, format_count
 from anchor.tui.widgets import ConfirmDialog, LineInput
@@ -180,8 +181,9 @@ class CommandRunner:
 
     def _submit(self, job: Callable[[Client], Any], describe: Callable[[Any], str]) -> None:
         def on_done(result: Any) -> None:  # noqa: ANN401 - its type depends on the command
-            if isinstance(result, CommitUnknown):
-                self._context.notify(f"The outcome is unknown: {result}", Style.BAD)
+            if isinstance(result, ClientError) and result.effect is not Effect.NONE:
+                phrase = result.effect.phrase().capitalize()
+                self._context.notify(f"{phrase}: {result.reason}", Style.BAD)
             elif isinstance(result, Exception):
                 self._context.notify(f"Failed: {result}", Style.BAD)
             else:

@@ -152,7 +152,10 @@ def test_node_errors_keep_their_status_code_and_retryability(
     response = client.simulate_request(method, "/kv/k")
     assert problem(response) == (status, code)
     assert response.json["retryable"] is retryable
-    assert response.json["detail"] == "x"
+    assert response.json["reason"] == "x"
+    effect = "unknown" if code in {"commit_unknown", "internal"} and method != "GET" else "none"
+    assert response.json["effect"] == effect
+    assert ("nothing was done" in response.json["detail"]) <= (effect == "none")
     assert ("retry-after" in response.headers) == (status == 503)
 
 
@@ -349,7 +352,7 @@ def test_a_rejected_membership_change_reports_the_stores_reason(
     store.error = errors.MembershipError("n2 has another address", "id_in_use")
     response = client.simulate_post("/join", body='{"id": "n2", "addr": "h:1"}')
     assert problem(response) == (409, "id_in_use")
-    assert response.json["detail"] == "n2 has another address"
+    assert response.json["detail"] == "n2 has another address; nothing was done"
 
 
 @pytest.mark.usefixtures("shared_node")

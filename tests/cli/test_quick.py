@@ -1,5 +1,6 @@
 """The fast path of the command line prints what the full program does, and imports little."""
 
+import json
 import socket
 import subprocess
 import sys
@@ -7,9 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from anchor.cli import quick
 from anchor.client import Client
 from tests.cli.processes import COMMAND, environment, run
+from tests.client.fakes import FakeNode, Reply
 from tests.cluster.processes import running_cluster
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 
@@ -42,8 +46,8 @@ def node(tmp_path_factory):
     ids=lambda words: ascii(words)[:30],
 )
 def test_both_paths_give_the_same_result(node, words):
-    quick, full = (run(*words, *flags, ANCHOR_ENDPOINTS=node.url) for flags in ([], [FULL]))
-    assert (quick.returncode, quick.stdout, quick.stderr) == (
+    fast, full = (run(*words, *flags, ANCHOR_ENDPOINTS=node.url) for flags in ([], [FULL]))
+    assert (fast.returncode, fast.stdout, fast.stderr) == (
         full.returncode,
         full.stdout,
         full.stderr,
@@ -97,3 +101,45 @@ def test_a_write_whose_response_is_lost_is_applied_once(node, can_retry):
     assert done.stdout == b"OK\n" if can_retry else b"outcome unknown" in done.stderr
     with Client(node.url) as client:
         assert client.entry(key).version == 1
+
+
+def key_after(status, body):
+    """Return the idempotency key that the fast path passes on after this response to its write."""
+    error = Reply(status, body=body, headers={"Content-Type": "application/problem+json"})
+    with FakeNode(lambda seen: error if seen.method == "PUT" else Reply(200)) as fake:
+        with pytest.raises(quick.DeclinedError) as declined:
+            quick.run(["put", "k", "v"], {"ANCHOR_ENDPOINTS": fake.endpoint})
+        assert "PUT" in fake.methods
+    return declined.value.idempotency_key
+
+
+@pytest.fixture
+def patient(monkeypatch):
+    monkeypatch.setattr(quick, "TIMEOUT_SECONDS", 60)
+
+
+@pytest.mark.usefixtures("patient")
+def test_a_write_in_doubt_at_shutdown_keeps_its_key(tmp_path):
+    flags = "--request-timeout=60s", "--election-timeout=3s"
+    with running_cluster(tmp_path, 2, *flags) as cluster, ThreadPoolExecutor() as pool:
+        cluster.wait_until_caught_up()
+        leader = cluster.leader()
+        last_index = leader.status()["last_log_index"]
+        next(each for each in cluster.nodes if each is not leader).pause()
+        write = pool.submit(leader.request, "PUT", "/kv/k", b"v")
+        eventually("the write is logged", lambda: leader.status()["last_log_index"] > last_index)
+        leader.stop()
+        status, _, body = write.result()
+    problem = json.loads(body)
+    assert (problem["code"], problem["effect"]) == ("commit_unknown", "unknown")
+    assert problem["detail"] == "the node is stopping; the write may have happened"
+    assert b"nothing was done" not in body  # which 0.4.0 matches
+    assert key_after(status, body)
+
+
+@pytest.mark.usefixtures("patient")
+def test_only_the_effect_decides_whether_the_key_is_dropped():
+    old = {"code": "commit_unknown", "detail": "stopping; nothing was done", "retryable": False}
+    assert key_after(504, json.dumps(old).encode())
+    assert key_after(409, b'{"effect": "applied", "retryable": false}')
+    assert not key_after(503, b'{"effect": "none", "retryable": true}')

@@ -217,7 +217,7 @@ def test_errors_of_later_attempts_do_not_resolve_an_unknown_outcome(
             if ending is Act.SERVE:
                 assert client.put("k", b"v") == 1
             else:
-                with pytest.raises(CommitUnknown, match="an earlier attempt may have happened"):
+                with pytest.raises(CommitUnknown, match=r"earlier attempt.*may have happened"):
                     client.put("k", b"v")
         assert cluster.applied == 1
 

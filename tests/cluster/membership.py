@@ -43,6 +43,7 @@ SAMPLE_SIZE = 10  # recent and older keys read after each change; all are read a
 WITH_KILL = ", with a kill"
 TRANSIENT_ERRORS = {
     "change_in_progress", "quorum_would_be_lost", "no_leader", "timeout", "unreachable",
+    "commit_unknown",
     "transfer_failed", "transfer_in_progress", "removed", "stopping",
 }  # fmt: skip
 

@@ -190,6 +190,6 @@ def _parse_prefix(fields: dict[str, Any]) -> bytes | None:
 def _no_room(plan: plans.Plan) -> Problem:
     if plan.limited_by == "quota":
         detail = "a member is too close to its quota for a load test; delete keys or raise it"
-        return Problem(507, "quota_exceeded", f"{detail}; nothing was done")
+        return Problem(507, "quota_exceeded", detail)
     detail = "a member has too little disk space for a load test; free some"
-    return Problem(507, "disk_full", f"{detail}; nothing was done")
+    return Problem(507, "disk_full", detail)

@@ -117,7 +117,7 @@ def create_token(
                 409,
                 "user_exists",
                 f"the user {name} exists with other permissions: omit them to add a token, or "
-                "change them first; nothing was done",
+                "change them first",
             )
         return records
 
@@ -169,10 +169,9 @@ def _require_administrator(
             raise Problem(
                 409,
                 "last_administrator",
-                "this would remove the last administrator: create a token for another one first; "
-                "nothing was done"
+                "this would remove the last administrator: create a token for another one first"
                 if user_admin.is_secure
-                else "the user root is needed while authentication is enabled; nothing was done",
+                else "the user root is needed while authentication is enabled",
             )
         return changes
 

@@ -126,7 +126,7 @@ class Authorizer:
         if requirement is _AUTHENTICATED and caller.permissions is not None:
             return
         if requirement is None:
-            raise Forbidden("no access rule is defined for this operation; nothing was done")
+            raise Forbidden("no access rule is defined for this operation")
         if not meets_requirement(caller.permissions, requirement, caller.name):
             self._confirm_or_deny(
                 lambda permissions: meets_requirement(permissions, requirement, caller.name),
@@ -193,9 +193,7 @@ class Authorizer:
             self.catch_up()
         except NodeError as error:
             if caller.permissions is None:  # the original message may name members
-                raise type(error)(
-                    "the caller cannot be authenticated now; nothing was done"
-                ) from None
+                raise type(error)("the caller cannot be authenticated now") from None
             raise
         self.access.refresh(caller)
         if self.access.is_open:
@@ -214,7 +212,7 @@ class Authorizer:
             )
             name = f"the user {caller.name}" if caller.name else "a client without a token"
             permission = description.removeprefix("permission ")
-            raise Forbidden(f"{name} has no permission {permission}; nothing was done")
+            raise Forbidden(f"{name} has no permission {permission}")
 
     def catch_up(self) -> None:
         """Wait until this node has applied all earlier commits; raises NodeError."""

@@ -90,7 +90,7 @@ class UserAdmin:
         ):
             error_type = Unauthenticated if caller.permissions is None else Forbidden
             self._audit.record_denial(error_type.code, Requirement.ACCOUNTS.value)
-            raise error_type(f"{reason}; nothing was done")
+            raise error_type(reason)
 
     def latest_accounts(self) -> Accounts:
         """Return the accounts after a linearizable read; raises NodeError."""

@@ -124,4 +124,4 @@ def raw_query(req: falcon.Request) -> bytes:
 def reject_query(req: falcon.Request) -> None:
     """Raise Problem if there is a query string, because ignoring it would mislead the client."""
     if req.env["QUERY_STRING"]:
-        raise bad_request("this path takes no parameters; nothing was done")
+        raise bad_request("this path takes no parameters")

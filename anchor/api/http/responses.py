@@ -6,6 +6,8 @@ import json
 from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from anchor.effects import Effect
+
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
@@ -20,6 +22,8 @@ TITLES = {status.value: status.phrase for status in HTTPStatus} | {
 _STATUS_LINES = {
     status: f"HTTP/1.1 {status} {title}\r\n".encode() for status, title in TITLES.items()
 }
+# The other statuses below 500 say by themselves that the request was not executed.
+_STATUSES_WITH_EFFECT = frozenset({403, 409, 422, *range(500, 600)})
 
 
 class Response(NamedTuple):
@@ -51,13 +55,13 @@ class StreamedResponse(NamedTuple):
 
 
 class Problem(Exception):  # noqa: N818 - RFC 9457's own word
-    """An error response. ``str()`` returns a human-readable sentence.
+    """An error response. ``str()`` returns the reason for people, without the ``effect``.
 
     ``headers`` holds extra header lines and ``extra`` holds extra JSON fields. ``revision`` is the
     revision that the error refers to, or 0 for the current one.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the fields of the response
         self,
         status: int,
         code: str,
@@ -65,17 +69,34 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's own word
         *,
         retryable: bool = False,
         headers: bytes = b"",
+        effect: Effect = Effect.NONE,
     ) -> None:
         super().__init__(detail)
         self.status = status
         self.code = code
         self.retryable = retryable
         self.headers = headers
+        self.effect = effect
+        self.reason = detail
         self.extra: Mapping[str, object] = {}
         self.revision = 0
 
-    def to_response(self, leader_id: str | None) -> Response:
+    def at(self, position: str) -> Problem:
+        """Return this error for one part of the request, such as ``then[0]``."""
+        problem = Problem(self.status, self.code, f"{position}: {self}", effect=self.effect)
+        problem.reason, problem.extra = str(self), {"position": position}
+        return problem
+
+    def at_line(self, number: int) -> Problem:
+        """Return this error for one line of an import."""
+        problem = self.at(f"line {number}")
+        problem.extra = {**problem.extra, "line": number}
+        return problem
+
+    def to_response(self, leader_id: str | None, *, is_read: bool = False) -> Response:
         """Render as problem+json. The type is ``about:blank``; ``code`` identifies the error."""
+        effect = Effect.NONE if is_read else self.effect
+        is_evident = is_read or (effect is Effect.NONE and self.status not in _STATUSES_WITH_EFFECT)
         headers = b"Content-Type: application/problem+json\r\n" + self.headers
         if self.retryable and self.status == HTTPStatus.SERVICE_UNAVAILABLE:
             headers += b"Retry-After: 1\r\n"
@@ -83,7 +104,9 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's own word
             "type": "about:blank",
             "title": TITLES[self.status],
             "status": self.status,
-            "detail": str(self),
+            "detail": str(self) if is_evident else effect.explain(self),
+            "reason": self.reason,
+            "effect": effect,
             "code": self.code,
             "leader": leader_id,
             "retryable": self.retryable,

@@ -16,8 +16,9 @@ from anchor.api.kv.single_key import parse_consistency, to_problem
 from anchor.api.kv.transactions import delete_prefix
 from anchor.api.kv.ttl import attach_error
 from anchor.api.net.accounting import record_import
+from anchor.effects import Effect
 from anchor.fsm import lifetime_of_write
-from anchor.replica.errors import CommitUnknown, PartialBatchError
+from anchor.replica.errors import PartialBatchError
 from anchor.system.request_trace import spawn_with_context
 from anchor.system.yielding import FairLock, Yielder, yield_to_loop
 
@@ -86,7 +87,7 @@ def import_keys(
         raise Problem(415, "unsupported_media_type", f"many keys are written as {NDJSON}")
     for name in _UNSUPPORTED_HEADERS:
         if req.get_header(name) is not None:
-            raise Problem(501, "not_implemented", f"{name} is for one key; nothing was done")
+            raise Problem(501, "not_implemented", f"{name} is for one key")
     send(importer(req.env["wsgi.input"].read), resp)
     resp.set_header("X-Applied-Index", str(store.state.applied_index))
     _set_raft_headers(store, resp)
@@ -102,7 +103,7 @@ def delete_keys(
         bool(prefix) == (parameters.get("all") == b"true")
     ):
         detail = "give the prefix of the keys to delete; use all=true to delete all keys"
-        raise bad_request(f"{detail}; nothing was done")
+        raise bad_request(detail)
     conditions = request_headers(req.env).conditions
     send(delete_prefix(store, prefix, conditions, limits.request_timeout), resp)
     resp.set_header("X-Applied-Index", str(store.state.applied_index))
@@ -182,7 +183,7 @@ class BulkImporter:
     def __call__(self, read: Callable[[int], bytes]) -> Response:
         """Import all lines that ``read`` returns and respond with counts; raises Problem."""
         if self._count >= MAX_IMPORTS:
-            detail = f"{MAX_IMPORTS} imports are already running; nothing was done"
+            detail = f"{MAX_IMPORTS} imports are already running"
             raise Problem(503, "overloaded", detail, retryable=True)
         self._count += 1
         try:
@@ -218,12 +219,14 @@ class BulkImport:
             try:
                 step()
             except Problem as problem:
-                failure = failure or problem
+                failure = problem  # A later step fails on earlier lines, which may be in doubt.
         if failure is not None:
-            if self._lines_done:  # "nothing was done" applies only to the rejected batch
-                after = f"nothing after line {self._lines_done} was done"
-                failure.args = (str(failure).replace("nothing was done", after),)
-            failure.extra = {"lines_done": self._lines_done, "lines_unknown": self._lines_unknown}
+            counts = {"lines_done": self._lines_done, "lines_unknown": self._lines_unknown}
+            failure.extra = {**failure.extra, **counts}
+            if self._lines_done:
+                failure.effect = Effect.PARTIAL
+            elif self._rejected_line and self._lines_unknown > 1:  # the rest of its batch
+                failure.effect = Effect.UNKNOWN
             raise failure
         response = json_response(
             {"lines_done": self._reader.count, "deleted": self._reader.deleted}
@@ -278,7 +281,7 @@ class BulkImport:
             problem = attach_error(
                 error.reason, lifetime_of_write(commands[error.index]), self._store
             )
-            return Problem(problem.status, problem.code, f"line {number}: {problem}")
+            return problem.at_line(number)
         except Exception as error:  # noqa: BLE001 - every error becomes a response
             return to_problem(error)
         return None
@@ -293,7 +296,7 @@ class BulkImport:
             return
         if self._rejected_line:
             self._lines_done = self._rejected_line - 1
-        if self._rejected_line or problem.code == CommitUnknown.code:
+        if self._rejected_line or problem.effect is Effect.UNKNOWN:
             self._lines_unknown = self._committing_last_line - self._lines_done
         self._commands = []  # nothing after a failed batch is applied
         raise problem

@@ -93,7 +93,7 @@ class NdjsonReader:
 
     def with_line_number(self, problem: Problem) -> Problem:
         """Return the problem prefixed with the number of the line after the last valid one."""
-        return Problem(problem.status, problem.code, f"line {self.count + 1}: {problem}")
+        return problem.at_line(self.count + 1)
 
     def line_too_long(self) -> Problem:
         """Return the error for an unfinished line that already exceeds the limit."""

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.api.http.request_headers import WriteConditions, make_named_tuple
 from anchor.api.http.responses import Problem, bad_idempotency_key
 from anchor.api.sessions import missing_session_error, parse_session_id
+from anchor.effects import Effect
 from anchor.fsm import (
     MAX_CACHED_RESULTS,
     Condition,
@@ -35,19 +36,19 @@ _MAX_KEY_BYTES = 255
 
 REPLAYED_HEADER = b"X-Replayed: true\r\n"
 
-_KEY_REUSED = "the Idempotency-Key was used for another request; nothing was done"
+_KEY_REUSED = "the Idempotency-Key was used for another request"
 _ERRORS_BY_STATUS = {
     Status.SEQUENCE_GAP: (
-        409, "sequence_gap", "an earlier write of the session is missing; nothing was done",
+        409, "sequence_gap", "an earlier write of the session is missing",
     ),
     Status.SEQUENCE_TOO_OLD: (
-        409, "sequence_forgotten", "this write was already applied, and its result was evicted",
+        409, "sequence_forgotten", "the result of this write was evicted",
     ),
     Status.REUSED: (
-        422, "sequence_reused", "the X-Sequence was used for another request; nothing was done",
+        422, "sequence_reused", "the X-Sequence was used for another request",
     ),
     Status.TOO_MANY_KEYS: (
-        503, "overloaded", "too many idempotency keys are stored already; nothing was done",
+        503, "overloaded", "too many idempotency keys are stored already",
     ),
 }  # fmt: skip
 
@@ -82,7 +83,8 @@ def result_to_problem(conditions: WriteConditions, result: Result, store: Store)
     if status is Status.REUSED and session is None:
         return Problem(422, "idempotency_key_reused", _KEY_REUSED)
     http_status, code, detail = _ERRORS_BY_STATUS[status]
-    return Problem(http_status, code, detail, retryable=http_status == 503)
+    effect = Effect.APPLIED if status is Status.SEQUENCE_TOO_OLD else Effect.NONE
+    return Problem(http_status, code, detail, retryable=http_status == 503, effect=effect)
 
 
 def parse_write_conditions(headers: ConditionHeaders | WriteConditions) -> WriteConditions:

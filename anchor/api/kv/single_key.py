@@ -27,10 +27,11 @@ from anchor.api.kv.ttl import (
     parse_expiry,
 )
 from anchor.api.sessions import require_sessions
+from anchor.effects import Effect
 from anchor.fsm import Status, encode_delete, encode_lifetime, encode_put
 from anchor.node.consistency import Consistency
 from anchor.node.requests.request import Read, Write, author_tag, current_author, wait_for
-from anchor.replica.errors import NodeError, Unauthenticated
+from anchor.replica.errors import CommitUnknown, NodeError, NoLeader, Unauthenticated
 from anchor.system.request_trace import current_message
 from anchor.system.text import counted
 
@@ -195,17 +196,17 @@ class SingleKeyHandler:
 
     def read_error_response(self, error: Exception, consistency: Consistency) -> Response:
         """Like ``error_response``, with the X-Consistency header."""
-        response = self.error_response(error)
+        response = self.error_response(error, is_read=True)
         return response._replace(headers=response.headers + _CONSISTENCY_LINES[consistency])
 
-    def error_response(self, error: Exception) -> Response:
+    def error_response(self, error: Exception, *, is_read: bool = False) -> Response:
         """Convert an exception to a response that reveals no internal details."""
         store = self._store
         problem = to_problem(error)
         if self._authorizer is not None and self._authorizer.permissions() is None:
             # an unauthenticated client learns nothing about the cluster
-            return problem.to_response(None)
-        response = problem.to_response(store.state.leader_id)
+            return problem.to_response(None, is_read=is_read)
+        response = problem.to_response(store.state.leader_id, is_read=is_read)
         state = self._state_lines(problem.revision or store.state.revision)
         return response._replace(headers=response.headers + state)
 
@@ -279,14 +280,16 @@ def to_problem(error: Exception) -> Problem:
     """Convert an exception to problem details, and log it if it is unexpected."""
     if isinstance(error, Problem):
         return error
+    if isinstance(error, NoLeader) and error.effect is Effect.UNKNOWN:
+        error = CommitUnknown(str(error))  # To released clients, no_leader means no effect.
     if isinstance(error, NodeError):
         problem = Problem(error.status, error.code, str(error), retryable=error.retryable)
-        problem.extra = error.details
+        problem.extra, problem.effect = error.details, error.effect
         if isinstance(error, Unauthenticated):
             problem.headers = b"WWW-Authenticate: Bearer\r\n"  # RFC 9110 §11.6.1
         return problem
     _log.error("a request failed unexpectedly: %r", error, exc_info=error)
-    return Problem(500, "internal", "internal error; see the node's log")
+    return Problem(500, "internal", "internal error; see the node's log", effect=Effect.UNKNOWN)
 
 
 def value_too_large(max_value_bytes: int) -> Problem:

@@ -92,7 +92,7 @@ class TransactionParser:
         except InvalidTransactionError as error:
             name, *rest = error.path
             position = _JSON_NAMES[str(name)] + "".join(f"[{number}]" for number in rest)
-            raise bad_request(f"{position}: {error.reason}; nothing was done") from None
+            raise bad_request(error.reason).at(position) from None
         _check_deletions("then", transaction.success)
         _check_deletions("else", transaction.failure)
         return transaction
@@ -164,7 +164,7 @@ def _parse_list(
     if not isinstance(elements, list):
         raise bad_request(f'"{name}" is not a list')
     if len(elements) > MAX_OPERATIONS:
-        raise bad_request(f'"{name}" has more than {MAX_OPERATIONS} elements; nothing was done')
+        raise bad_request(f'"{name}" has more than {MAX_OPERATIONS} elements')
     results = []
     for number, element in enumerate(elements):
         try:
@@ -172,8 +172,7 @@ def _parse_list(
                 raise bad_request("it is not a JSON object")
             results.append(parse_element(element))
         except Problem as problem:
-            detail = f"{name}[{number}]: {problem}; nothing was done"
-            raise Problem(problem.status, problem.code, detail) from None
+            raise problem.at(f"{name}[{number}]") from None
     return results
 
 
@@ -183,8 +182,8 @@ def _check_deletions(name: str, operations: tuple[Operation, ...]) -> None:
     for number, operation in enumerate(operations):
         if isinstance(operation, DeleteRange):
             if operation in deletions:
-                reason = "another operation deletes the same keys; nothing was done"
-                raise bad_request(f"{name}[{number}]: {reason}")
+                reason = "another operation deletes the same keys"
+                raise bad_request(reason).at(f"{name}[{number}]")
             deletions.add(operation)
 
 

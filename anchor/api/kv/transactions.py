@@ -23,6 +23,7 @@ from anchor.api.kv.transaction_parser import TransactionParser
 from anchor.api.kv.ttl import attach_error
 from anchor.api.kv.watch_format import value_fields
 from anchor.api.net.accounting import TRANSACTION
+from anchor.effects import Effect
 from anchor.fsm import (
     MAX_SCANNED_KEYS,
     AbortReason,
@@ -64,8 +65,6 @@ MAX_BYTES = 3 << 20
 """The maximum size of an encoded transaction in the log."""
 
 _MAX_BODY_BYTES = 8 << 20  # the same limit for JSON, where a byte may take several characters
-_RESULTS_COMPACTED = "this transaction was applied, but the values it read are compacted"
-_RESULTS_UNAVAILABLE = "this transaction was applied, but the values it read are unavailable"
 _TOO_LARGE = Problem(413, "body_too_large", f"a transaction may have at most {MAX_BYTES} bytes")
 
 
@@ -167,8 +166,8 @@ def _error_for(transaction: Transaction, result: Result, store: ApiStore) -> Exc
     if reason is AbortReason.FUTURE_REVISION:
         return FutureRevision(f"the newest revision is {store.state.revision}")
     if reason is AbortReason.NO_VALUE:
-        return bad_request("a put with keep_ttl needs a key that exists; nothing was done")
-    detail = f"it would delete more than {MAX_SCANNED_KEYS} keys, or 16 MiB; nothing was done"
+        return bad_request("a put with keep_ttl needs a key that exists")
+    detail = f"it would delete more than {MAX_SCANNED_KEYS} keys, or 16 MiB"
     return Problem(400, "transaction_too_large", detail)
 
 
@@ -191,17 +190,22 @@ def operation_results(
             as_of = before if precedes_write else result.revision
             is_readable = store.state.can_read(as_of) or (context and context.snapshot)
             if as_of < store.state.compacted and (result.replayed or not is_readable):
-                # to clients, this code means "applied"
-                raise Problem(409, "sequence_forgotten", _RESULTS_COMPACTED)
+                raise _results_lost("compacted")
             try:
                 results.append(get_result(store, operation.key, as_of, context))
             except NodeError:  # e.g. permission was revoked
                 if not any(counts):
                     raise
-                raise Problem(409, "sequence_forgotten", _RESULTS_UNAVAILABLE) from None
+                raise _results_lost("unavailable") from None
         else:
             results.append(_write_result(store, operation, count))
     return results
+
+
+def _results_lost(cause: str) -> Problem:
+    """Return the error for an applied transaction. Released clients know that by its code."""
+    reason = f"the values that this transaction read are {cause}"
+    return Problem(409, "sequence_forgotten", reason, effect=Effect.APPLIED)
 
 
 def _write_result(store: ApiStore, operation: Operation, count: int) -> dict[str, object]:

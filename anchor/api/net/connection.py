@@ -468,5 +468,5 @@ class Connection:
 
 def _reserve(budget: Budget, size: int, timeout_seconds: float) -> None:
     if not budget.reserve(size, timeout_seconds):
-        detail = "too many large values are in flight on this node; nothing was done"
+        detail = "too many large values are in flight on this node"
         raise Problem(503, "overloaded", detail, retryable=True)

@@ -342,19 +342,26 @@ SCHEMAS = {
             "type": text("Always `about:blank`."),
             "title": text("The status code's reason phrase."),
             "status": count(),
-            "detail": text("An explanation for people."),
+            "detail": text("An explanation for people: the position, the reason and the effect."),
+            "reason": text("The reason alone, for people."),
+            "effect": text("What the request did: `none`, `unknown`, `partial` or `applied`."),
             "code": text(f"A stable name for programs.\n\n{_CODES}"),
             "leader": nullable(text("The leader known to this node.")),
             "retryable": flag("Whether the same request can be resent to the same node."),
             "deleted_revision?": count("For a key missing at a revision: when it was deleted."),
+            "position?": text("The part of the request that failed, such as `then[0]`."),
+            "unknown_route?": flag("For `not_found`: the route does not exist."),
+            "line?": count("For an import: the line that failed."),
             "lines_done?": count("For an import: the lines that were certainly applied."),
             "lines_unknown?": count("For an import: the next lines, which may have been applied."),
+            "before_cluster?": flag("For `compacted`: the cluster is younger than the time."),
             **optional(HISTORY_RANGE),
         },
         "An error, as in RFC 9457.",
         examples=[
             {"type": "about:blank", "title": "Not Found", "status": 404, "code": "not_found"}
             | {"detail": "there is no such key", "leader": "node1", "retryable": False}
+            | {"reason": "there is no such key", "effect": "none"}
         ],
     ),
 }

@@ -45,8 +45,8 @@ anchor is a strongly consistent key-value store. Any node serves any request.
 
 - Keys and values are arbitrary bytes. In JSON they are text, unless an `encoding` or \
 `key_encoding` field beside them is `base64`. In a URL they are percent-encoded.
-- Errors are `application/problem+json` with a stable `code`. After `commit_unknown` or \
-`internal`, a write may or may not have been applied.
+- Errors are `application/problem+json` with a stable `code`. Their `effect` says \
+whether a write was applied.
 - Later versions may add fields to responses. Unknown fields in requests are rejected.
 - For `application/x-ndjson`, a schema describes one line of the body.
 - Every `GET` also accepts `HEAD`.

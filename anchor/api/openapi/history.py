@@ -180,6 +180,7 @@ SCHEMAS = {
             "error": text("The error code."),
             "detail": text(),
             "retryable": flag(),
+            "before_cluster?": flag(),
             **common.optional(common.HISTORY_RANGE),
         },
         "The last line of a stream that the node ends.",

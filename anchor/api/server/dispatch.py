@@ -359,7 +359,7 @@ class Dispatcher:
             if target.startswith(GATEWAY_PREFIX):
                 path = target[len(GATEWAY_PREFIX) :].decode()
                 return self._gateway.auth_error_response(path, error, token)
-            return self._key_values.error_response(error)
+            return self._key_values.error_response(error, is_read=method in {b"GET", b"HEAD"})
         return None
 
     def _send(self, connection: Connection, payload: bytes, *, is_gateway: bool) -> None:
@@ -377,7 +377,7 @@ class Dispatcher:
         try:
             connection.reserve_response(size, wait=True)
         except Problem as problem:
-            return self._key_values.error_response(problem)
+            return self._key_values.error_response(problem, is_read=True)
         yield_fairly()
         is_large = False
         try:

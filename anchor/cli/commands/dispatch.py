@@ -23,6 +23,7 @@ from anchor.client import (
     Unreachable,
 )
 from anchor.client.core.responses import UPGRADING
+from anchor.effects import Effect
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -57,15 +58,17 @@ def run(plan: RunSubcommand) -> int:
             return fail(subject, reason, UNREACHABLE)
         except CommitUnknown as error:
             hint = f"check {subcommand.what_to_check} before retrying"
-            return fail(subject, f"outcome unknown: {error}; {hint}", ERROR)
+            reason = error.reason if error.effect is Effect.UNKNOWN else str(error)
+            return fail(subject, f"outcome unknown: {reason}; {hint}", ERROR)
         except (Refused, BadCredentials) as error:
             is_missing = (
                 isinstance(error, Refused)
                 and error.status == 404
                 and error.code not in {UPGRADING, "not_anchor", "http_404"}  # the last is a proxy's
             )
+            is_unknown_route = isinstance(error, Refused) and error.details.get("unknown_route")
             reason = describe_error(error)
-            if subcommand.no_route_reason and "no such route" in reason:
+            if subcommand.no_route_reason and is_unknown_route:
                 reason = subcommand.no_route_reason
             return fail(subject, reason, NOT_FOUND if is_missing else ERROR)
 
@@ -78,7 +81,8 @@ def _retrying(client: Client, idempotency_key: str) -> Iterator[None]:
         yield
     except ClientError as error:
         if idempotency_key and not isinstance(error, CommitUnknown):
-            raise CommitUnknown(f"a node did not confirm the write, and then: {error}") from None
+            reason = f"a node did not confirm the write, and then: {error.reason}"
+            raise CommitUnknown(reason) from None
         raise
 
 

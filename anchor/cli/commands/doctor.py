@@ -69,7 +69,7 @@ def consult(client: Client, endpoints: tuple[str, ...], *, with_reports: bool) -
     try:
         document = client.administer("GET", path)
     except Unreachable as error:
-        return _unreachable(endpoints, str(error))
+        return _unreachable(endpoints, error)
     except Refused as error:
         if error.code != UPGRADING:
             raise
@@ -112,12 +112,12 @@ def _too_old() -> Document:
     )
 
 
-def _unreachable(endpoints: tuple[str, ...], reason: str) -> Document:
-    message = f"no node responds: {reason}"
-    if "expired" in reason:
+def _unreachable(endpoints: tuple[str, ...], error: Unreachable) -> Document:
+    message = f"no node responds: {error}"
+    if error.certificate == "expired":
         advice = "Renew the certificate, and copy it to its host. If it is from 'secure new', run"
         return _failure("certificates", message, advice, "secure renew ./secure")
-    if "certificate" in reason:
+    if error.certificate:
         advice = "Set CA to the file with the certificate of the cluster's CA"
         command = f'doctor --endpoints {shlex.quote(",".join(endpoints))} --ca "${{CA:?}}"'
         return _failure("connection", message, advice, command)

@@ -164,20 +164,22 @@ def ready(client: Client, plan: RunSubcommand) -> int:
     """Poll each endpoint until it is ready or ``--wait`` expires."""
     deadline = time.monotonic() + (plan.seconds("wait") or 0)
     for endpoint in client.endpoints:
-        while failure := _readiness_failure(client, endpoint):
+        while failure := _readiness_failure(client, plan, endpoint):
             if time.monotonic() >= deadline:
                 reason, code = failure
-                hint = endpoints_hint(plan.endpoints, reason) if code == UNREACHABLE else ""
-                return fail("ready", f"{endpoint}: {reason}{hint}", code)
+                return fail("ready", f"{endpoint}: {reason}", code)
             time.sleep(_READY_POLL_SECONDS)
     return print_ok()
 
 
-def _readiness_failure(client: Client, endpoint: str) -> tuple[str, int] | None:
+def _readiness_failure(
+    client: Client, plan: RunSubcommand, endpoint: str
+) -> tuple[str, int] | None:
     try:
         reason = client.why_not_ready(endpoint, timeout=PROBE_TIMEOUT_SECONDS)
     except Unreachable as error:
-        return str(error).removeprefix(f"{endpoint}: "), UNREACHABLE
+        hint = endpoints_hint(plan.endpoints, error)
+        return str(error).removeprefix(f"{endpoint}: ") + hint, UNREACHABLE
     return None if reason is None else (reason, ERROR)
 
 

@@ -202,8 +202,15 @@ async def open_connection(
             return await open_transport(context), headers
         except ssl.SSLError as error:
             if endpoint.startswith("https://") or not is_not_tls(error):
-                raise NotSent(credentials.describe_tls_error(error, endpoint)) from None
+                reason = credentials.describe_tls_error(error, endpoint)
+                raise NotSent(reason, certificate=_certificate_fault(error)) from None
         return await open_transport(None), {}
+
+
+def _certificate_fault(error: ssl.SSLError) -> str:
+    if not isinstance(error, ssl.SSLCertVerificationError):
+        return ""
+    return "expired" if error.verify_code in _EXPIRED else "rejected"
 
 
 def is_not_tls(error: OSError) -> bool:

@@ -20,6 +20,7 @@ from anchor.client.core.fork_safety import reset_after_fork
 from anchor.client.core.responses import UPGRADING, SessionLost, json_object, not_anchor
 from anchor.client.core.retry import STATUS, TimeBudget
 from anchor.client.errors import ClientError, NoLeader, Refused, Unreachable
+from anchor.effects import Effect
 
 if TYPE_CHECKING:
     from anchor.client.connections import Response
@@ -106,8 +107,7 @@ class IdempotentWriter:
             sessions.release(session)
             raise
         except Refused as error:
-            # a node rejected it, so it certainly had no effect
-            if not error.code.startswith("http_"):
+            if error.effect is Effect.NONE and not error.code.startswith("http_"):
                 sessions.release(session)
             raise
         session.complete_write(sent_at)

@@ -17,6 +17,7 @@ from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.connections import RetrySafety
+from anchor.client.core.old_nodes import lacks_key_in_query, normalize
 from anchor.client.errors import (
     ClientError,
     CommitUnknown,
@@ -25,6 +26,7 @@ from anchor.client.errors import (
     Refused,
     Unreachable,
 )
+from anchor.effects import Effect
 from anchor.key_paths import KEY_IN_QUERY
 
 if TYPE_CHECKING:
@@ -46,15 +48,6 @@ UPGRADING = "upgrade_in_progress"
 A deduplicated write retries on it, because the client has already seen the cluster support it.
 """
 
-_UNSUPPORTED_BY_OLD_NODE = frozenset(
-    {(path, "not_found") for path in ("/watch", "/txn", "/history", "/diff", "/revision")}
-    | {(path, "not_found") for path in ("/du", "/top", "/slow", "/doctor", "/bench", "/cluster")}
-    | {(path, "not_found") for path in ("/witness", "/witness/reset", "/backup/confirm")}
-    | {(path, "not_found") for path in ("/locks/holders", "/locks/wait")}
-    | {("/kv", "method_not_allowed")}
-)
-"""The paths and error codes with which an older node responds to an unsupported feature."""
-
 SESSION_LOST = frozenset(
     {
         "sequence_forgotten",
@@ -72,10 +65,6 @@ _RESULTS = {"GET": {(404, "not_found")}, "PUT": {_FAILED}, "DELETE": {_FAILED}}
 
 MAX_RETRY_AFTER_SECONDS = 60.0
 _BUSY_STATUSES = frozenset({408, 429})  # only proxies send 429
-_NO_KEY_IN_QUERY = re.compile(
-    r"the key is empty|no parameter 'key'|either ttl or session|write \? as %3F"
-)
-_NO_ROUTE = "there is no such route"
 
 _MAX_JSON_BYTES = 1 << 20
 _MAX_MESSAGE_BYTES = 300
@@ -147,71 +136,72 @@ def _session_error(request: Request, error: Refused) -> Exception:
     """Return the exception for a lost session or an evicted cached response."""
     if request.path == "/txn" and error.code == "sequence_forgotten":
         return error  # it was applied and must not be repeated; only its results are lost
+    if error.effect is Effect.APPLIED:  # That was another write with the same sequence number.
+        error.with_effect(Effect.NONE)
     return SessionLost(error)
 
 
 def check_response(request: Request, response: Response) -> Response:
     """Return the response if it is a result, which includes 404 and 412 for a key.
 
-    Raises Refused for a final error without effect, and TryAgain or SessionLost for a retry.
+    Raises Refused for a final error, and TryAgain or SessionLost for a retry.
     """
     if 200 <= response.status < 300:
         return response
-    problem = _normalize_old_problem(request, _problem(response))
+    problem = normalize(request.method, request.path, _problem(response))
     code = str(problem.get("code") or "")
     if not _is_from_node(request, response, problem):
         raise _foreign_error(request, response)
-    detail = str(problem.get("detail") or problem.get("title") or "")
     if request.path.startswith("/kv/") and (response.status, code) in _RESULTS[request.method]:
-        if detail == _NO_ROUTE:
-            raise Refused("not_anchor", f"{detail}; check the path of the endpoint", 404)
+        if problem.get("unknown_route"):
+            detail = "there is no such route; check the path of the endpoint"
+            raise Refused("not_anchor", detail, 404)
         return response
-    raise _node_error(request, response, problem, detail)
+    raise _node_error(request, response, problem)
 
 
-def _node_error(
-    request: Request, response: Response, problem: dict[str, Any], detail: str
-) -> Exception:
-    code, error = str(problem.get("code") or ""), _to_error(response, problem, detail)
+def _node_error(request: Request, response: Response, problem: dict[str, Any]) -> Exception:
+    code, error = str(problem.get("code") or ""), _to_error(request, response, problem)
     if code in SESSION_LOST and request.retry_safety is RetrySafety.DEDUPLICATED:
         return _session_error(request, error)
     should_wait = code == UPGRADING and request.retry_safety is RetrySafety.DEDUPLICATED
     if code in NO_EFFECT_CODES or should_wait:
-        no_leader = code == "no_leader"
-        return TryAgain(NoLeader(detail or "the cluster has no leader") if no_leader else error)
+        return TryAgain(_no_leader(error) if code == "no_leader" else error)
     if code in OTHER_NODE_CODES or code == UPGRADING:
         return TryAgain(error, skip_endpoint=True)
     is_write = request.retry_safety is not RetrySafety.SAFE
     if is_write and code in {"commit_unknown", "internal"}:
-        return TryAgain(_commit_unknown(response, code, detail), outcome_unknown=True)
+        return TryAgain(_commit_unknown(error), outcome_unknown=True)
     if code == "commit_unknown":  # such as opening a session: no data was changed
-        return TryAgain(NoLeader(detail))
+        return TryAgain(NoLeader(error.reason))
     is_retryable = problem.get("retryable", response.status in {502, 503, 504})
     return TryAgain(error) if is_retryable and not is_write else error
 
 
 def rejects_key_in_query(request: Request, response: Response) -> bool:
     """Return whether a 400 comes from a released node that does not know ``/kv/?key=``."""
-    detail = str(_problem(response).get("detail"))
-    return request.path.startswith(KEY_IN_QUERY) and bool(_NO_KEY_IN_QUERY.search(detail))
+    return request.path.startswith(KEY_IN_QUERY) and lacks_key_in_query(_problem(response))
 
 
-def _normalize_old_problem(request: Request, problem: dict[str, Any]) -> dict[str, Any]:
-    """Translate an older node's response to an unsupported feature into the current error."""
-    if (request.path.partition("?")[0], str(problem.get("code"))) not in _UNSUPPORTED_BY_OLD_NODE:
-        return problem
-    outcome = "upgrade the nodes" if request.method == "GET" else "nothing was changed"
-    reason = f"a node runs an older version without this feature; {outcome}"
-    return {"code": UPGRADING, "detail": reason}
-
-
-def _to_error(response: Response, problem: dict[str, Any], detail: str) -> Refused:
+def _to_error(request: Request, response: Response, problem: dict[str, Any]) -> Refused:
     code = str(problem.get("code") or f"http_{response.status}")
+    detail = str(problem.get("detail") or problem.get("title") or "")
     if code == "compacted":
-        return Compacted(detail, _number(problem.get("oldest_revision")))
-    error = Refused(code, detail, response.status)
-    error.lines_done = _number(problem.get("lines_done"))
-    return error
+        error: Refused = Compacted(detail, _number(problem.get("oldest_revision")))
+    else:
+        error = Refused(code, detail, response.status)
+    error.details, error.lines_done = problem, _number(problem.get("lines_done"))
+    error.reason = ": ".join(str(problem[n]) for n in ("position", "reason") if problem.get(n))
+    if request.retry_safety is RetrySafety.SAFE or problem.get("effect") == Effect.NONE:
+        return error
+    is_known = problem.get("effect") in list(Effect)  # A later version may have more.
+    return error.with_effect(Effect(problem["effect"]) if is_known else Effect.UNKNOWN)
+
+
+def _no_leader(error: Refused) -> NoLeader:
+    no_leader = NoLeader(error.detail or "the cluster has no leader")
+    no_leader.reason, no_leader.effect = error.reason, error.effect
+    return no_leader
 
 
 def _number(value: object) -> int:
@@ -240,7 +230,7 @@ def _foreign_error(request: Request, response: Response) -> Refused | TryAgain:
     if safety is RetrySafety.SAFE or (safety is RetrySafety.UNSAFE and status in _BUSY_STATUSES):
         error: ClientError = Refused(f"http_{status}", detail, status)
     else:
-        error = CommitUnknown(f"{detail}; the write may have happened")
+        error = CommitUnknown(detail)
     is_unknown = isinstance(error, CommitUnknown)
     return TryAgain(error, outcome_unknown=is_unknown, retry_after=_retry_after(response))
 
@@ -260,12 +250,11 @@ def _retry_after(response: Response) -> float:
     return max(0.0, min(seconds, MAX_RETRY_AFTER_SECONDS))
 
 
-def _commit_unknown(response: Response, code: str, detail: str) -> CommitUnknown:
-    if code == "commit_unknown":
-        return CommitUnknown(detail or "the write may have happened")
-    return CommitUnknown(
-        f"the node responded {response.status} {code}; the write may have happened"
-    )
+def _commit_unknown(error: Refused) -> CommitUnknown:
+    is_reported = error.code == "commit_unknown"
+    reason = error.reason if is_reported else f"the node responded {error.status} {error.code}"
+    unknown = CommitUnknown(reason)
+    return unknown.with_effect(Effect.PARTIAL) if error.effect is Effect.PARTIAL else unknown
 
 
 def _problem(response: Response) -> dict[str, Any]:
@@ -328,4 +317,6 @@ def parsing(response: Response) -> Iterator[None]:
 def not_anchor(response: Response) -> Refused:
     """Return the error for a response that an anchor node would not send."""
     detail = "unexpected response; is this the HTTP port of an anchor node?"
-    return Refused("not_anchor", detail, response.status)
+    error = Refused("not_anchor", detail, response.status)
+    error.effect = Effect.UNKNOWN  # A proxy may have mangled the response to a write.
+    return error

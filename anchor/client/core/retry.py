@@ -39,6 +39,7 @@ from anchor.client.core.responses import (
     rejects_key_in_query,
 )
 from anchor.client.errors import ClientError, CommitUnknown, Refused, Unreachable
+from anchor.effects import Effect
 from anchor.key_paths import is_normalized, path_form
 
 if TYPE_CHECKING:
@@ -282,12 +283,12 @@ class RetryingCaller:
                     lambda each: exchange(endpoint, each, limit, connect_limit, on_silence), request
                 )
         except NotSent as error:
-            raise TryAgain(Unreachable(str(error)), connected=False) from None
+            raise TryAgain(error.to_unreachable(), connected=False) from None
         except ConnectionBroken as error:
             # A port that does not serve HTTP counts as unreachable: waiting would not help.
             connected = not isinstance(error, NotHTTP)
             is_write = request.retry_safety is not RetrySafety.SAFE
-            unreachable = Unreachable(str(error))
+            unreachable = error.to_unreachable()
             raise TryAgain(unreachable, connected=connected, outcome_unknown=is_write) from None
         attempts.responded.append(endpoint)
         self._responded_at[endpoint] = clock()
@@ -382,6 +383,7 @@ class _Attempts:
         self._deadline = budget.connect_deadline
         self._key_expires_at = math.inf  # when the idempotency key may expire
         self._is_outcome_unknown = False
+        self._effect = Effect.NONE  # of earlier attempts, such as an import that stopped partway
         self._needed_seconds = 0.0  # the seconds that another attempt needs
 
     def record_failure(
@@ -390,8 +392,10 @@ class _Attempts:
         """Record a failed attempt. Raises the call's final error if it must not be retried."""
         if isinstance(failure, TryAgain):
             self._record_retry(failure, endpoint, started_at)
+        elif isinstance(failure, Refused) and failure.effect is Effect.APPLIED:
+            raise failure  # This settles any earlier attempt.
         elif not self._is_outcome_unknown:
-            raise failure
+            raise self._error(failure) if isinstance(failure, Refused) else failure
         elif isinstance(failure, SessionLost):
             # No later response can tell whether the earlier attempt was applied.
             raise self._unknown(failure.error) from None
@@ -424,6 +428,8 @@ class _Attempts:
 
     def _record_retry(self, retry: TryAgain, endpoint: str, started_at: float) -> None:
         self._last_error = more_informative(self._last_error, retry.error)
+        if self._effect is not Effect.PARTIAL and retry.error.effect is not Effect.NONE:
+            self._effect = retry.error.effect
         if retry.connected:
             self._deadline = self.budget.deadline
         if retry.outcome_unknown:
@@ -445,10 +451,19 @@ class _Attempts:
             self._key_expires_at = min(self._key_expires_at, started_at + KEY_RETRY_SECONDS)
 
     def _error(self, last: ClientError) -> ClientError:
-        return self._unknown(last) if self._is_outcome_unknown else last
+        if self._is_outcome_unknown:
+            return self._unknown(last)
+        is_understated = last.effect is Effect.NONE and self._effect is not Effect.NONE
+        return last.with_effect(self._effect) if is_understated else last
 
     def _unknown(self, last: ClientError) -> CommitUnknown:
         if isinstance(last, CommitUnknown):
-            return last
-        subject = "the write" if isinstance(last, Unreachable) else "an earlier attempt"
-        return CommitUnknown(f"{last}; {subject} may have happened")
+            error = last
+        elif isinstance(last, Unreachable):
+            error = CommitUnknown(last.reason)
+        else:
+            code = f"{last.code}: " if isinstance(last, Refused) else ""
+            error = CommitUnknown(
+                f"an earlier attempt got no result, and then: {code}{last.reason}"
+            )
+        return error.with_effect(Effect.PARTIAL) if self._effect is Effect.PARTIAL else error

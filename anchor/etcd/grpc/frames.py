@@ -7,6 +7,7 @@ import struct
 from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.effects import Effect
 from anchor.http2.frames import DATA, END_HEADERS, END_STREAM, FRAME_HEADER, HEADERS, frame
 from anchor.http2.grpc_framing import (
     PREFIX_BYTES,
@@ -173,7 +174,7 @@ def _parse_head(fields: Headers) -> RequestHead:
     try:
         history_message = decode_message(values.get(b"anchor-message", b""))
     except ValueError as error:
-        return RequestHead(values[b":path"], error=f"anchor-message: {error}; nothing was done")
+        return RequestHead(values[b":path"], error=Effect.NONE.explain(f"anchor-message: {error}"))
     encoding = values.get(b"grpc-encoding", b"")
     return RequestHead(
         path=values[b":path"],

@@ -9,9 +9,10 @@ from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
+from anchor.effects import Effect
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.error_mapping import to_etcd_error
-from anchor.etcd.errors import Code, server_error
+from anchor.etcd.error_mapping import error_after_write, to_etcd_error
+from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.responses.key_values import to_key_value
 from anchor.etcd.responses.large import (
     LargeResponse,
@@ -64,7 +65,6 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from anchor.etcd.context import ServiceContext
-    from anchor.etcd.errors import EtcdError
     from anchor.etcd.responses.chunked import ChunkedMessage
     from anchor.etcd.responses.large import ChangeSlice, PartialMessage
     from anchor.fsm import SessionResult
@@ -218,8 +218,8 @@ class KvService:
                 return finish_response(
                     with_records(response, field, replaced.collect(parts)), context
                 )
-        except NodeError:
-            raise server_error(Code.UNAVAILABLE, "request timed out") from None
+        except (NodeError, EtcdError):
+            raise error_after_write() from None
 
     def _check_previous(self, request: pb.PutRequest | pb.DeleteRangeRequest) -> None:
         """Raise a NodeError unless the caller may read the previous values, as a watch would."""
@@ -273,19 +273,21 @@ class KvService:
         replaced = PreviousValues(self._store, ReadContext(after_write=True))
         parts: list[ChangeSlice] = []
         start, deleted, limit = request.key, 0, _PART_KEYS
+        read = replaced.at if request.prev_kv else partial(replaced_at, self._store)
         while True:
             part = DeleteRange(start, request.range_end, limit)
             try:
                 result = self._transact(Transaction((), (part,)))
-            except NodeError:
-                raise server_error(Code.UNAVAILABLE, "request timed out") from None
-            (count,) = decode_counts(result.counts)
-            if not count:
-                break
-            deleted += count
-            parts.append((result.revision, 0, count))
-            read = replaced.at if request.prev_kv else partial(replaced_at, self._store)
-            start, limit = _next_part(read(result.revision))
+                (count,) = decode_counts(result.counts)
+                if not count:
+                    break
+                deleted += count
+                parts.append((result.revision, 0, count))
+                start, limit = _next_part(read(result.revision))
+            except (NodeError, EtcdError):
+                if not parts:
+                    raise
+                raise error_after_write(Effect.PARTIAL) from None
         header = self._member.header(result.revision)
         response = pb.DeleteRangeResponse(header=header, deleted=deleted)
         if request.prev_kv:
@@ -337,11 +339,14 @@ class KvService:
                 raise Compacted(store.state.compacted)
             command = Compact(max(1, revision))  # without a revision, it needs no permission
             store.write(encode_command(command), None, self._timeout)
+        except NodeError as error:
+            raise to_etcd_error(error) from None
+        try:
             # Each command removes a bounded part.
             while request.physical and store.state.would_compact(command):
                 store.write(encode_command(command), None, self._timeout)
-        except NodeError as error:
-            raise to_etcd_error(error) from None
+        except NodeError:
+            raise error_after_write(Effect.PARTIAL) from None
         return pb.CompactionResponse(header=self._member.header())
 
 

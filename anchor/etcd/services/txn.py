@@ -7,7 +7,8 @@ from itertools import repeat
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.errors import Code, server_error
+from anchor.etcd.error_mapping import error_after_write
+from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.responses.large import (
     PartialMessage,
     PreviousValues,
@@ -244,16 +245,18 @@ class TxnResponseBuilder:
     def build(self) -> pb.TxnResponse | LargeResponse:
         """Build the response. Raises a NodeError, or an EtcdError if the revision is compacted.
 
-        A NodeError means that nothing was written, and clients retry some of them. So none is
-        raised after a write, even if a permission has been revoked since.
+        Clients retry some errors. So after a write every failure says that it was applied, even if
+        a permission has been revoked since.
         """
         header = self._service_context.header(self._revision)
         try:
             with self._context as context:
                 txn_response = self._build_txn(self._request, header, succeeded=self._succeeded)
                 return finish_response(txn_response, context)
-        except NodeError as error:
-            if not self._changes and not isinstance(error, Compacted):
+        except (NodeError, EtcdError) as error:
+            if self._changes:
+                raise error_after_write() from None
+            if not isinstance(error, Compacted):
                 raise
             raise server_error(Code.UNAVAILABLE, "request timed out") from None
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 NOSPACE, CORRUPT = "NOSPACE", "CORRUPT"
 _PREFIX = b"~alarm/"
-_ADVICE = "end it with `etcdctl alarm disarm`; nothing was done"
+_ADVICE = "end it with `etcdctl alarm disarm`"
 
 
 class Alarm(NamedTuple):

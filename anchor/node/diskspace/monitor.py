@@ -130,7 +130,7 @@ class DiskSpaceMonitor:
         if self.is_over_quota and takes_space(command):
             return QuotaExceeded(
                 f"the data uses {format_size(self.used_bytes)}, and the quota is "
-                f"{format_size(self.quota_bytes)}; delete some keys; nothing was done"
+                f"{format_size(self.quota_bytes)}; delete some keys"
             )
         return alarm_rejection(self.alarms, command) if self.alarms else None
 
@@ -147,7 +147,7 @@ class DiskSpaceMonitor:
         hint = "delete keys or free disk space" if self.accepts_deletions else "free disk space"
         return DiskFull(
             f"the disk of this node is full: {format_size(self.free_bytes)} are free, and "
-            f"{format_size(self.reserve_bytes)} must stay free; {hint}; nothing was done"
+            f"{format_size(self.reserve_bytes)} must stay free; {hint}"
         )
 
     def poll(self) -> None:

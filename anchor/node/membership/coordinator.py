@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import gevent
 
+from anchor.effects import Effect
 from anchor.raft import (
     ChangeInProgress,
     InvalidConfiguration,
@@ -23,11 +24,11 @@ from anchor.raft import (
 )
 from anchor.replica.errors import (
     CHANGE_IN_PROGRESS,
+    ChangeTimeout,
     MembershipError,
     NodeError,
     NoLeader,
     Removed,
-    RequestTimeout,
 )
 from anchor.transport import TransportError
 
@@ -63,6 +64,7 @@ class ChangeCoordinator:
         self.transport = deps.transport
         self.events = deps.events
         self._exclusive = ""  # describes the running change that excludes all others
+        self._proposals = 0
 
     # ----------------------------------------------------------------- finding the leader
 
@@ -77,8 +79,34 @@ class ChangeCoordinator:
         """Call ``as_leader`` if this node leads, or else ``forward``; retry until the deadline.
 
         ``forward`` receives the leader and the remaining seconds. A request that was already
-        ``forwarded`` is not forwarded again: its sender looks up the leader. Raises a NodeError.
+        ``forwarded`` is not forwarded again: its sender looks up the leader. Raises a NodeError,
+        whose effect is unknown if any attempt may have reached a leader's log.
         """
+        proposals, is_in_doubt = self._proposals, False
+
+        def forward_once(leader: Member, seconds: float) -> T:
+            nonlocal is_in_doubt
+            try:
+                return forward(leader, seconds)
+            except NoLeader:  # The leader may have proposed the change before it was lost.
+                is_in_doubt = True
+                raise
+
+        try:
+            return self._retry(as_leader, forward_once, deadline, forwarded=forwarded)
+        except NodeError as error:
+            if is_in_doubt or self._proposals != proposals:
+                error.effect = Effect.UNKNOWN
+            raise
+
+    def _retry(
+        self,
+        as_leader: Callable[[], T],
+        forward: Callable[[Member, float], T],
+        deadline: float,
+        *,
+        forwarded: bool,
+    ) -> T:
         raft = self.raft
         self._check_cluster()
         if not self._directory.identity.cluster_id:
@@ -102,7 +130,7 @@ class ChangeCoordinator:
             if leader is None:
                 self.pause(deadline, "no leader is known", NoLeader)
 
-    def pause(self, deadline: float, message: str, error: type[NodeError] = RequestTimeout) -> None:
+    def pause(self, deadline: float, message: str, error: type[NodeError] = ChangeTimeout) -> None:
         """Sleep before a retry, or raise ``error`` with the message if the deadline has passed."""
         if time.monotonic() >= deadline:
             raise error(message)
@@ -142,6 +170,7 @@ class ChangeCoordinator:
                 target = change(raft.configuration)
                 if target != raft.configuration:
                     raft.propose_configuration(target)
+                    self._proposals += 1
                 elif raft.role is not Role.LEADER:
                     raise NotLeader(raft.leader_id)
             except (ChangeInProgress, NotReady, TransferInProgress):
@@ -167,7 +196,7 @@ def call_leader(
 
 
 def _error_from_code(code: str, detail: str) -> NodeError:
-    for kind in (NoLeader, RequestTimeout, Removed):
+    for kind in (NoLeader, ChangeTimeout, Removed):
         if code == kind.code:
             return NoLeader(detail) if kind is Removed else kind(detail)
     return MembershipError(detail, code)

@@ -190,7 +190,10 @@ class HistoryView:
         revision = self._timeline.revision_at(time_ms) or if_earlier
         if revision is None:
             reason = ": the cluster is younger than that" if self._was_empty else ""
-            raise self._with_range(BeforeHistory, f"{time_text(time_ms)} is too early{reason}")
+            error = self._with_range(BeforeHistory, f"{time_text(time_ms)} is too early{reason}")
+            if self._was_empty:
+                error.details = {**error.details, "before_cluster": True}
+            raise error
         return revision
 
     def _check(self, revision: int, oldest: int) -> int:

@@ -229,7 +229,7 @@ class Forwarding:
 def _error_for(code: str) -> NodeError | None:
     """Return the error for a rejection that a prompt retry cannot overcome, otherwise None."""
     if code == PermissionsChanged.code:
-        return PermissionsChanged("permissions changed meanwhile; nothing was written")
+        return PermissionsChanged("permissions changed meanwhile")
     if code == DiskFull.code:
-        return DiskFull("the disks of too many nodes are full; nothing was done")
+        return DiskFull("the disks of too many nodes are full")
     return None

@@ -115,7 +115,7 @@ class RequestPipeline:
         self._space.wait_for_cleanup(_commands_of(request), request.timeout_seconds)
         if self._machine.access_version != access_version:
             # The write queue rejects outdated authorizations, but this write was not in it.
-            raise PermissionsChanged("permissions changed meanwhile; nothing was written")
+            raise PermissionsChanged("permissions changed meanwhile")
         self._admit_write(request, pending)
 
     def _admit_write(self, request: WriteRequest, pending: PendingRequest) -> None:

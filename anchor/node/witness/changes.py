@@ -206,7 +206,7 @@ class WitnessChanges:
         """
         self._check_majority_is_up()
         while self._raft.sole_holders:
-            self._coordinator.pause(deadline, "the cluster is still degraded; nothing was changed")
+            self._coordinator.pause(deadline, "the cluster is still degraded")
             self._check_majority_is_up()
 
         def without(configuration: Configuration) -> Configuration:

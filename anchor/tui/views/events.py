@@ -104,7 +104,7 @@ def draw_events(
             x += len("membership") + 2
         canvas.put(x, y, clip(event.node_id, node_cells), Style.PLAIN)
         x += node_cells + 2
-        style = Style.STRONG if event.message.startswith("became leader") else Style.PLAIN
+        style = Style.STRONG if event.role == "leader" else Style.PLAIN
         canvas.put(x, y, clip(event.message, canvas.width - x), style)
         if y == cursor:
             canvas.mark(0, y, canvas.width)

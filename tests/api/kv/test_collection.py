@@ -268,14 +268,14 @@ def test_a_failed_commit_reports_the_applied_and_the_uncertain_lines(
         nonlocal tries
         tries += 1
         if tries == 3:
-            raise error("why; nothing was done")
+            raise error("why")
 
     store.before = fail_in_third
     response = import_lines(client, *(line(f"{i}") for i in range(5 * ENTRY_LINES)))
     assert (response.status_code, response.json["code"]) == (error.status, error.code)
     assert response.json["lines_done"] == 2 * ENTRY_LINES
     assert response.json["lines_unknown"] == unknown
-    assert response.json["detail"] == f"why; nothing after line {2 * ENTRY_LINES} was done"
+    assert response.json["detail"] == "why; part of the request was applied"
     assert (tries, len(store.values)) == (3, 2 * ENTRY_LINES)
 
 

@@ -9,6 +9,7 @@ from dataclasses import replace
 import gevent
 import pytest
 
+from anchor.api.kv.single_key import to_problem
 from anchor.node.membership.views import role_of
 from anchor.raft import Configuration, Member, Options, Raft, Role
 from anchor.replica.errors import MembershipError, NoLeader, RequestTimeout
@@ -47,8 +48,10 @@ def test_change_that_a_new_leader_overwrites_is_not_reported_as_done() -> None:
     world.tick(200)
     world.cut = set()
     world.tick(50)
-    with pytest.raises(NoLeader):
+    with pytest.raises(NoLeader) as raised:
         run_during(world, adding.get)
+    problem = to_problem(raised.value)  # The node cannot know that its entry is gone for good.
+    assert (problem.code, problem.effect) == ("commit_unknown", "unknown")
     assert "n4" not in old.raft.configuration.members
 
 
@@ -57,7 +60,7 @@ def test_add_waits_until_the_change_is_committed() -> None:
     world.elect("n1")
     membership = membership_of(world, "n1")
     world.cut = {"n2", "n3"}
-    with pytest.raises(RequestTimeout):
+    with pytest.raises(RequestTimeout, check=lambda error: error.effect == "unknown"):
         run_during(world, lambda: membership._adder.add(join_request(), time.monotonic() + 0.1))
     assert "n4" in world.replicas["n1"].raft.configuration.members
     with pytest.raises(RequestTimeout):

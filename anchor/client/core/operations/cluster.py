@@ -13,7 +13,7 @@ from anchor.client.core.log_index import LogIndex
 from anchor.client.core.operations.base import BaseOperations
 from anchor.client.core.responses import TryAgain, json_object
 from anchor.client.core.retry import MEMBERS, STATUS, TimeBudget
-from anchor.client.errors import ClientError, Refused, Unreachable
+from anchor.client.errors import ClientError, Refused
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -46,7 +46,7 @@ class ClusterOperations(BaseOperations):
             endpoint = self._endpoints.endpoint_for(endpoint)
             await self._caller.call_once(endpoint, _READY, self._seconds(timeout))
         except (NotSent, ConnectionBroken) as error:
-            raise Unreachable(str(error)) from None
+            raise error.to_unreachable() from None
         except TryAgain as retry:
             return str(retry.error)
         except Refused as rejection:
@@ -150,7 +150,7 @@ class ClusterOperations(BaseOperations):
             endpoint = self._endpoints.endpoint_for(endpoint)
             return await self._caller.call_once(endpoint, request, seconds)
         except (NotSent, ConnectionBroken) as error:
-            raise Unreachable(str(error)) from None
+            raise error.to_unreachable() from None
         except TryAgain as retry:
             raise retry.error from None
 

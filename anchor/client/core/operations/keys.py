@@ -12,11 +12,12 @@ from anchor.client.core.log_index import DeletedCount, LogIndex
 from anchor.client.core.operations.base import BaseOperations, given
 from anchor.client.core.responses import json_object, mod_index_of, not_anchor, revision_of
 from anchor.client.entries import Entry, KeyPage, entry_of, page_of, path_of
-from anchor.client.errors import CommitUnknown, PreconditionFailed
+from anchor.client.errors import ClientError, CommitUnknown, PreconditionFailed
 from anchor.client.history.points import to_point
 from anchor.client.history.reader import read_point, resolve
 from anchor.client.items import ItemReader
 from anchor.client.transactions import Outcome, checked_part, outcome_of, ttl_text
+from anchor.effects import Effect
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -189,7 +190,12 @@ class KeyOperations(BaseOperations):
         request = Request("DELETE", path, None, message_headers(message))
         count = first_revision = 0
         while True:
-            response = await self._write(request, timeout)
+            try:
+                response = await self._write(request, timeout)
+            except ClientError as error:
+                if count:
+                    error.with_effect(Effect.PARTIAL)
+                raise
             result = json_object(response)
             deleted = result.get("deleted")
             revision = result.get("revision", 0)

@@ -12,8 +12,11 @@ export function messageField(value = "") {
 /** Return the error of a conditional transaction in the terms of a form. */
 export function explainFailure(error) {
   if (!(error instanceof ApiError)) return error;
-  const detail = error.status === 0 || error.code === "commit_unknown"
-    ? `${error.message}. The change may or may not have been made; it is safe to try again`
-    : error.message.replace(/^(if|then|else)\[\d+\]: |^X-Message: /, "");
+  const reason = error.problem.reason ?? error.message;
+  const details = {
+    none: reason,
+    unknown: `${reason}. The change may or may not have been made; it is safe to try again`,
+  };
+  const detail = details[error.effect] ?? error.message;
   return new ApiError(error.status, { ...error.problem, detail });
 }

@@ -15,6 +15,8 @@ export class ApiError extends Error {
     super(problem.detail ?? `the node responded with status ${status}`);
     this.status = status;
     this.code = problem.code ?? "unknown";
+    // What a write did. Without the field, a proxy or the network failed, maybe after the write.
+    this.effect = problem.effect ?? (status === 0 || status >= 500 ? "unknown" : "none");
     this.problem = problem;
     this.headers = headers;
   }

@@ -39,7 +39,7 @@ export function openEditor({ key, entry = null, isNew }, { user, wrote }) {
     isSaving = true;
     const settled = writing.finally(() => (isSaving = false));
     const { succeeded, current } = await settled.catch((error) => {
-      isUncertain ||= error.status === 0 || error.status >= 500;
+      isUncertain ||= error.effect !== "none";
       throw explainFailure(error);
     });
     if (succeeded || (isUncertain && current && isSame(current.bytes, bytes))) {
