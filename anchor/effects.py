@@ -9,7 +9,7 @@ from enum import StrEnum
 
 
 class Effect(StrEnum):
-    """What a failed request did to the data or to the cluster."""
+    """What a failed request did: ``NONE``, ``UNKNOWN``, ``PARTIAL`` or ``APPLIED``."""
 
     NONE = "none"
     """It changed nothing, and never will."""

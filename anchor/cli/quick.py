@@ -165,9 +165,10 @@ def _write(node: _Node, method: bytes, key: bytes, value: bytes) -> int:
     try:
         status, body = node.request(method, key_target(key).encode(), headers, value)
         if status == 200 and b"x-deleted" in node.fields:
-            _report_missing(
-                node, key, b"anchor: warning: del %b: no such key, so nothing was deleted\n"
-            )
+            from anchor.effects import Effect  # noqa: PLC0415 - enum is slow to import
+
+            outcome = Effect.NONE.phrase("deleted").encode()
+            _report_missing(node, key, b"anchor: warning: del %%b: no such key, so %b\n" % outcome)
     except DeclinedError:
         raise DeclinedError(idempotency_key) from None
     if status != 200:

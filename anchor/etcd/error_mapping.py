@@ -62,7 +62,9 @@ def to_etcd_error(error: NodeError) -> EtcdError:
     kind = CommitUnknown if error.effect is Effect.UNKNOWN else type(error)
     for base in kind.__mro__:
         if base in _STATUS_BY_ERROR:
-            return server_error(*_STATUS_BY_ERROR[base])
+            mapped = server_error(*_STATUS_BY_ERROR[base])
+            mapped.is_member_gone = base in {Stopping, Removed, WrongCluster}
+            return mapped
     return EtcdError(Code.UNKNOWN, str(error))
 
 

@@ -12,6 +12,8 @@ Code: TypeAlias = Status
 class EtcdError(Exception):
     """A call failed. ``text`` is the status message, identical to etcd's where etcd has one."""
 
+    is_member_gone = False  # whether this member will serve no more calls
+
     def __init__(self, code: Code, text: str) -> None:
         super().__init__(text)
         self.code = code

@@ -19,7 +19,7 @@ def test_an_unreadable_state_stops_the_node(error):
     fatal = []
     replica = SimpleNamespace(raft=SimpleNamespace(options=Options(), log=None))
     loop = WorkLoop(replica, Signal(), 0.02, lambda: None, lambda *cause: fatal.append(cause))
-    with pytest.raises(Stopping, match="nothing was read"), loop.read_guard:
+    with pytest.raises(Stopping, match="the node is stopping"), loop.read_guard:
         raise error
     assert fatal == [(str(error), 1)]
 

@@ -28,6 +28,7 @@ from anchor.client.connections import Request
 from anchor.client.core.arguments import message_headers
 from anchor.client.core.responses import json_object
 from anchor.client.entries import entry_of, path_of
+from anchor.effects import Effect
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
 if TYPE_CHECKING:
@@ -47,7 +48,7 @@ class _Stored(NamedTuple):
 
 class _NotSavedError(Exception):
     def __init__(self, reason: str, code: int = ERROR) -> None:
-        super().__init__(f"{reason}; nothing was saved")
+        super().__init__(Effect.NONE.explain(reason, "saved"))
         self.code = code
 
 

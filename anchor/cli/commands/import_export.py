@@ -63,6 +63,7 @@ from anchor.cli.streams import (
 from anchor.cli.undo.plan import PlanFileError
 from anchor.client import Client, ClientError, PreconditionFailed, Refused
 from anchor.client.history.points import Point
+from anchor.effects import Effect
 from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
@@ -126,7 +127,7 @@ def _import_changes(client: Client, plan: RunSubcommand) -> int:
         try:
             return import_changes(client, plan, content, partial(_print_findings, content.findings))
         except ImportFormatError as error:
-            raise ImportFormatError(f"{error}; nothing was imported") from None
+            raise ImportFormatError(Effect.NONE.explain(error, "imported")) from None
 
 
 @contextmanager
@@ -225,7 +226,7 @@ def _validate(
                 "the node accepts; start the nodes with a higher --max-value-bytes"
             )
     except ImportFormatError as error:
-        raise ImportFormatError(f"{error}; nothing was imported") from None
+        raise ImportFormatError(Effect.NONE.explain(error, "imported")) from None
     return read()
 
 
@@ -261,6 +262,8 @@ def _send_blocks(
         if isinstance(failure, Refused):
             error = _locate_error(failure, content.unit, applied, block)
             applied, in_flight = applied + failure.lines_done, 0
+        elif isinstance(failure, ClientError) and applied:
+            failure.with_effect(Effect.PARTIAL)
         _report_progress(plan.operands[0], content, applied, in_flight)
         raise error from None
     return applied
@@ -268,18 +271,18 @@ def _send_blocks(
 
 def _locate_error(error: Refused, unit: str, count_before: int, block: bytes) -> Refused:
     """Rewrite an error's block-relative line number as a file position, or a snapshot's key."""
-
-    def name(match: re.Match[str]) -> str:
-        number = int(match[1])
-        if unit != "key":
-            return f"{unit} {count_before + number}"
-        key = a2b_base64(json.loads(block.splitlines()[number - 1])["key"])
-        return f"key {printable(key.decode('utf-8', 'surrogateescape'), 100)}"
-
-    detail = re.sub(r"^line ([0-9]+)", name, error.detail)
+    reason, number = error.reason, error.details.get("line")
+    if isinstance(number, int):
+        position = f"{unit} {count_before + number}"
+        if unit == "key":
+            key = a2b_base64(json.loads(block.splitlines()[number - 1])["key"])
+            position = f"key {printable(key.decode('utf-8', 'surrogateescape'), 100)}"
+        reason = f"{position}: {error.details['reason']}"
     if error.code == "value_too_large":
-        detail += "; start the nodes with a higher --max-value-bytes"
-    return Refused(error.code, detail, error.status)
+        reason += "; start the nodes with a higher --max-value-bytes"
+    located = Refused(error.code, reason, error.status)
+    located.effect = error.effect  # The progress report says what was done.
+    return located
 
 
 def _done(count: int, unit: str) -> str:

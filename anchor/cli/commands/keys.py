@@ -45,6 +45,7 @@ from anchor.client.connections import Request
 from anchor.client.core.arguments import message_headers
 from anchor.client.entries import path_of
 from anchor.client.sync_io import run_sync
+from anchor.effects import Effect
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 from anchor.system.text import counted, printable
 
@@ -153,7 +154,7 @@ def put(client: Client, plan: RunSubcommand) -> int:
             print_error(f"warning: put {printable(plan.operands[0], 200)}: {cause}{hint}")
     if (reason := _write(client, plan, value)) is not None:
         return fail(
-            f"put {plan.operands[0]}", f"{reason}; nothing was written", PRECONDITION_FAILED
+            f"put {plan.operands[0]}", Effect.NONE.explain(reason, "written"), PRECONDITION_FAILED
         )
     return print_ok()
 
@@ -193,9 +194,8 @@ def delete(client: Client, plan: RunSubcommand) -> int:
     response = run_sync(client._operations._write(request, None))  # noqa: SLF001 - for its headers
     print_ok()
     if response.headers.get("X-Deleted") == "0":
-        print_error(
-            f"warning: del {printable(plan.operands[0], 200)}: no such key, so nothing was deleted"
-        )
+        outcome = Effect.NONE.phrase("deleted")
+        print_error(f"warning: del {printable(plan.operands[0], 200)}: no such key, so {outcome}")
         suggest_prefix(client, plan)
     return OK
 

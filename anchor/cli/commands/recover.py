@@ -25,6 +25,7 @@ from anchor.cli.parse.actions import LocalPlan, Plan
 from anchor.cli.parse.node import COMMON_SETTINGS
 from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
+from anchor.effects import Effect
 from anchor.security.witness_location import WitnessCredentials
 from anchor.settings import Settings
 from anchor.system.text import printable
@@ -82,7 +83,7 @@ def run(plan: RunRecover) -> int:
             return _fail(USAGE, ["cannot ask for confirmation without a terminal; pass --yes"])
         print(_describe(state, witness), _warning(state, witness, plan), sep="\n\n", flush=True)
         if not plan.confirmed and not _is_confirmed(state):
-            return _fail(ERROR, ["not confirmed; nothing was changed"])
+            return _fail(ERROR, [Effect.NONE.explain("not confirmed", "changed")])
         if witness is not None and plan.may_fence:
             witness.fence()  # first, because the recovered directory no longer knows the witness
         recovered = recovery.recover(state, plan.members, uuid.uuid4().hex)

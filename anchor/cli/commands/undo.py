@@ -24,6 +24,7 @@ from anchor.cli.progress import Progress
 from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
 from anchor.cli.undo.dialog import Wording, carry_out, show_origin, show_revisions
 from anchor.cli.undo.plan import Plan, PlanFileError, differences
+from anchor.effects import Effect
 from anchor.reports.lines import show_key
 from anchor.system.text import printable
 
@@ -142,7 +143,7 @@ def _fill(plan: Plan, changed: Iterable[Difference]) -> str | None:
         with Progress("reading") as progress:
             plan.fill(_with_progress(changed, progress))
     except PlanFileError as error:
-        return f"{error}; nothing was changed"
+        return Effect.NONE.explain(error, "changed")
     return None
 
 

@@ -15,6 +15,7 @@ from anchor.cli.progress import Progress
 from anchor.cli.undo.plan import State
 from anchor.cli.undo.writer import Writer, batches
 from anchor.client import ClientError, CommitUnknown
+from anchor.effects import Effect
 from anchor.reports.lines import show_key
 from anchor.system.text import counted, printable
 
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from anchor.cli.undo.plan import Plan
     from anchor.client import Client
     from anchor.client.entries import HistoryChange
+
+_UNCHANGED = Effect.NONE.phrase("changed")
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,9 +55,7 @@ def carry_out(  # noqa: PLR0913 - the parts of a command
 ) -> int:
     """Preview a plan, and write it once it is confirmed. Returns the exit code."""
     if checker.has_conflicts():
-        return _fail_with_conflicts(
-            checker, wording, "nothing was changed", lists_all=request.is_dry_run
-        )
+        return _fail_with_conflicts(checker, wording, _UNCHANGED, lists_all=request.is_dry_run)
     print(wording.heading)
     listed = MAX_PREVIEWED_KEYS if needs_confirmation else 0
     totals = print_preview(plan, len(plan) if request.is_dry_run else listed)
@@ -63,14 +64,14 @@ def carry_out(  # noqa: PLR0913 - the parts of a command
         print(f"Nothing to {request.subcommand}.")
         return OK
     if request.is_dry_run:
-        print_note("dry run: nothing was changed")
+        print_note(f"dry run: {_UNCHANGED}")
         return OK
     is_confirmed = "--yes" in request.switches or not needs_confirmation
     if not is_confirmed and not sys.stdin.isatty():
-        reason = "cannot ask for confirmation without a terminal; nothing was changed; pass --yes"
+        reason = f"cannot ask for confirmation without a terminal; {_UNCHANGED}; pass --yes"
         return fail(wording.subject, reason, USAGE)
     if not is_confirmed and not ask(f"Change {counted(totals.keys, 'key')}?"):
-        return fail(wording.subject, "not confirmed; nothing was changed", ERROR)
+        return fail(wording.subject, f"not confirmed; {_UNCHANGED}", ERROR)
     writer = Writer(client, plan, checker, wording.message)
     try:
         return _write(writer, totals, checker, wording)
@@ -101,7 +102,7 @@ def _write(writer: Writer, totals: Totals, checker: Checker, wording: Wording) -
 
 def _partial_outcome(writer: Writer, totals: Totals) -> str:
     if not writer.written:
-        return "nothing was changed"
+        return _UNCHANGED
     revisions = show_revisions(*writer.revisions)
     return f"changed {writer.written} of {counted(totals.keys, 'key')} at {revisions}"
 

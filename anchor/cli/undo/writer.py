@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from anchor.cli.errors import print_error
 from anchor.cli.undo.plan import State
 from anchor.client import Compacted, PreconditionFailed, Refused
+from anchor.effects import Effect
 from anchor.reports.lines import show_key
 
 if TYPE_CHECKING:
@@ -82,7 +83,7 @@ class Writer:
                     raise
                 detail = (
                     f"the old value of {show_key(largest.key)} has {len(largest.value)} bytes; "
-                    "nothing was changed; raise --max-value-bytes on the nodes"
+                    f"{Effect.NONE.phrase('changed')}; raise --max-value-bytes on the nodes"
                 )
                 raise Refused(error.code, detail, error.status) from None
 

@@ -56,6 +56,7 @@ from anchor.client.aio.client import Client
 from anchor.client.aio.iterators import History, Items, Ticks, Watch
 from anchor.client.aio.lock import Election, Lock
 from anchor.client.config.aio import Config
+from anchor.effects import Effect
 
 __all__ = [
     "BadCredentials",
@@ -69,6 +70,7 @@ __all__ = [
     "ConfigTimeout",
     "ConfigUpdate",
     "Difference",
+    "Effect",
     "Election",
     "Entry",
     "History",

@@ -277,7 +277,7 @@ class Waiters:
                 self._kv.txn(request)
             except EtcdError as error:
                 is_transient = error.code in {Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED}
-                if is_transient and not error.text.endswith("server stopped"):
+                if is_transient and not error.is_member_gone:
                     gevent.sleep(RETRY_SECONDS)
                     continue
             return

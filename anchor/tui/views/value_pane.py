@@ -10,6 +10,7 @@ import math
 from typing import TYPE_CHECKING
 
 from anchor.client import PreconditionFailed
+from anchor.effects import Effect
 from anchor.system.units import format_short_size
 from anchor.tui.canvas import Style, cells_of, clip, escape, format_count
 from anchor.tui.model.client import recheck_delay
@@ -171,7 +172,7 @@ class ValuePane:
             self._save(self._editor.text)
         elif key == "esc":
             self._editor = None
-            self._context.notify("Nothing was changed")
+            self._context.notify(Effect.NONE.phrase("changed").capitalize())
         else:
             self._editor.press(key)
 
@@ -185,7 +186,7 @@ class ValuePane:
                 self._expected = saved.mod_index or 0
                 action = "deleted" if saved.mod_index is None else "changed"
                 self._context.notify(
-                    f"Another client {action} it, so nothing was saved. "
+                    f"Another client {action} it, so {Effect.NONE.phrase('saved')}. "
                     "Ctrl-S again overwrites, Esc cancels", Style.WARN,
                 )  # fmt: skip
             elif isinstance(saved, Exception):

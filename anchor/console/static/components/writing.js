@@ -1,6 +1,7 @@
 // What the dialogs that change keys have in common.
 
 import { ApiError } from "../lib/api.js";
+import { IN_DOUBT } from "../lib/effects.js";
 import { field, input } from "./controls.js";
 
 /** Return an `element` for the message that a write leaves in the history, and `read()`. */
@@ -15,7 +16,7 @@ export function explainFailure(error) {
   const reason = error.problem.reason ?? error.message;
   const details = {
     none: reason,
-    unknown: `${reason}. The change may or may not have been made; it is safe to try again`,
+    unknown: `${reason}. ${IN_DOUBT}; it is safe to try again`,
   };
   const detail = details[error.effect] ?? error.message;
   return new ApiError(error.status, { ...error.problem, detail });

@@ -10,6 +10,7 @@ import { requestJson } from "../../lib/api.js";
 import { percentEncode } from "../../lib/bytes.js";
 import { reloader } from "../../lib/changes.js";
 import { h } from "../../lib/dom.js";
+import { nothingWas } from "../../lib/effects.js";
 import { formatTime, plural } from "../../lib/format.js";
 import { bytesOf, shellWord, spell } from "../../lib/keys.js";
 import { href } from "../../lib/links.js";
@@ -59,7 +60,7 @@ export function openUndo(revision, filter, { user, signal: viewSignal, onUndo })
       }
       await checkConflicts(plan, signal);
     }
-    draw(notice("warn", "A key has changed since the preview, so nothing was written. " +
+    draw(notice("warn", `A key has changed since the preview, so ${nothingWas("written")}. ` +
       "This is what is left to do."));
     return false;
   }

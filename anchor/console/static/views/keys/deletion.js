@@ -8,6 +8,7 @@ import { toast } from "../../components/toast.js";
 import { explainFailure, messageField } from "../../components/writing.js";
 import { ApiError, isAbort } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
+import { nothingSentence } from "../../lib/effects.js";
 import { formatCount, plural, sentence } from "../../lib/format.js";
 import { shellWord, spell } from "../../lib/keys.js";
 import { describeEnds } from "./expiry.js";
@@ -27,7 +28,7 @@ export function confirmDeletion(key, entry, { wrote }) {
       return true;
     }
     const explanation = `This key was changed at revision ${current.mod_revision}, after you ` +
-      "saw it. Nothing was deleted.";
+      `saw it. ${nothingSentence("deleted")}`;
     const diff = diffView(base.bytes, current.bytes, ["You saw", "Stored now"]);
     const consent = checkbox("Delete the new version", { required: true });
     conflict.replaceChildren(notice("bad", explanation), diff, consent);
@@ -70,7 +71,7 @@ export async function confirmPrefixDeletion(prefix, { signal, wrote }) {
     wrote(prefix);
     if (!succeeded) {
       throw new InputError("A key in this prefix was written after this list was made. " +
-        "Nothing was deleted. Cancel, and start again to see the current keys.");
+        `${nothingSentence("deleted")} Cancel, and start again to see the current keys.`);
     }
     toast(`Deleted ${plural(results[0].deleted, "key")}`);
   };

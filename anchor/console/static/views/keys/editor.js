@@ -7,6 +7,7 @@ import { notice } from "../../components/display.js";
 import { toast } from "../../components/toast.js";
 import { explainFailure, messageField } from "../../components/writing.js";
 import { h } from "../../lib/dom.js";
+import { nothingSentence } from "../../lib/effects.js";
 import { bytesOf, parseSpelling, spell } from "../../lib/keys.js";
 import { isSame } from "../../lib/values.js";
 import { expiryField } from "./expiry-field.js";
@@ -75,11 +76,11 @@ export function openEditor({ key, entry = null, isNew }, { user, wrote }) {
     const remark = expires(current) === expires(base) ? "" : `It now expires ${expires(current)}. `;
     base = current;
     expiry.rebase(current);
+    const unsaved = nothingSentence("saved");
     const explanation = current
       ? ["This key was changed", author, ` at revision ${current.mod_revision}, while you were ` +
-        `editing it. ${remark}Nothing was saved. Merge the change into your value, or ` +
-        "overwrite it."]
-      : "This key was deleted or has expired while you were editing it. Nothing was saved.";
+        `editing it. ${remark}${unsaved} Merge the change into your value, or overwrite it.`]
+      : `This key was deleted or has expired while you were editing it. ${unsaved}`;
     const labels = ["Stored now", "Yours"];
     const diff = current && bytes ? [diffView(current.bytes, bytes, labels)] : [];
     // Without this, the second half of a double click could overwrite what the first has found.

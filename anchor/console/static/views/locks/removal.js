@@ -4,6 +4,7 @@ import { confirm, InputError } from "../../components/dialog.js";
 import { toast } from "../../components/toast.js";
 import { explainFailure, messageField } from "../../components/writing.js";
 import { h } from "../../lib/dom.js";
+import { nothingWas } from "../../lib/effects.js";
 import { spell } from "../../lib/keys.js";
 import { removeEntry } from "./requests.js";
 
@@ -37,7 +38,9 @@ export function askToRemove(lock, entry, client) {
     const isRemoved = await removeEntry(entry, message.read()).catch((error) => {
       throw explainFailure(error);
     });
-    if (!isRemoved) throw new InputError("This client has left the queue, so nothing was changed.");
+    if (!isRemoved) {
+      throw new InputError(`This client has left the queue, so ${nothingWas("changed")}.`);
+    }
     toast(done);
   }
   return confirm({ title, confirmLabel, body, action });
