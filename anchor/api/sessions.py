@@ -3,6 +3,10 @@
 A session id is 32 hexadecimal digits: the session number (8 bytes), then a token made of 4 bytes
 derived from the cluster id and 4 random bytes. The cluster bytes only serve to explain why a
 session is not found: after a restore it still exists, although the cluster id has changed.
+
+The number alone names the session's key in a lock's queue. It is random, because a number from the
+log position is used again after a restore or a rollback, and a waiter from before would take
+another client's queue key for its own.
 """
 
 from __future__ import annotations
@@ -26,6 +30,8 @@ from anchor.fsm import (
     Status,
     encode_command,
 )
+from anchor.fsm.commands import RANDOM_NUMBER_BIT, random_session_number
+from anchor.fsm.mvcc.revision_bump import may_be_restored
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NoLeader, UpgradeInProgress
 
@@ -75,12 +81,32 @@ class Sessions:
             raise NoLeader("this node is in no cluster yet")
         random_part = int.from_bytes(os.urandom(_RANDOM_BYTES), "big") or 1  # a token is never 0
         token = cluster_digest(self._store.state.cluster_id) << _RANDOM_BITS | random_part
-        result = self._apply(OpenSession(ttl_ms, token, self._limits.max_sessions))
+        max_sessions = self._limits.max_sessions
+        while True:
+            result = self._apply(OpenSession(ttl_ms, token, max_sessions, self._new_number()))
+            if result.status is not Status.REUSED:
+                break
         if result.status is Status.ABORTED:
             detail = f"all sessions hold keys (--max-sessions is {self._limits.max_sessions})"
             raise Problem(503, "overloaded", detail, retryable=True)
         content = _describe_session(SessionId(result.number, token), result.ttl_ms)
         return json_response(content)._replace(status=201)
+
+    def _new_number(self) -> int:
+        """Return a random number, or 0 to derive one from the log position. Raises NodeError.
+
+        Before protocol 7, a member may report an expired session with a random number as unknown,
+        so only a restored cluster uses them.
+        """
+        store, state = self._store, self._store.state
+        require_sessions(store, self._limits.request_timeout)
+        if not state.supports_unique_ids:
+            if state.supports_history and not may_be_restored(state.revision):
+                # This node may not have applied the revision bump yet.
+                store.read(b"", Consistency.LINEARIZABLE, self._limits.request_timeout)
+            if not may_be_restored(state.revision):
+                return 0
+        return random_session_number(os.urandom(8))
 
     def keep_alive(self, text: str, body: bytes) -> Response:
         """Restart a session's TTL; raises Problem or NodeError.
@@ -148,7 +174,8 @@ def missing_session_error(session: SessionId, store: Store) -> Problem:
     """Return the error for a missing session: from another cluster, unknown or expired."""
     if session.token >> _RANDOM_BITS != cluster_digest(store.state.cluster_id):
         return Problem(404, "session_foreign", "the session belongs to another cluster")
-    if session.number >> BATCH_POSITION_BITS > store.state.applied_index:
+    is_random = session.number // RANDOM_NUMBER_BIT == 1
+    if not is_random and session.number >> BATCH_POSITION_BITS > store.state.applied_index:
         return Problem(404, "session_unknown", "there never was such a session")
     return Problem(410, "session_expired", "the session has ended")
 

@@ -17,7 +17,8 @@ Guarantees
 - The log is kept, including uncommitted entries. The node cannot tell which of them were committed,
   and an acknowledged write must not be dropped. They commit with the first entry of the next term
   (§5.4.2). Unacknowledged writes may therefore take effect now, which ``commit_unknown`` allows.
-- The state, applied index and digest are unchanged. The new entry is applied like any other.
+- The state, applied index and digest are unchanged. The new entries
+  (:mod:`anchor.backup.new_history`) are applied like any others.
 
 Guarantees that are lost
 ------------------------
@@ -40,11 +41,13 @@ Guarantees that are lost
 
 from __future__ import annotations
 
+import shutil
+from collections import deque
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from anchor.backup.restore import new_cluster_entries
+from anchor.backup.new_history import Inherited, inherited_from, new_cluster_entries
 from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Configuration, HardState, Member
 from anchor.settings import LOCK_FILE, NEWEST_PROTOCOL, join_address, split_address
@@ -53,6 +56,7 @@ from anchor.storage.directory import MARK_FILE, RAFT_DATABASE, DataDirectory, ge
 from anchor.storage.directory_lock import DirectoryLock, check_owner
 from anchor.storage.errors import ForeignDirectoryError, StorageError
 from anchor.storage.formats import unreadable_state
+from anchor.storage.hard_links import TableLinker
 from anchor.storage.inspection import without_torn_tails
 from anchor.storage.log.raft_database import RaftDatabase
 from anchor.storage.log.rocks_log import RocksLog
@@ -65,6 +69,8 @@ if TYPE_CHECKING:
 
     from anchor.raft import LogStorage
     from anchor.storage.log.stable import Identity
+
+_READ_BYTES = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,7 +197,9 @@ def recover(survivor: Survivor, members: Mapping[str, str], new_cluster_id: str)
         if (log.last_index(), log.hard_state().term) != (survivor.last_index, survivor.term):
             raise StorageError(f"{survivor.path}: has changed since it was examined; try again")
         term = _next_term(survivor)
-        entries = new_cluster_entries(survivor.last_index, term, configuration)
+        entries = new_cluster_entries(
+            survivor.last_index, term, configuration, *_inherited(directory)
+        )
         directory.force_cluster(cluster_id, entries, HardState(term, voted_for=node_id))
     try:
         with closing(DataDirectory.open(survivor.path, node_id)) as directory:
@@ -204,6 +212,27 @@ def recover(survivor: Survivor, members: Mapping[str, str], new_cluster_id: str)
         raise StorageError(
             f"{error}; the recovery itself is complete: fix this error, then start {node_id}"
         ) from None
+
+
+def _inherited(directory: DataDirectory) -> Inherited:
+    """Examine the state at the end of the log, on a copy: the last entries are not committed."""
+    log, state = directory.log, directory.state
+    # If this process dies, the next open deletes the copy as an unfinished generation.
+    path = generation_path(directory.path, int(state.path.name) + 1)
+    try:
+        state.flush()
+        state.checkpoint(path, TableLinker(directory.spare_bytes, deque()))
+        with closing(RocksState(path)) as copy:
+            machine = StateMachine(copy)
+            while machine.applied_index < log.last_index():
+                machine.apply(log.entries(machine.applied_index + 1, log.last_index(), _READ_BYTES))
+            while machine.purge():
+                pass
+            return inherited_from(machine, copy)
+    except FsmError as error:
+        raise StorageError(f"{directory.path}: cannot apply its log: {error}") from None
+    finally:
+        shutil.rmtree(path, ignore_errors=True)
 
 
 def _configuration(survivor: Survivor, members: Mapping[str, str]) -> Configuration:

@@ -2,8 +2,8 @@
 
 The state matches the backup byte for byte: values, indexes, versions, origins, digest and applied
 index. The log starts after it, with a CONFIGURATION entry in a new term that lists only the new
-member, and a revision bump (see below). The cluster id and incarnation are new, so members of the
-original cluster are rejected.
+member, and a revision bump (:mod:`anchor.backup.new_history`). The cluster id and incarnation are
+new, so members of the original cluster are rejected.
 
 The state is written as a second generation beside the new directory's empty one. Once the whole
 backup is verified, one synced batch makes it live. A crash therefore leaves either a complete
@@ -13,23 +13,18 @@ directory or a new one without a cluster, whose partial state is deleted at the 
 from __future__ import annotations
 
 import shutil
-import time
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.backup.file_format import BackupError
+from anchor.backup.new_history import Inherited, inherited_from, new_cluster_entries
 from anchor.fsm import (
-    BumpRevision,
     FsmError,
     StateMachine,
-    encode_batch,
-    encode_command,
-    revision_by_clock,
 )
-from anchor.fsm.mvcc.revision_bump import unused_revision
-from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, SnapshotMetadata
-from anchor.settings import HISTORY_PROTOCOL, LOCK_FILE, NEWEST_PROTOCOL
+from anchor.raft import Configuration, HardState, Member, SnapshotMetadata
+from anchor.settings import LOCK_FILE, NEWEST_PROTOCOL
 from anchor.storage import inspection
 from anchor.storage.directory import MARK_FILE, RAFT_DATABASE, STATE, DataDirectory, generation_path
 from anchor.storage.directory_lock import FILE_SYSTEM_ENTRIES, DirectoryLock, check_owner
@@ -156,17 +151,17 @@ def _restore(backup: _Source, path: Path, initial: InitialMember, incarnation: i
             _check_new(path, database)
             shutil.rmtree(generation, ignore_errors=True)
             try:
-                _write_state(backup, generation)
+                inherited = _write_state(backup, generation)
                 sync_directory(path / STATE)
             except BaseException:
                 shutil.rmtree(generation, ignore_errors=True)
                 raise
-            _start_log(database, backup.header, initial, incarnation)
+            _start_log(database, backup.header, initial, incarnation, inherited)
     finally:
         lock.release()
 
 
-def _write_state(backup: _Source, path: Path) -> None:
+def _write_state(backup: _Source, path: Path) -> Inherited:
     """Write and flush all records, and check the resulting state against the header."""
     header = backup.header
     with closing(BulkState(path, header.configuration.protocol_version)) as state:
@@ -176,6 +171,7 @@ def _write_state(backup: _Source, path: Path) -> None:
             machine = StateMachine(state)
             if machine.configuration is not None:
                 Configuration.decode(machine.configuration)
+            inherited = inherited_from(machine, state)
         except (FsmError, ValueError) as error:
             raise BackupError(
                 f"{backup.name}: this version cannot read its state: {error}"
@@ -183,10 +179,15 @@ def _write_state(backup: _Source, path: Path) -> None:
         actual = (machine.applied_index, machine.applied_term, machine.digest.hex())
     if actual != (header.last_included_index, header.last_included_term, header.digest):
         raise BackupError(f"{backup.name}: its state does not match its header")
+    return inherited
 
 
 def _start_log(
-    database: RaftDatabase, header: BackupHeader, initial: InitialMember, incarnation: int
+    database: RaftDatabase,
+    header: BackupHeader,
+    initial: InitialMember,
+    incarnation: int,
+    inherited: Inherited,
 ) -> None:
     """Start the log after the state and make the state live, in one synced write."""
     index, term = header.last_included_index, header.last_included_term
@@ -197,7 +198,8 @@ def _start_log(
         frozenset({member.id}),
         protocol_version=header.configuration.protocol_version,
     )
-    entries = new_cluster_entries(index, term + 1, configuration, initial.used_revision)
+    used_revision = max(inherited.revision, initial.used_revision)
+    entries = new_cluster_entries(index, term + 1, configuration, used_revision, inherited.waiters)
     identity = stable.Identity(
         initial.node_id, incarnation, initial.cluster_id, succeeds=header.cluster_id, restored=True
     )
@@ -213,33 +215,3 @@ def _start_log(
         changes.put_entry(entry.index, entry.encode())
     database.write(changes)
     database.sync()
-
-
-# --------------------------------------------------------------------- force new cluster
-# The first log entries of a cluster that was restored from a backup or recovered.
-
-_ORIGIN = 1  # of their batch; nodes choose random 64-bit origins
-
-
-def new_cluster_entries(
-    last_index: int, term: int, configuration: Configuration, used_revision: int = 0
-) -> list[Entry]:
-    """Return the new configuration, and a command that bumps the revision past any seen before.
-
-    ``used_revision`` is one that the state does not show, such as the last one in an archive.
-
-    If the protocol has no revisions yet, the batch is empty. It still has an origin, so that the
-    state is not mistaken for a new one when revisions are enabled
-    (:mod:`anchor.fsm.mvcc.revision_bump` explains why that matters).
-    """
-    commands = []
-    if configuration.protocol_version >= HISTORY_PROTOCOL:
-        revision = revision_by_clock(time.time())
-        if used_revision:
-            revision = unused_revision(used_revision, revision)
-        commands = [encode_command(BumpRevision(revision))]
-    batch = encode_batch(_ORIGIN, last_index + 2, commands)
-    return [
-        Entry(last_index + 1, term, EntryKind.CONFIGURATION, configuration.encode()),
-        Entry(last_index + 2, term, EntryKind.COMMAND, batch),
-    ]

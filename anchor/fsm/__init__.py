@@ -72,8 +72,8 @@ Once a leader has appended :func:`revisions_suffix` to a batch, each change has 
 higher than the last. All changes of a :class:`Transaction` share one revision. Old values are kept
 until a :class:`Compact` command discards them. ``recent`` caches the newest changes in memory for
 watchers. After a restore from backup the log starts with a :class:`BumpRevision`, so that no
-revision ever names two changes (``mvcc/revision_bump.py``). While disk space is low, the leader
-appends :func:`no_history_suffix` to its batches, and no history is kept.
+revision or ETag ever names two changes (``mvcc/revision_bump.py``). While disk space is low, the
+leader appends :func:`no_history_suffix` to its batches, and no history is kept.
 
 Since protocol 5, a batch names the authors of its commands (``attribution.py``), and the leader
 appends :func:`wall_suffix`. The history keeps both: see ``queries/``, and
@@ -168,6 +168,7 @@ from anchor.fsm.commands import (
 )
 from anchor.fsm.encoding.batches import (
     LIMITS_GRACE_SUFFIX,
+    UNIQUE_ETAGS_SUFFIX,
     batch_takes_space,
     check_batch,
     clock_suffix,
@@ -269,6 +270,7 @@ __all__ = [
     "MAX_SCANNED_KEYS",
     "MAX_TTL_MS",
     "REPLAYED",
+    "UNIQUE_ETAGS_SUFFIX",
     "AbortReason",
     "AppliedEntry",
     "BatchOutcome",

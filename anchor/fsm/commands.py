@@ -17,6 +17,9 @@ if TYPE_CHECKING:
 BATCH_POSITION_BITS = 20
 """A derived session number is the entry's index, followed by this many bits of batch position."""
 
+RANDOM_NUMBER_BIT = 1 << 62
+"""Set in random session numbers. It keeps them above all derived ones, and positive as an int64."""
+
 MAX_BATCH_COMMANDS = 1 << BATCH_POSITION_BITS
 
 MAX_SESSIONS = 100_000
@@ -78,6 +81,11 @@ class OpenSession(NamedTuple):
     max_sessions: int
     number: int = 0
     owner: bytes = b""  # a user name, or empty
+
+
+def random_session_number(random_bytes: bytes) -> int:
+    """Return the session number for 8 random bytes. Unlike a derived one, it is never reused."""
+    return RANDOM_NUMBER_BIT | int.from_bytes(random_bytes, "big") % RANDOM_NUMBER_BIT
 
 
 class KeepAlive(NamedTuple):

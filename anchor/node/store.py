@@ -24,6 +24,7 @@ from anchor.settings import (
     AUTH_AND_ALARMS_PROTOCOL,
     COMPACTION_PERMISSION_PROTOCOL,
     HISTORY_PROTOCOL,
+    UNIQUE_IDS_PROTOCOL,
 )
 
 if TYPE_CHECKING:
@@ -153,6 +154,11 @@ class NodeState:
     def supports_auth_and_alarms(self) -> bool:
         """Whether all members obey ``auth enable`` and activated alarms."""
         return self._raft.cluster_supports(AUTH_AND_ALARMS_PROTOCOL)
+
+    @property
+    def supports_unique_ids(self) -> bool:
+        """Whether all members expect random session numbers."""
+        return self._raft.cluster_supports(UNIQUE_IDS_PROTOCOL)
 
     @property
     def revision(self) -> int:

@@ -1,4 +1,4 @@
-"""Restoring a backup that predates revisions, after the cluster has issued revisions."""
+"""Restores of the backups of a release, and their effect on the clients of a release."""
 
 from __future__ import annotations
 
@@ -9,9 +9,12 @@ import pytest
 from anchor.client import Client
 from anchor.settings import NEWEST_PROTOCOL
 from tests.cluster.backups.support import check_watch_fails, write
+from tests.cluster.backups.test_abandoned_history import check_old_waiter_queues_again
+from tests.cluster.backups.test_repeated_restore import save_backup
 from tests.cluster.processes import NodeProcess, bootstrap_single_node
 from tests.ports import free_ports
 from tests.released.running import only_oldest, run_snapshot, start
+from tests.released.versions import RELEASED
 from tests.waiting import READY_SECONDS
 
 if TYPE_CHECKING:
@@ -77,3 +80,10 @@ def test_a_directory_of_released_backups_is_restored(
     run_snapshot(None, "restore", location, *flags, "--dir", node.directory)
     start(node, None, NEWEST_PROTOCOL)
     assert node.request("GET", "/kv/k")[2] == b"2"
+
+
+@pytest.mark.parametrize("released", RELEASED[1:], ids=str)  # the oldest has no locks
+def test_a_released_waiter_does_not_take_the_queue_key_of_a_new_client(
+    tmp_path: Path, sources: Path
+) -> None:
+    check_old_waiter_queues_again(tmp_path, save_backup, sources)

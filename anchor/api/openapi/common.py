@@ -174,7 +174,7 @@ _CODES = "\n".join(f"- {s} `{code}`: {why}" for s in ERRORS for code, why in ERR
 _LEVELS = [level.value for level in Consistency]
 
 HEADERS = {
-    "ETag": text("The log index of the key's last write, in quotes.", pattern='^"[0-9]+"$'),
+    "ETag": text("The key's `mod_index`, in quotes.", pattern='^"[0-9]+"$'),
     "X-Revision": count("The store's revision that the response reflects."),
     "X-Applied-Index": count("The last log entry that this node has applied."),
     "X-Raft-Leader": text("The leader known to this node, or empty."),
@@ -290,7 +290,7 @@ ENCODING = ref("Encoding")
 KEY = {"key": text(), "key_encoding?": ENCODING}
 METADATA = {
     "create_index": count("The log index of the write that created the key."),
-    "mod_index": count("The log index of its last write, which is its ETag."),
+    "mod_index": count("Its ETag: the log index of its last write, or higher after a restore."),
     "version": count("The number of writes since it was created."),
     "create_revision": count("The revision that created it."),
     "mod_revision": count("The revision of its last write."),

@@ -6,9 +6,8 @@ Two helpers convert between lease IDs and the state machine's types:
   exist, the write fails as ``AbortReason.NO_SESSION``.
 - ``lease_id(expiry)`` is the lease of a key that was read, or 0.
 
-If the client chooses no ID, the node draws a random one. Other sessions use their log index as ID,
-but indexes repeat after a restore, and a client that kept renewing its old lease would then renew
-another client's.
+If the client chooses no ID, the node draws a random one. Log indexes repeat after a restore, and a
+client that kept renewing its old lease would then renew another client's.
 """
 
 from __future__ import annotations
@@ -36,6 +35,7 @@ from anchor.fsm import (
     encode_command,
     session_id,
 )
+from anchor.fsm.commands import random_session_number
 from anchor.node.consistency import Consistency
 from anchor.node.diskspace.alarms import NOSPACE
 from anchor.node.reads.context import ReadContext
@@ -52,9 +52,6 @@ if TYPE_CHECKING:
     from anchor.etcd.responses.large import Position
 
 MAX_TTL_SECONDS = MAX_TTL_MS // 1000
-
-GENERATED_ID_BIT = 1 << 62
-"""Set in generated IDs. It keeps them above all log indexes, and positive as an int64."""
 
 MAX_CONCURRENT_RENEWALS = 100
 """Concurrent renewals per keepalive stream. They are written in one batch."""
@@ -101,7 +98,7 @@ class LeaseService:
             # The node still opens sessions, in which anchor's own client deletes keys.
             raise server_error(Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
         ttl_seconds = max(request.TTL, self._min_ttl_seconds)
-        lease = request.ID or GENERATED_ID_BIT | self._random_id() % GENERATED_ID_BIT
+        lease = request.ID or random_session_number(self._random_bytes(8))
         token = self._random_id() or 1  # never revealed, because leases do not deduplicate writes
         command = OpenSession(ttl_seconds * 1000, token, self._max_sessions, _session_number(lease))
         result = self._execute(command)

@@ -51,6 +51,7 @@ from anchor.fsm.encoding.records import (
     encode_access_version,
 )
 from anchor.fsm.errors import FsmError, MalformedPayloadError, OutOfOrderError
+from anchor.fsm.mvcc.revision_bump import unused_mod_index
 from anchor.fsm.transaction import Transaction
 from anchor.fsm.write_options import IdempotencyKey, SessionSequence
 
@@ -232,8 +233,10 @@ class StagedEntries:
         self._clock_ms = max(previous_ms, clock_ms)  # the clock never goes back
         if batch.limits_grace:
             self._grace = self._grace.limited()
+        mod_index = unused_mod_index(index, self._kv.revision) if batch.unique_etags else index
+        keeps_history = not batch.skips_history
         context = EntryContext(
-            index, self._clock_ms, self._grace, trace, not batch.skips_history, batch.wall_us
+            index, mod_index, self._clock_ms, self._grace, trace, keeps_history, batch.wall_us
         )
         if batch.revisions_by_clock:
             has_writes = bool(self._known_origins if self.origins is None else self.origins)

@@ -17,6 +17,7 @@ class EntryContext:
     """Created once for each entry that contains commands."""
 
     index: int
+    mod_index: int  # of its writes; see anchor.fsm.mvcc.revision_bump
     clock_ms: int  # the state machine's clock
     grace: Grace
     trace: list[bytes]  # the entry's effects, which are hashed into the digest

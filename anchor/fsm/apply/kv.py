@@ -206,7 +206,7 @@ class StagedKv:
         if previous is not None:
             existed = EXISTED
             create_index, mod_index, version, create_revision, _ = unpack_header(previous)
-        revision, index = self.revision, context.index
+        revision, index = self.revision, context.mod_index
         if condition is not None and not condition.holds(mod_index):
             return _FAILED | existed, create_index, mod_index, version, revision, b""
         if value is None and previous is None:
@@ -280,7 +280,7 @@ class StagedKv:
         create_index, _, version, create_revision, *_, due_ms = unpack_header_with_ttl(previous)
         if due_ms > clock_ms + ttl_ms or value is None:
             return None
-        version, index = version + 1, context.index
+        version, index = version + 1, context.mod_index
         revision = self.revision = self._shared_revision or self.revision + 1
         numbers = create_index, index, version, create_revision, revision, ttl_ms, clock_ms, due_ms
         header = pack_header_with_ttl(FORMAT_WITH_TTL, *numbers)

@@ -8,7 +8,7 @@ period after an election (:mod:`anchor.fsm.apply.context`). At the session limit
 recently used session without attached keys is evicted. Recency is the index of the last entry that
 used it, with ties broken by the lowest ID, so all members evict the same one.
 
-A session's number is derived from its position in the log, unless the client chooses one. Live
+A session's number is derived from its position in the log, unless the command has one. Live
 sessions have distinct numbers: a request for a number in use fails, and a derived number that is in
 use is incremented until it is free. The number is not secret. It suffices to renew the session,
 close it and attach keys to it, but sequenced writes need the full ID, which includes a random

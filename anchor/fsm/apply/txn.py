@@ -104,7 +104,7 @@ class TransactionExecutor:
         finally:
             kv.end_shared_revision()
         flags = EXISTED if holds else 0
-        return flags, 0, context.index, 0, kv.revision, encode_counts(counts)
+        return flags, 0, context.mod_index, 0, kv.revision, encode_counts(counts)
 
     def _swap(
         self, comparison: Comparison, put: Operation, context: EntryContext

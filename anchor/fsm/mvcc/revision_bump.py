@@ -14,21 +14,27 @@ microseconds since 2020, which the restoring process writes into the log for all
 - A random number would also be unused, but would be lower half of the time. A watch would then wait
   silently for a revision that is years away.
 - A clock that is behind the state's own revision, or absurdly far ahead, is wrong. The revision
-  then increases by one billion, more than the changes between a backup and its restore. Revisions
-  can repeat only if the same backup is restored twice with such clocks.
+  then increases by one billion, more than the changes between a backup and its restore. Even a
+  wrong clock advances, so it adds up to another billion, which separates two restores of a backup.
 - Revisions stay below 2**53, the limit of exact integers in JavaScript and jq, for two centuries.
 
 A cluster upgraded from an older protocol enables revisions once all members support them. It cannot
 know whether it was ever restored, so it also starts from the clock. Only a cluster without any
 writes starts at 1.
+
+Log indexes do not jump, so they repeat after a restore, and must not identify anything to a client.
+Since protocol 7, the ``mod_index`` of a write, which is its ETag, therefore follows the revision
+once that has jumped. The node that opens a session draws its number (:mod:`anchor.api.sessions`).
 """
 
 from __future__ import annotations
 
 FALLBACK_BUMP = 1_000_000_000
+"""The step for a wrong clock. No restored cluster has a lower revision."""
 
 _2020 = 1_577_836_800  # in seconds since 1970
 _MAX_CLOCK_REVISION = 2**52  # in the year 2162
+_FALLBACK_PER_SECOND = 10_000  # which wraps around after 28 hours
 
 
 def revision_by_clock(unix_seconds: float) -> int:
@@ -39,3 +45,21 @@ def revision_by_clock(unix_seconds: float) -> int:
 def unused_revision(known: int, by_clock: int) -> int:
     """Return an unused revision. ``known`` is the highest revision in the state."""
     return by_clock if known < by_clock < _MAX_CLOCK_REVISION else known + FALLBACK_BUMP
+
+
+def revision_after_restore(known: int, unix_seconds: float) -> int:
+    """Return the revision to propose. ``known`` is the highest that is known to have been used."""
+    by_clock = revision_by_clock(unix_seconds)
+    if max(known, FALLBACK_BUMP) < by_clock < _MAX_CLOCK_REVISION:
+        return by_clock
+    return known + FALLBACK_BUMP + int(unix_seconds * _FALLBACK_PER_SECOND) % FALLBACK_BUMP
+
+
+def may_be_restored(revision: int) -> bool:
+    """Return whether a cluster at this revision may have continued from an older state."""
+    return revision >= FALLBACK_BUMP
+
+
+def unused_mod_index(index: int, revision: int) -> int:
+    """Return the ``mod_index`` for the writes of the entry at ``index``, after ``revision``."""
+    return max(index, revision + 1) if may_be_restored(revision) else index

@@ -6,8 +6,20 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from anchor.fsm import StateMachine, Write, revision_by_clock
-from anchor.fsm.mvcc.revision_bump import FALLBACK_BUMP, unused_revision
+from anchor.fsm import (
+    UNIQUE_ETAGS_SUFFIX,
+    BumpRevision,
+    Lifetime,
+    MalformedPayloadError,
+    Put,
+    StateMachine,
+    Transaction,
+    Write,
+    check_batch,
+    revision_by_clock,
+)
+from anchor.fsm.mvcc.revision_bump import FALLBACK_BUMP, revision_after_restore, unused_revision
+from anchor.raft import Entry
 from tests.fsm.entries import BY_CLOCK, entry_of
 from tests.fsm.stores import DictStore
 
@@ -54,3 +66,39 @@ def test_only_a_new_store_starts_at_revision_1(
     machine.apply([entry_of(1, *commands, origin=origin, number=1)])
     machine.apply([entry_of(2, has_revisions=True)])
     assert (machine.revision, machine.compacted) == (begin, begin)
+
+
+@pytest.mark.parametrize("year", [1970, 2020, 2026, 2027, 2200])
+@pytest.mark.parametrize("known", [5000, at(RESTORED)])
+def test_a_backup_is_restored_twice_with_any_clock_that_advances(year: int, known: int) -> None:
+    seconds = RESTORED.replace(year=year).timestamp()
+    first, second = (revision_after_restore(known, seconds + each) for each in (1, 61))
+    assert max(known, FALLBACK_BUMP) < first < second - 100_000 < 2**52
+    assert unused_revision(known, first) == first
+
+
+@pytest.mark.parametrize(
+    ("bump", "suffix", "expected"),
+    [
+        pytest.param(10**12, UNIQUE_ETAGS_SUFFIX, 10**12 + 1, id="restored"),
+        pytest.param(10**12, b"", 3, id="restored, before protocol 7"),
+        pytest.param(5000, UNIQUE_ETAGS_SUFFIX, 3, id="at an ordinary revision"),
+    ],
+)
+def test_etags_follow_the_revision_after_a_bump(bump: int, suffix: bytes, expected: int) -> None:
+    machine = StateMachine(DictStore())
+    machine.apply([entry_of(1, has_revisions=True), entry_of(2, BumpRevision(bump))])
+    expiring = Write(b"k", b"v", lifetime=Lifetime(ttl_ms=1000))
+    commands = Write(b"k", b"v"), Transaction((), (Put(b"k", b"v"),)), expiring, expiring
+    for number, command in enumerate(commands):
+        entry = entry_of(3 + number, command)
+        (outcome,) = machine.apply([Entry(entry.index, 1, entry.kind, entry.payload + suffix)])
+        stored = machine.get(b"k")
+        assert outcome is not None
+        assert stored is not None
+        assert outcome.raw_results[0][2] == stored.mod_index == expected + number
+
+
+def test_only_the_leader_asks_for_unique_etags() -> None:
+    with pytest.raises(MalformedPayloadError, match="only the leader"):
+        check_batch(UNIQUE_ETAGS_SUFFIX)

@@ -39,8 +39,8 @@ REPLAY = (
         "restore-reuses-revisions",
         "with a clock that is behind, a restored cluster repeats archived revisions",
         "backup/restore.py",
-        "if used_revision:",
-        "if False:",
+        "max(inherited.revision, initial.used_revision)",
+        "inherited.revision",
         Tested(
             _TESTS + "test_restore.py"
             "::test_revisions_stay_above_all_old_ones_although_the_clock_is_behind"

@@ -15,8 +15,8 @@ from anchor.backup.file_writer import backup_header
 from anchor.backup.locations import LocationError, Problem
 from anchor.backup.locations.backups import Position, backup_name
 from anchor.backup.locations.directory import DirectoryLocation
+from anchor.backup.new_history import new_cluster_entries
 from anchor.backup.replay.scratch import ScratchState
-from anchor.backup.restore import new_cluster_entries
 from anchor.backup.scheduled.host import BackupOptions
 from anchor.backup.scheduled.launcher import BackupError
 from anchor.backup.scheduled.location_memory import BackupFailures, LocationMemory

@@ -1,0 +1,136 @@
+"""Nothing that a client kept from an abandoned history matches anything in the new one."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from anchor.client import Client, PreconditionFailed
+from tests.cluster.backups.support import endpoints
+from tests.cluster.backups.test_repeated_restore import copy_disk, save_backup
+from tests.cluster.processes import ROOT, running_cluster
+from tests.waiting import READY_SECONDS, eventually
+
+WRITES = 30
+
+
+def roll_back(node, copy):
+    """Copy the data directory and return a function that puts the copy back, unannounced."""
+    node.stop()
+    shutil.copytree(node.directory, copy, ignore=shutil.ignore_patterns("ballast"))
+    node.start()
+    return lambda directory: shutil.copytree(copy, directory)
+
+
+def abandon(node, restore):
+    """Restart the node from its preserved state."""
+    node.stop()
+    node.directory = node.directory.with_name(f"{node.directory.name}-again")
+    restore(node.directory)
+    node.start()
+
+
+@contextmanager
+def contender(address, sources):
+    """Run ``contender.py`` with a release's client, or with this version's."""
+    with subprocess.Popen(
+        [sys.executable, "-P", Path(__file__).with_name("contender.py"), address],
+        env=os.environ | {"PYTHONPATH": str(sources or ROOT)},
+        stdout=subprocess.PIPE,
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def queue_of(client):
+    return sorted(client.keys("l/").entries, key=lambda each: each.create_revision)
+
+
+def open_session(node):
+    status, _, body = node.request("POST", "/sessions")
+    assert status == 201
+    return json.loads(body)["session"]
+
+
+def check_old_waiter_queues_again(tmp_path, preserve, sources=None):
+    """A waiter outlasts the outage, and a new client takes the lock before it reconnects."""
+    with running_cluster(tmp_path, 1) as cluster:
+        (node,), address = cluster.nodes, endpoints(cluster)
+        restore = preserve(node, tmp_path / "kept")
+        with Client(address, timeout=READY_SECONDS) as client:
+            for _ in range(WRITES // 2):
+                client.put("k", "abandoned")
+            with client.lock("l", ttl=60), contender(address, sources) as waiter:
+                eventually("the client waits", lambda: len(queue_of(client)) == 2)
+                old = queue_of(client)[1]
+                waiter.send_signal(signal.SIGSTOP)
+                abandon(node, restore)
+                client.put("k", "new")
+                # These sessions are opened at the log indexes around that of the waiter's.
+                sessions = [open_session(node) for _ in range(WRITES)]
+                session = next((each for each in sessions if each[:16] == old.session), sessions[0])
+                put = {"put": f"l/{session[:16]}", "value": "", "session": session}
+                held = client.txn([], [put]).revision
+                waiter.send_signal(signal.SIGCONT)
+                eventually(
+                    "the waiter reacts",
+                    lambda: waiter.poll() is not None or len(queue_of(client)) == 2,
+                )
+                assert waiter.poll() is None, "the waiter took the lock of another client"
+                assert node.request("DELETE", f"/sessions/{session}")[0] == 200
+                token = int(waiter.communicate(timeout=READY_SECONDS)[0])
+                assert token > held
+                assert preserve is roll_back or held > old.create_revision
+
+
+@pytest.mark.parametrize("preserve", [save_backup, copy_disk, roll_back])
+def test_an_old_waiter_does_not_take_the_queue_key_of_a_new_client(tmp_path, preserve):
+    check_old_waiter_queues_again(tmp_path, preserve)
+
+
+@pytest.mark.parametrize("preserve", [save_backup, copy_disk])
+def test_a_waiter_in_the_old_state_does_not_share_the_lock_with_its_holder(tmp_path, preserve):
+    """In the abandoned history, an operator broke the lock and the waiter got it."""
+    with running_cluster(tmp_path, 1) as cluster:
+        (node,) = cluster.nodes
+        with Client(endpoints(cluster), timeout=READY_SECONDS) as client:
+            holder, waiter = open_session(node), open_session(node)
+            for session in (holder, waiter):
+                client.txn([], [{"put": f"l/{session[:16]}", "value": "", "session": session}])
+            restore = preserve(node, tmp_path / "kept")
+            client.delete(f"l/{holder[:16]}")
+            abandon(node, restore)
+            assert [each.session for each in queue_of(client)] == [holder[:16]]
+            assert node.request("POST", f"/sessions/{holder}/keepalive")[0] == 200
+            assert node.request("POST", f"/sessions/{waiter}/keepalive")[0] in {404, 410}
+
+
+@pytest.mark.parametrize("preserve", [save_backup, copy_disk])
+def test_an_etag_of_an_abandoned_history_never_matches(tmp_path, preserve):
+    """The same state is restored twice, and then a state of the restored cluster."""
+    with running_cluster(tmp_path, 1) as cluster:
+        (node,) = cluster.nodes
+        with Client(endpoints(cluster), timeout=READY_SECONDS) as client:
+            saved = client.put("k", "saved")
+            restore = preserve(node, tmp_path / "kept")
+            for life in range(3):
+                if life == 2:
+                    saved = client.put("k", "saved")
+                    restore = preserve(node, tmp_path / "kept later")
+                abandoned = [client.put("k", "abandoned") for _ in range(WRITES)]
+                abandon(node, restore)
+                first = client.put_if("k", "new", saved)
+                assert first > max(abandoned)
+                with pytest.raises(PreconditionFailed):
+                    client.put_if("k", "stale", abandoned[-1])
+                client.put_if("k", "newer", first)
