@@ -116,7 +116,7 @@ def test_both_parsers_report_state_machine_errors_alike(
     ids = {
         "session": session,
         "closed": closed,
-        "unknown": "7" + session[1:],
+        "unknown": "3" + session[1:],  # neither random nor reached by the log
         "foreign": session[:16] + "00000000" + session[24:],
     }
     client.exchange(fast_request("PUT", "k", b"1", f"X-Session: {session}", "X-Sequence: 1"))
