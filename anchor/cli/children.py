@@ -2,34 +2,28 @@
 
 Each child leads its own process group, so that the terminal's Ctrl-C reaches only the parent and a
 kill reaches the child's descendants. On Linux, the kernel sends the child SIGTERM when the parent
-dies, even by ``kill -9``.
+dies, even by ``kill -9``. These are our own programs; :mod:`anchor.cli.runner` runs a user's.
 """
 
 from __future__ import annotations
 
 import collections
 import contextlib
-import ctypes
 import os
 import queue
 import select
 import signal
 import socket
 import subprocess
-import sys
 import threading
 import time
-from typing import IO, TYPE_CHECKING, NoReturn
+from typing import IO, TYPE_CHECKING
 
+from anchor.cli.runner.reaper import PR_SET_PDEATHSIG, TERMINATION_SIGNALS, prctl, signal_group
 from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
-
-    from anchor.cli.parse.actions import RunSubcommand
-
-_PR_SET_PDEATHSIG = 1
-_POLL_SECONDS = 0.02  # between checks whether a process group has ended
 
 MAX_BUFFERED_LINES = 10_000
 """Lines to buffer for a stalled terminal.
@@ -99,28 +93,6 @@ class Child:
         signal_group(self.pid, signal.SIGKILL)
 
 
-def signal_group(group: int, number: int) -> bool:
-    """Signal a process group; return False if it no longer exists."""
-    try:
-        os.killpg(group, number)
-    except (ProcessLookupError, PermissionError):
-        return False
-    return True
-
-
-def terminate_leftovers(process: subprocess.Popen[bytes], seconds: float) -> None:
-    """Terminate the processes that the command left behind, and kill them after ``seconds``."""
-    deadline = time.monotonic() + seconds
-    signal_group(process.pid, signal.SIGTERM)
-    while signal_group(process.pid, 0):
-        if time.monotonic() >= deadline:
-            signal_group(process.pid, signal.SIGKILL)
-            return
-        time.sleep(_POLL_SECONDS)
-        with contextlib.suppress(ChildProcessError):  # as PID 1, we must reap them
-            os.waitpid(-process.pid, os.WNOHANG)
-
-
 def describe_exit(code: int) -> str:
     """Describe an exit code: ``exited with 1``, ``was killed by SIGKILL``."""
     if code >= 0:
@@ -143,16 +115,9 @@ def _lines(output: IO[bytes]) -> Iterator[bytes]:
         yield line.rstrip(b"\r\n")
 
 
-def _die_with_parent(parent: int) -> Callable[[], None] | None:
-    if not sys.platform.startswith("linux"):
-        return None
-    try:
-        prctl = ctypes.CDLL(None).prctl
-    except (OSError, AttributeError):
-        return None
-
+def _die_with_parent(parent: int) -> Callable[[], None]:
     def set_death_signal() -> None:
-        prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
+        prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
         if os.getppid() != parent:  # the parent died before prctl
             os.kill(os.getpid(), signal.SIGTERM)
 
@@ -208,8 +173,6 @@ class Printer:
 # --------------------------------------------------------------------- event queue
 # An event queue that signal handlers can write to.
 
-TERMINATION_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
-
 
 class EventQueue:
     """An event queue for one consumer thread, fed by other threads and by signal handlers.
@@ -258,87 +221,3 @@ class EventQueue:
         signal.set_wakeup_fd(-1)
         self._wake_reader.close()
         self._wake_writer.close()
-
-
-# --------------------------------------------------------------------- reaper
-# Runs a user's command so that its process group never outlives this process.
-#
-# A helper process, the reaper, kills the group if this process is killed. The kernel's parent-death
-# signal would reach only the command, not its descendants.
-
-EXITED = "exited"
-
-_IGNORED_SIGNALS = (*TERMINATION_SIGNALS, signal.SIGTSTP)
-
-
-class Reaper:
-    """Kills the registered process group when this process dies.
-
-    The constructor forks, so create it before starting any thread.
-    """
-
-    def __init__(self) -> None:
-        read_end, self._write_end = os.pipe()
-        self._pid = os.fork()
-        if not self._pid:
-            os.close(self._write_end)
-            _run_reaper(read_end)
-        os.close(read_end)
-
-    def start(
-        self, plan: RunSubcommand, variables: dict[str, bytes], events: EventQueue, *, stdin: bool
-    ) -> subprocess.Popen[bytes]:
-        """Start the plan's command in a new process group; put EXITED in ``events`` when it exits.
-
-        The command inherits standard input only if ``stdin`` is true. Raises OSError.
-        """
-        variables = {"ANCHOR_ENDPOINTS": ",".join(plan.endpoints).encode(), **variables}
-        try:
-            process = subprocess.Popen(  # noqa: S603 - the user's command
-                plan.command,
-                env={**os.environb, **{name.encode(): value for name, value in variables.items()}},
-                stdin=None if stdin else subprocess.DEVNULL,
-                process_group=0,
-                # The reaper acts when the pipe's last write end closes. The child holds one until
-                # it calls exec, so the command cannot start unregistered.
-                preexec_fn=lambda: self._register(os.getpid()),  # noqa: PLW1509 - takes no lock
-            )
-        except OSError:
-            self.unregister()
-            raise
-
-        def report_exit() -> None:
-            process.wait()
-            events.put(EXITED)
-
-        threading.Thread(target=report_exit, daemon=True).start()
-        return process
-
-    def unregister(self) -> None:
-        """Unregister the process group."""
-        self._register(0)
-
-    def _register(self, group: int) -> None:
-        with contextlib.suppress(BrokenPipeError):  # the reaper was killed
-            os.write(self._write_end, b"%d\n" % group)
-
-    def close(self) -> None:
-        """Stop the reaper and wait for it to exit."""
-        os.close(self._write_end)
-        with contextlib.suppress(ChildProcessError):
-            os.waitpid(self._pid, 0)
-
-
-def _run_reaper(read_end: int) -> NoReturn:
-    """Read group IDs until the pipe closes, then kill the last registered group."""
-    try:
-        os.setpgid(0, 0)
-        for number in _IGNORED_SIGNALS:
-            signal.signal(number, signal.SIG_IGN)
-        group = 0
-        while data := os.read(read_end, 4096):
-            group = int(data.split()[-1])
-        if group:
-            os.killpg(group, signal.SIGKILL)
-    finally:
-        os._exit(0)

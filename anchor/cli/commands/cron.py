@@ -3,9 +3,10 @@
 - This process claims nothing while its command runs, so its own runs never overlap. It warns if a
   run passes the next scheduled time, and ends a run that exceeds ``--time-limit``.
 - A failed run is reported and not repeated. The schedule continues.
-- The command has its own process group and no standard input. A termination signal is forwarded to
-  it; after it exits, this process terminates with the same signal.
+- The command has no standard input. A termination signal is forwarded to it and its descendants;
+  after they exit, this process terminates with the same signal.
 - If this process is killed, the running command and its descendants are killed too.
+- Processes that are left by a run that ended by itself stay, because they may be daemons.
 """
 
 from __future__ import annotations
@@ -18,28 +19,19 @@ import shutil
 import signal
 from typing import TYPE_CHECKING
 
-from anchor.cli.children import (
-    EXITED,
-    EventQueue,
-    Reaper,
-    describe_exit,
-    exit_by_signal,
-    signal_group,
-    terminate_leftovers,
-)
+from anchor.cli.children import EventQueue, describe_exit, exit_by_signal
 from anchor.cli.commands.lock import check_name
 from anchor.cli.errors import INFO, fail, print_error, print_line
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, TICK_PREVIOUS, TICK_TIME, Option
 from anchor.cli.output import ERROR, USAGE
 from anchor.cli.parse.subcommands import Subcommand
+from anchor.cli.runner.run import EXITED, Run
 from anchor.client.clock import clock
 from anchor.client.ticks.protocol import GRACE_SECONDS, LOGGER, REPEAT_WARNING_SECONDS
 from anchor.system.text import printable
 
 if TYPE_CHECKING:
-    import subprocess
-
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client, Tick, Ticks
 
@@ -76,8 +68,8 @@ def run(client: Client, plan: RunSubcommand) -> int:
     logger.addHandler(_StandardErrorHandler())
     logger.setLevel(logging.INFO)
     logger.propagate = False
-    with contextlib.closing(Reaper()) as reaper, contextlib.closing(EventQueue()) as events:
-        stop_signal = _CronRunner(plan, events, reaper).run(ticks)
+    with contextlib.closing(EventQueue()) as events:
+        stop_signal = _CronRunner(plan, events).run(ticks)
     client.close()
     return exit_by_signal(stop_signal)
 
@@ -85,10 +77,9 @@ def run(client: Client, plan: RunSubcommand) -> int:
 class _CronRunner:
     """Runs the command once for each tick."""
 
-    def __init__(self, plan: RunSubcommand, events: EventQueue, reaper: Reaper) -> None:
+    def __init__(self, plan: RunSubcommand, events: EventQueue) -> None:
         self._plan = plan
         self._events = events
-        self._reaper = reaper
         self._is_waiting = False
         self._signals: list[signal.Signals] = []  # at most the first one
 
@@ -121,29 +112,28 @@ class _CronRunner:
         subject = f"{self._plan.operands[0]}: the run for {time}"
         _log(logging.INFO, f"{subject} starts")
         try:
-            process = self._reaper.start(self._plan, variables, self._events, stdin=False)
+            command = Run(self._plan, variables, self._events.put, keeps_daemons=True)
         except OSError as error:
             reason = f"{self._plan.command[0]}: {error.strerror or error}"
             _log(logging.WARNING, f"{subject} could not start: {reason}")
             return
-        self._supervise(process, subject, ticks)
-        code = process.wait()
-        self._reaper.unregister()
-        _reap_orphans()
+        with command:
+            self._supervise(command, subject, ticks)
+        code = command.exit_code
         _log(logging.WARNING if code else logging.INFO, f"{subject} {describe_exit(code)}")
 
-    def _supervise(self, process: subprocess.Popen[bytes], subject: str, ticks: Ticks) -> None:
+    def _supervise(self, command: Run, subject: str, ticks: Ticks) -> None:
         """Wait for the command to exit, and forward signals to it."""
         limit = self._plan.seconds("time-limit") or math.inf
         stop_at, warn_at, next_time = clock() + limit, 0.0, ticks.next_time
-        stop_signal = signal.SIGTERM
         while (event := self._events.get(min(_POLL_SECONDS, stop_at - clock()))) != EXITED:
             if isinstance(event, signal.Signals):
-                signal_group(process.pid, event)
+                command.signal(event)
             if clock() >= stop_at:
-                _log(logging.WARNING, f"{subject} exceeds --time-limit; sending {stop_signal.name}")
-                signal_group(process.pid, stop_signal)
-                stop_at, stop_signal = clock() + KILL_SECONDS, signal.SIGKILL
+                command.stop(KILL_SECONDS)
+                stop_at = math.inf
+                signals = f"SIGTERM, and SIGKILL after {KILL_SECONDS:g}s"
+                _log(logging.WARNING, f"{subject} exceeds --time-limit; sending {signals}")
             elif ticks.next_time > next_time and clock() >= warn_at:
                 warn_at = clock() + REPEAT_WARNING_SECONDS
                 _log(
@@ -151,15 +141,6 @@ class _CronRunner:
                     f"{subject} is still running past the next time, {next_time.isoformat()}; this "
                     "process starts no other run until it ends (see --time-limit)",
                 )
-        if stop_signal is signal.SIGKILL:
-            terminate_leftovers(process, stop_at - clock())
-
-
-def _reap_orphans() -> None:
-    """As PID 1 of a container, this process inherits what the commands leave behind."""
-    with contextlib.suppress(ChildProcessError):
-        while os.waitpid(-1, os.WNOHANG)[0]:
-            pass
 
 
 class _StandardErrorHandler(logging.Handler):

@@ -1,12 +1,11 @@
 """The ``lock`` and ``elect`` subcommands, which run a command while holding a lock.
 
-- The command runs in its own process group, so that its descendants can be terminated with it. It
-  does not read from the terminal. Termination signals are forwarded to it.
-- If the lock is lost, the command gets SIGTERM, and SIGKILL before another client can acquire the
-  lock.
+- The command does not read from the terminal. Termination signals are forwarded to it and to all
+  its descendants.
+- If the lock is lost, they get SIGTERM, and SIGKILL before another client can acquire the lock.
 - Processes that it leaves behind are terminated the same way before the lock is released.
-- If this process is killed, the command is killed immediately. If this process is paused, the
-  command keeps running, and only the fencing token protects against it.
+- If this process is killed, they are killed immediately. If it is paused, they are killed before
+  the lock can expire.
 """
 
 from __future__ import annotations
@@ -19,19 +18,20 @@ import sys
 import time
 from typing import TYPE_CHECKING
 
-from anchor.cli.children import EXITED, EventQueue, Reaper, signal_group, terminate_leftovers
+from anchor.cli.children import EventQueue
 from anchor.cli.errors import fail, print_error
 from anchor.cli.options import value_types
 from anchor.cli.options.options import LOCK_TOKEN_VARIABLE, OWN, Option
 from anchor.cli.output import ERROR, LOCKED
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.cli.runner.run import EXITED, GRACE_SECONDS, Run
 from anchor.client import Client, ClientError, Lock, Locked
+from anchor.client.clock import clock
 from anchor.client.core.lock_protocol import TTL_SECONDS
 from anchor.client.core.responses import is_transient
 from anchor.system.text import printable
 
 if TYPE_CHECKING:
-    import subprocess
     from collections.abc import Iterator
 
     from anchor.cli.parse.actions import RunSubcommand
@@ -52,7 +52,7 @@ HOLDER_OPTIONS = (
 LOST = "lost"
 
 _RETRY_SECONDS = 1.0  # between campaigns while the cluster is unavailable
-_LEFTOVER_GRACE_SECONDS = 5.0  # grace period for processes that the command left behind
+_MIN_CHECK_SECONDS = 0.01  # between checks whether the lock is still held
 
 
 class Stopped(BaseException):
@@ -68,8 +68,8 @@ def run(client: Client, plan: RunSubcommand) -> int:
     if shutil.which(plan.command[0]) is None:  # fail now rather than after waiting for the lock
         name = printable(plan.command[0], 80)
         return fail(subject, f"{name}: command not found or not executable", ERROR)
-    with contextlib.closing(Reaper()) as reaper, contextlib.closing(EventQueue()) as events:
-        runner = _LockRunner(client, plan, events, reaper, subject)
+    with contextlib.closing(EventQueue()) as events:
+        runner = _LockRunner(client, plan, events, subject)
         try:
             return runner.run_once() if plan.subcommand == "lock" else runner.run_while_leader()
         except Locked as locked:
@@ -84,7 +84,7 @@ class _LockRunner:
     """Acquires the lock and runs the command while it is held."""
 
     def __init__(
-        self, client: Client, plan: RunSubcommand, events: EventQueue, reaper: Reaper, subject: str
+        self, client: Client, plan: RunSubcommand, events: EventQueue, subject: str
     ) -> None:
         self.is_finished = False  # once set, signals are ignored
         self._subject = subject
@@ -93,7 +93,6 @@ class _LockRunner:
         self._client = client
         self._plan = plan
         self._events = events
-        self._reaper = reaper
         self._is_running = False
         self._run_count = 0
         events.on_termination_signal(self._on_signal)
@@ -105,10 +104,14 @@ class _LockRunner:
         self._was_lost = False
         with contextlib.ExitStack() as releases:
             held = self._acquire(releases)
-            process = self._start(held)
-            if process is None:
+            deadline = clock() + held.grace_seconds
+            command = self._start(held, deadline)
+            if command is None:
                 return ERROR
-            code = self._supervise(process, held)
+            with command:
+                self._supervise(command, held, deadline)
+            self._is_running = False
+        code = command.exit_code
         if self._was_lost and not code:
             return ERROR
         return code if code >= 0 else 128 - code
@@ -163,42 +166,47 @@ class _LockRunner:
         lock_handle.acquire()
         return lock_handle
 
-    def _start(self, held: Lock) -> subprocess.Popen[bytes] | None:
+    def _start(self, held: Lock, deadline: float) -> Run | None:
         variables = {LOCK_TOKEN_VARIABLE: str(held.token).encode()}
         stdin = sys.stdin is not None and not sys.stdin.isatty()
+        grace_seconds = min(GRACE_SECONDS, held.grace_seconds)
         self._is_running = True  # from now on, signals are forwarded to the command
         try:
-            return self._reaper.start(self._plan, variables, self._events, stdin=stdin)
+            return Run(
+                self._plan, variables, self._events.put,
+                stdin=stdin, grace_seconds=grace_seconds, deadline=deadline,
+            )  # fmt: skip
         except OSError as error:
             name = printable(self._plan.command[0], 80)
             print_error(f"{self._subject}: cannot start {name}: {error.strerror or error}")
             self._is_running = False
             return None
 
-    def _supervise(self, process: subprocess.Popen[bytes], held: Lock) -> int:
-        """Wait for the command to exit, terminating it in time if the lock is lost."""
-        seconds: float | None = held.seconds_left
-        while (event := self._events.get(seconds)) != EXITED:
+    def _supervise(self, command: Run, held: Lock, deadline: float) -> None:
+        """Wait for the run to end, and postpone its deadline for as long as the lock is renewed."""
+        event = None
+        while event != EXITED:
+            seconds = None if self._was_lost else max(held.seconds_left / 4, _MIN_CHECK_SECONDS)
+            event = self._events.get(seconds)
             if isinstance(event, signal.Signals):
-                self._was_signaled = True
-                signal_group(process.pid, event)
+                command.signal(event)
             if self._was_lost:
-                if event is None:
-                    signal_group(process.pid, signal.SIGKILL)
-                    seconds = None
-            elif event == (LOST, self._run_count) or held.lost:
+                continue
+            if event == EXITED:  # It may have been killed while this process was paused.
+                is_lost = clock() >= deadline and command.exit_code == -signal.SIGKILL
+            else:
+                is_lost = event == (LOST, self._run_count) or held.lost or clock() >= deadline
+            if is_lost:
                 self._was_lost = True
                 print_error(f"{self._subject}: lock lost; terminating the command")
-                signal_group(process.pid, signal.SIGTERM)
-            if seconds is not None:
-                seconds = held.grace_seconds if self._was_lost else held.seconds_left
-        terminate_leftovers(process, min(_LEFTOVER_GRACE_SECONDS, held.grace_seconds))
-        self._reaper.unregister()
-        self._is_running = False
-        return process.wait()
+                command.stop(held.grace_seconds)
+            else:
+                deadline = clock() + held.grace_seconds
+                command.set_deadline(deadline)
 
     def _on_signal(self, number: signal.Signals) -> None:
         if self._is_running:
+            self._was_signaled = True
             self._events.put(number)
         elif not self.is_finished:
             raise Stopped(number)

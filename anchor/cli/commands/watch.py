@@ -7,9 +7,10 @@ With ``-- COMMAND``, the command runs at the start and after changes:
   run is fatal.
 - If changes were compacted during a long disconnection, any key may have changed, so the command
   runs again.
-- The command has its own process group and no standard input. A termination signal is forwarded to
-  it; after it exits, this process terminates with the same signal.
+- The command has no standard input. A termination signal is forwarded to it and its descendants;
+  after they exit, this process terminates with the same signal.
 - If this process is killed, the running command and its descendants are killed too.
+- Processes that are left by a run that ended by itself stay, because they may be daemons.
 """
 
 from __future__ import annotations
@@ -23,18 +24,18 @@ import threading
 from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.key_json import bytes_field, metadata_fields
-from anchor.cli.children import EventQueue, Reaper, describe_exit, exit_by_signal, signal_group
+from anchor.cli.children import EventQueue, describe_exit, exit_by_signal
 from anchor.cli.commands.keys import check_read, suggest_prefix
 from anchor.cli.errors import fail, print_error
 from anchor.cli.history import point_option
 from anchor.cli.options.options import PREFIX_SWITCH, WATCH_CHANGED, WATCH_KEY, WATCH_REVISION
 from anchor.cli.output import ERROR, OK, write
 from anchor.cli.parse.subcommands import Subcommand
+from anchor.cli.runner.run import Run
 from anchor.client import Change, Client, ClientError, Compacted, Watch
 from anchor.system.text import printable
 
 if TYPE_CHECKING:
-    import subprocess
     from collections.abc import Callable
 
     from anchor.cli.parse.actions import RunSubcommand
@@ -130,12 +131,11 @@ def _format_json(change: Change) -> str:
 
 def _run_on_changes(client: Client, plan: RunSubcommand) -> int:
     """Run the plan's command on changes until a signal arrives. Raises ClientError."""
-    # Fork the reaper first, so that it inherits no connection.
-    with contextlib.closing(Reaper()) as reaper, contextlib.closing(EventQueue()) as events:
+    with contextlib.closing(EventQueue()) as events:
         changes = PendingChanges(_open_watch(client, plan, None), events)
         events.on_termination_signal(events.put)
         threading.Thread(target=changes.collect, daemon=True, name="changes").start()
-        stop_signal = CommandRunner(plan, changes, events, reaper).run()
+        stop_signal = CommandRunner(plan, changes, events).run()
     if stop_signal is None:
         return ERROR
     sys.stdout.flush()
@@ -195,14 +195,11 @@ class PendingChanges:
 class CommandRunner:
     """Runs the command, one run at a time."""
 
-    def __init__(
-        self, plan: RunSubcommand, changes: PendingChanges, events: EventQueue, reaper: Reaper
-    ) -> None:
-        self._reaper = reaper
+    def __init__(self, plan: RunSubcommand, changes: PendingChanges, events: EventQueue) -> None:
         self._plan = plan
         self._changes = changes
         self._events = events
-        self._process: subprocess.Popen[bytes] | None = None
+        self._command: Run | None = None
 
     def run(self) -> signal.Signals | None:
         """Run the command whenever it is due, and return the signal that ended the loop.
@@ -214,17 +211,17 @@ class CommandRunner:
             return None
         stop_cause: signal.Signals | ClientError | None = None
         is_due = False
-        while self._process is not None or stop_cause is None:
+        while self._command is not None or stop_cause is None:
             event = self._events.get(None)
             if isinstance(event, signal.Signals | ClientError):
                 stop_cause = event
-                if self._process is not None and isinstance(event, signal.Signals):
-                    signal_group(self._process.pid, event)
+                if self._command is not None and isinstance(event, signal.Signals):
+                    self._command.signal(event)
             elif event == CHANGED:
                 is_due = True
             else:
                 self._on_exit(report_failure=stop_cause is None)
-            if is_due and self._process is None and stop_cause is None:
+            if is_due and self._command is None and stop_cause is None:
                 is_due = False
                 self._start()
         if isinstance(stop_cause, ClientError):
@@ -236,16 +233,16 @@ class CommandRunner:
         key = os.fsencode(self._plan.operands[0])
         variables = {WATCH_KEY: key, WATCH_REVISION: str(revision).encode(), WATCH_CHANGED: names}
         try:
-            self._process = self._reaper.start(self._plan, variables, self._events, stdin=False)
+            self._command = Run(self._plan, variables, self._events.put, keeps_daemons=True)
         except OSError as error:
             self._print_error(f"cannot be started: {error.strerror or error}")
             return False
         return True
 
     def _on_exit(self, *, report_failure: bool) -> None:
-        assert self._process is not None  # noqa: S101 - it was started
-        code, self._process = self._process.wait(), None
-        self._reaper.unregister()
+        assert self._command is not None  # noqa: S101 - it was started
+        self._command.close()
+        code, self._command = self._command.exit_code, None
         if code and report_failure:
             self._print_error(f"{describe_exit(code)}; it will run again after the next change")
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from anchor.cli.children import EventQueue, Reaper
+from anchor.cli.children import EventQueue
 from anchor.cli.commands.watch import CHANGED, CommandRunner, PendingChanges
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
@@ -144,16 +144,6 @@ class FakeWatch:
         self.revision, self._keys = 9, ()
 
 
-class NullReaper(Reaper):
-    """Starts commands without forking a reaper process from the test process."""
-
-    def __init__(self) -> None:
-        pass
-
-    def _register(self, group: int) -> None:
-        pass
-
-
 class RunnerHarness:
     """Runs a command that logs each run to a file and blocks until ``finish_run``."""
 
@@ -165,7 +155,7 @@ class RunnerHarness:
         self.events = EventQueue()
         self.changes = PendingChanges(cast("Watch", watch), self.events)
         self._runner = CommandRunner(
-            RunSubcommand("watch", ("k",), command=command), self.changes, self.events, NullReaper()
+            RunSubcommand("watch", ("k",), command=command), self.changes, self.events
         )
 
     def lines(self, count: int) -> list[str]:

@@ -17,15 +17,18 @@ LIMIT = 5
 
 async def serve_crowd(cluster, count, client_count, fault):
     """Queue all waiters, inject the fault, and then let each holder leave at once."""
-    is_open, holders, served = asyncio.Event(), set(), []
+    is_open, holders, served, lost = asyncio.Event(), set(), [], []
 
     async def contend(client):
         async with client.semaphore("crowd", LIMIT, ttl=15) as slot:
             holders.add(slot)
-            assert len(holders) <= LIMIT
+            unaware = [each.token for each in holders if not each.lost]
+            assert len(unaware) <= LIMIT, "holders overlap, and none of them was told"
             served.append(slot.token)
             await is_open.wait()
             await asyncio.sleep(0)
+            if slot.lost:
+                lost.append(slot.token)
             holders.remove(slot)
 
     async with AsyncExitStack() as stack:
@@ -43,6 +46,7 @@ async def serve_crowd(cluster, count, client_count, fault):
         last_token = await clients[0].revision_at("0s")
         await fault()
         is_open.set()
+    assert not lost, "holders were told that they had lost their slots"
     assert len(set(served)) == count
     assert max(served) <= last_token, "a waiter has lost its position"
 
