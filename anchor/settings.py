@@ -255,6 +255,25 @@ def check_message(message: str) -> str:
     return message
 
 
+RUN_ID_DIGITS = 12
+_RUN_TRAILER = re.compile(rf"\nAnchor-Run: ([0-9a-f]{{{RUN_ID_DIGITS}}})\Z")
+
+
+def with_run(message: str, run_id: str) -> str:
+    """Append the ID of a command's run to a message, which is shortened if both do not fit.
+
+    As a part of the message, the ID is stored by every release that stores messages.
+    """
+    trailer = f"\nAnchor-Run: {run_id}"
+    return message.encode()[: MAX_MESSAGE_BYTES - len(trailer)].decode(errors="ignore") + trailer
+
+
+def split_run(message: str) -> tuple[str, str]:
+    """Return the text of a stored message, and the ID of its run or ""."""
+    match = _RUN_TRAILER.search(message)
+    return (message[: match.start()], match[1]) if match else (message, "")
+
+
 def decode_message(field: bytes) -> str:
     """Return the message in a header or in gRPC metadata. Raises ValueError if it is invalid.
 

@@ -8,15 +8,14 @@ import shlex
 import sys
 from base64 import b64encode
 from dataclasses import dataclass
-from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import urlencode
 
 from anchor.cli.errors import print_note
 from anchor.cli.help import program_name
 from anchor.cli.options import value_types
-from anchor.cli.options.options import OWN, Option
-from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
+from anchor.cli.options.options import CLIENT_OPTIONS, OWN, TOKEN_VARIABLE, Option
+from anchor.cli.parse.actions import DEFAULT_ENDPOINTS, RunSubcommand
 from anchor.cli.parse.subcommands import CommandLine, load
 from anchor.cli.streams import write_unescaped
 from anchor.client import ClientError
@@ -28,7 +27,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
 
-    from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client, HistoryChange
     from anchor.client.history.points import Point
     from anchor.reports.lines import Line
@@ -121,16 +119,47 @@ def note_expiring_keys(count: int) -> None:
         print_note(f"skipped {keys} with a TTL or lease; 'get --prefix' includes them")
 
 
-def undo_command(plan: RunSubcommand, first: int, last: int, prefix: str = "") -> str:
-    """Return the command that takes back some revisions, in which ``prefix`` was changed."""
-    words = ["undo", str(first)]
-    if first != last:  # other clients may have written in between
-        words[-1] += f"-{last}"
-        if prefix := "".join(takewhile(str.isprintable, prefix)):
-            words.append(f"--prefix={prefix}")
-    if plan.endpoints != DEFAULT_ENDPOINTS:  # the same revision exists in other clusters too
-        words.append(f"--endpoints={','.join(plan.endpoints)}")
-    return f"{program_name(sys.argv[0])} {shlex.join(words)}"
+def command_line(plan: RunSubcommand, *words: str) -> str:
+    """Return a shell command that runs a subcommand on the plan's cluster, as the plan's user."""
+    program = program_name(sys.argv[0])
+    program = program if program == "python -m anchor" else _shell_word(program)
+    return f"{program} {arguments_for(plan, *words)}"
+
+
+def arguments_for(plan: RunSubcommand, *words: str) -> str:
+    """Return the words and the plan's connection options, quoted for a shell.
+
+    Options from the environment are included, because it may have applied to one command only.
+    """
+    flags = []
+    if plan.endpoints != DEFAULT_ENDPOINTS or os.environ.get("ANCHOR_ENDPOINTS"):
+        flags.append(f"--endpoints={','.join(plan.endpoints)}")
+    end = words.index("--") if "--" in words else len(words)
+    parts = (*words[:end], *flags), words[end:]
+    before, after = (" ".join(map(_shell_word, part)) for part in parts)
+    return f"{before}{credential_flags(plan)} {after}".rstrip()
+
+
+def credential_flags(plan: RunSubcommand, *, without: str = "") -> str:
+    """Return the flags that name the plan's credential files, each quoted and after a space."""
+    files = dict(plan.variables)
+    if uses_token_variable(plan):
+        files.pop("ANCHOR_TOKEN_FILE", None)  # as a flag, it would take precedence
+    options = (each for each in CLIENT_OPTIONS if each.variable in files and each.name != without)
+    return "".join(f" {each.flag}={_shell_word(files[each.variable])}" for each in options)
+
+
+def uses_token_variable(plan: RunSubcommand) -> bool:
+    """Return whether the plan's token is in ``ANCHOR_TOKEN``, and so cannot be printed."""
+    return bool(dict(plan.variables).get(TOKEN_VARIABLE, os.environ.get(TOKEN_VARIABLE)))
+
+
+def _shell_word(word: str) -> str:
+    """Quote a word. What a terminal cannot show is escaped in ``$'...'`` (POSIX.1-2024)."""
+    if word.isprintable():
+        return shlex.quote(word)
+    escaped = re.sub(rb"[^ -~]|['\\]", lambda match: b"\\%03o" % match[0][0], os.fsencode(word))
+    return f"$'{escaped.decode()}'"
 
 
 def prefix_of(plan: RunSubcommand) -> bytes:

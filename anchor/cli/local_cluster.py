@@ -305,10 +305,12 @@ class Supervisor:
     def _print_examples(self, leader: str) -> None:
         nodes = self.plan.nodes
         first, last = nodes[0].http_address, nodes[-1].http_address
-        curl = "curl"
+        curl, flags = "curl", ""
         ca, token_file = self._credential_files()
         if ca is not None:
-            curl += f' --cacert {ca} -H "Authorization: Bearer $(cat {token_file})"'
+            ca_word, token_word = shlex.quote(str(ca)), shlex.quote(str(token_file))
+            curl += f' --cacert {ca_word} -H "Authorization: Bearer $(cat {token_word})"'
+            flags = f" --ca {ca_word} --token-file {token_word}"
         endpoints = ",".join(node.http_address for node in nodes)
         program = program_name(sys.argv[0])
         seconds = time.monotonic() - self._started
@@ -319,11 +321,11 @@ class Supervisor:
             f"anchor: {len(nodes)} nodes are ready after {seconds:.1f} s; {leader} is leader. Try:",
             f"  {curl} -X POST {self._scheme}://{first}/kv/mykey -d 'myvalue'",
             f"  {curl} {self._scheme}://{last}/kv/mykey",
-            f"  {program} put mykey myvalue --endpoints {first}",
-            f"  {program} get mykey --endpoints {last}",
-            f"  {program} status --endpoints {endpoints}",
-            f"  {program} doctor --endpoints {endpoints}",
-            *([f"  {program} witness status --endpoints {endpoints}"] * self._has_witness),
+            f"  {program} put mykey myvalue --endpoints {first}{flags}",
+            f"  {program} get mykey --endpoints {last}{flags}",
+            f"  {program} status --endpoints {endpoints}{flags}",
+            f"  {program} doctor --endpoints {endpoints}{flags}",
+            *([f"  {program} witness status --endpoints {endpoints}{flags}"] * self._has_witness),
             *console,
             f"anchor: Ctrl-C stops them; the same command resumes from {self.plan.directory}/.",
         ):

@@ -11,6 +11,7 @@ from anchor.client.core.arguments import to_bytes
 from anchor.client.core.log_index import LogIndex
 from anchor.client.core.responses import json_object, parsing, revision_of
 from anchor.key_paths import key_target
+from anchor.settings import split_run
 
 if TYPE_CHECKING:
     from anchor.client.connections import Response
@@ -198,7 +199,8 @@ class HistoryChange:
 
     ``time`` and ``author`` are None for a revision from before the cluster recorded them. ``entry``
     and ``previous`` are the key's states after and before the change. They are None if the key did
-    not exist, or if values were not requested.
+    not exist, or if values were not requested. ``run`` identifies the run of a command such as
+    ``import`` that made the change.
     """
 
     revision: int
@@ -209,6 +211,7 @@ class HistoryChange:
     message: str = ""
     entry: Entry | None = None
     previous: Entry | None = None
+    run: str = field(default="", compare=False, repr=False)
 
     @property
     def value(self) -> bytes | None:
@@ -237,15 +240,17 @@ def logged_change_in(fields: dict[str, Any]) -> HistoryChange:
     key, time, author = _key_in(fields), fields["time"], fields["author"]
     if fields["type"] not in {"put", "delete", "expire"}:
         raise ValueError(fields["type"])
+    message, run_id = split_run(str(fields.get("message") or ""))  # an old node leaves them joined
     return HistoryChange(
         int(fields["revision"]),
         fields["type"],
         key,
         None if time is None else datetime.fromisoformat(time),
         None if author is None else str(author),
-        str(fields.get("message") or ""),
+        message,
         entry_in(fields, key) if "value" in fields else None,
         _state_in(fields.get("previous"), key),
+        str(fields.get("run") or run_id),
     )
 
 

@@ -91,8 +91,13 @@ def check_transcripts(shell: list[str], page: Path) -> None:
     """Run the commands of a page that shows their output, and compare that."""
     blocks = re.findall(r"^```console\n(.*?)^```$", page.read_text(), re.MULTILINE | re.DOTALL)
     assert blocks
+    assignments = ""
     for line, expected in re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", "".join(blocks), re.MULTILINE):
-        result = subprocess.run([*shell, line], capture_output=True, text=True, check=False)
+        if re.match(r"\w+=", line):  # each line has its own shell
+            assignments += f"{line}; "
+            continue
+        command, assignments = [*shell, assignments + line], ""
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
         assert (result.returncode, result.stdout.strip()) == (0, expected.strip()), line
 
 
@@ -100,9 +105,13 @@ def test_every_command_works_before_and_after_the_leader_is_killed(shell: list[s
     start = README.parent / "anchor/manual/start.md"
     begin = re.findall(r"^```sh\n(.*?)\n```$", start.read_text(), re.MULTILINE | re.DOTALL)
     assert [" && ".join(begin)] == commands("Quick start")
-    check_transcripts(shell, start)
     check_transcripts(shell, README)
     check_usage(shell, voters_up=3)
+    export = [*shell, "./anchor.pyz export"]
+    before = subprocess.check_output(export).splitlines()
+    check_transcripts(shell, start)  # on the README's data, which must stay as it is
+    after = subprocess.check_output(export).splitlines()
+    assert after == [b'{"key":"app/mode","value":"live"}', *before]
     usage, busiest, *_ = run_all(shell, "Diagnose a problem")
     assert "greeting" in usage
     assert "greeting" in busiest

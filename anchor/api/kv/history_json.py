@@ -8,6 +8,7 @@ from anchor.api.http.key_json import bytes_field
 from anchor.api.kv.watch_format import value_fields
 from anchor.fsm import decode_value
 from anchor.node.reads.history import time_text
+from anchor.settings import split_run
 
 if TYPE_CHECKING:
     from anchor.fsm.queries import Difference, LoggedChange
@@ -16,14 +17,17 @@ if TYPE_CHECKING:
 def change_fields(change: LoggedChange) -> dict[str, object]:
     """Return a change in the form of a watch event, with its time, author and message."""
     revision, key, kind, stamp, record, previous = change
+    message, run_id = split_run(stamp.message)
     document: dict[str, object] = {
         "revision": revision,
         "time": time_text(stamp.time_ms),
         "author": stamp.author,
-        "message": stamp.message or None,
+        "message": message or None,
         "type": kind,
         **bytes_field("key", "key_encoding", key),
     }
+    if run_id:
+        document["run"] = run_id
     if record is not None:
         document |= value_fields(decode_value(record))
     if previous is not None:

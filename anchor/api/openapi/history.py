@@ -191,6 +191,7 @@ SCHEMAS = {
             "time": nullable(timestamp()),
             "author": nullable(text("A user, a client's address, `ttl`, or `lease` and its id.")),
             "message": nullable(text()),
+            "run?": text("Identifies the run of a command such as `import`, for `undo --run`."),
         },
         "A past change. The value, its metadata and `previous` need `values=true`.",
     ),

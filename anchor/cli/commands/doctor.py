@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli.errors import fail, print_note
-from anchor.cli.history import write_lines
+from anchor.cli.history import credential_flags, write_lines
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
 from anchor.cli.output import ERROR, OK, write_json
@@ -32,7 +32,7 @@ def run(client: Client, plan: RunSubcommand) -> int:
     target = plan.options.get("bundle")
     columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else sys.maxsize
     with reading("/doctor"):
-        document = consult(client, plan.endpoints, with_reports=target is not None)
+        document = consult(client, plan, with_reports=target is not None)
         reports = document.pop("reports", {})
         lines = [*finding_lines(document["findings"], columns), [], summary_line(document)]
         has_failed = document["result"] == "fail"
@@ -63,13 +63,13 @@ Document = dict[str, Any]
 _SECOND_OPINION_SECONDS = 10.0  # more than a node needs for all checks
 
 
-def consult(client: Client, endpoints: tuple[str, ...], *, with_reports: bool) -> Document:
+def consult(client: Client, plan: RunSubcommand, *, with_reports: bool) -> Document:
     """Return a document like that of ``GET /doctor``. Raises ClientError if access is denied."""
     path = "/doctor?reports=true" if with_reports else "/doctor"
     try:
         document = client.administer("GET", path)
     except Unreachable as error:
-        return _unreachable(endpoints, error)
+        return _unreachable(plan, error)
     except Refused as error:
         if error.code != UPGRADING:
             raise
@@ -112,22 +112,25 @@ def _too_old() -> Document:
     )
 
 
-def _unreachable(endpoints: tuple[str, ...], error: Unreachable) -> Document:
-    message = f"no node responds: {error}"
+def _unreachable(plan: RunSubcommand, error: Unreachable) -> Document:
+    endpoints, message = plan.endpoints, f"no node responds: {error}"
     if error.certificate == "expired":
         advice = "Renew the certificate, and copy it to its host. If it is from 'secure new', run"
         return _failure("certificates", message, advice, "secure renew ./secure")
     if error.certificate:
         advice = "Set CA to the file with the certificate of the cluster's CA"
         command = f'doctor --endpoints {shlex.quote(",".join(endpoints))} --ca "${{CA:?}}"'
-        return _failure("connection", message, advice, command)
+        return _failure(
+            "connection", message, advice, command + credential_flags(plan, without="ca")
+        )
     subject = "the nodes' client addresses, such as host1:8001,host2:8001"
     advice = f"Start the nodes, or set ENDPOINTS to {subject}"
     if endpoints != DEFAULT_ENDPOINTS:
         advice = (
             f"Start the nodes, check their --host and the firewall, or set ENDPOINTS to {subject}"
         )
-    return _failure("connection", message, advice, 'doctor --endpoints "${ENDPOINTS:?}"')
+    command = 'doctor --endpoints "${ENDPOINTS:?}"' + credential_flags(plan)
+    return _failure("connection", message, advice, command)
 
 
 def _failure(check: str, message: str, advice: str, subcommand: str) -> Document:

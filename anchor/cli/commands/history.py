@@ -210,6 +210,8 @@ def change_fields(change: HistoryChange) -> dict[str, object]:
     }
     if change.message:
         fields["message"] = change.message
+    if change.run:
+        fields["run"] = change.run
     if change.entry is not None:
         fields |= _entry_fields(change.entry)
     if change.previous is not None:

@@ -25,13 +25,7 @@ from typing import TYPE_CHECKING, BinaryIO
 from anchor.cli.archive import open_source
 from anchor.cli.coordination import COORDINATION_SWITCH, ImportGuard
 from anchor.cli.errors import describe_file_error, fail, print_error, print_note
-from anchor.cli.history import (
-    ARCHIVE_OPTIONS,
-    AT_OPTION,
-    REVISION_OPTION,
-    history_errors,
-    undo_command,
-)
+from anchor.cli.history import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
 from anchor.cli.importers import (
     FORMATS,
     ImportFormatError,
@@ -61,6 +55,7 @@ from anchor.cli.streams import (
     open_seekable,
 )
 from anchor.cli.undo.plan import PlanFileError
+from anchor.cli.undo.runs import Run
 from anchor.client import Client, ClientError, PreconditionFailed, Refused
 from anchor.client.history.points import Point
 from anchor.effects import Effect
@@ -93,7 +88,6 @@ IMPORT_SWITCHES = (
 )
 
 BLOCK_BYTES = 1 << 20
-_HINT_SECONDS = 1.0
 _IMPOSSIBLE_INDEX = 10**18
 
 _ETCD_WARNING = (
@@ -111,8 +105,7 @@ def transfer(client: Client, plan: RunSubcommand) -> int:
         elif "prefix" in plan.options or plan.is_dry_run:
             return _import_changes(client, plan)
         else:
-            with _undo_hint(client, plan):
-                import_lines(client, plan)
+            import_lines(client, plan)
     except BrokenPipeError:
         raise
     except OSError as error:
@@ -130,32 +123,24 @@ def _import_changes(client: Client, plan: RunSubcommand) -> int:
             raise ImportFormatError(Effect.NONE.explain(error, "imported")) from None
 
 
-@contextmanager
-def _undo_hint(client: Client, plan: RunSubcommand) -> Iterator[None]:
-    """Name the revisions of the block, if the node can tell and there are any."""
-
-    def revision() -> int:
-        try:
-            return client.revision_at("now", timeout=min(client.timeout, _HINT_SECONDS))
-        except ClientError:
-            return 0
-
-    before = revision()
-    yield
-    if before and (after := revision()) > before:
-        caveat = "with any changes that other clients made meanwhile"
-        print_note(f"to take it back {caveat}, run: {undo_command(plan, before + 1, after)}")
-
-
 def import_lines(client: Client, plan: RunSubcommand) -> None:
-    """Import a file and print the count. Raises ClientError, OSError or ImportFormatError."""
+    """Import a file, and print the count and the ``undo``.
+
+    Raises ClientError, OSError or ImportFormatError.
+    """
+    with Run(client, plan, plan.options.get("message")) as run:
+        _import_lines(client, plan, run)
+
+
+def _import_lines(client: Client, plan: RunSubcommand, run: Run) -> None:
     with _validated_source(client, plan) as (source, size_bytes):
         content = source
         guard = ImportGuard(client, content.findings.lock_keys)
         if "--include-coordination" not in plan.switches:
             content = replace(content, chunks=map(guard.filter, content.chunks))
+        run.begin()
         with Progress("importing", content.total_bytes or size_bytes) as progress:
-            applied = _send_blocks(client, plan, content, progress)
+            applied = _send_blocks(client, plan, run, content, progress)
     summary, findings = _done(applied, content.unit), content.findings
     leased = findings.leased - (len(findings.lock_keys) if guard.skipped.count else 0)
     if leased == 1:
@@ -247,7 +232,7 @@ def _accepts(client: Client, key: bytes, size_bytes: int) -> bool:
 
 
 def _send_blocks(
-    client: Client, plan: RunSubcommand, content: ImportSource, progress: Progress
+    client: Client, plan: RunSubcommand, run: Run, content: ImportSource, progress: Progress
 ) -> int:
     """Send all lines and return their count. On failure, report the progress and re-raise."""
     applied = in_flight = 0
@@ -255,8 +240,9 @@ def _send_blocks(
     try:
         for block in _with_progress(content.chunks, progress):
             in_flight = block.count(b"\n")
-            client.load(block, message=plan.options.get("message"))
-            applied, in_flight = applied + in_flight, 0
+            with run.sending(reports_revision=False):
+                client.load(block, message=run.message)
+                applied, in_flight = applied + in_flight, 0
     except (ClientError, ImportFormatError, KeyboardInterrupt) as failure:
         error: BaseException = failure
         if isinstance(failure, Refused):

@@ -15,10 +15,10 @@ from anchor.cli.errors import fail, print_error, print_note
 from anchor.cli.history import (
     AT_OPTION,
     REVISION_OPTION,
+    arguments_for,
     history_errors,
     prefix_of,
     revision_of,
-    undo_command,
 )
 from anchor.cli.options import value_types
 from anchor.cli.options.options import (
@@ -101,7 +101,7 @@ def suggest_prefix(client: Client, plan: RunSubcommand) -> None:
     first = [each.key for each in page.entries]
     if first and first != [os.fsencode(name)]:
         name += "/" * first[0].startswith(os.fsencode(f"{name}/"))  # app also matches apple
-        command = f"{plan.subcommand} --prefix {shlex.quote(printable(name, 200))}"
+        command = arguments_for(plan, plan.subcommand, "--prefix", *["--"] * (name[0] == "-"), name)
         shown = printable(plan.operands[0], 100)
         print_note(f"{shown} is not a key, but other keys start with it; use: {command}")
 
@@ -202,16 +202,24 @@ def delete(client: Client, plan: RunSubcommand) -> int:
 
 def _delete_prefix(client: Client, plan: RunSubcommand) -> int:
     """Delete the keys with a prefix. The count comes first in the result, for scripts."""
-    count = client.delete_prefix(os.fsencode(plan.operands[0]), message=plan.options.get("message"))
-    result = "1 key is deleted" if count == 1 else f"{count:d} keys are deleted"
-    if count.first_revision != count.revision:
-        result += f" from revision {count.first_revision} to revision {count.revision}"
-    elif count.revision:
-        result += f" at revision {count.revision}"
-    write(f"{result}\n".encode())
-    if count and count.revision:
-        command = undo_command(plan, count.first_revision, count.revision, plan.operands[0])
-        print_note(f"to restore {'it' if count == 1 else 'them'}, run: {command}")
+    from anchor.cli.undo.runs import Run  # noqa: PLC0415 - keeps get and put fast
+
+    prefix, count, revision, has_more = os.fsencode(plan.operands[0]), 0, 0, True
+    with Run(client, plan, plan.options.get("message"), prefix) as run:
+        run.begin()
+        while has_more:
+            with run.sending():
+                batch = client._operations.delete_batch(prefix, run.message, None)  # noqa: SLF001 - a run needs each revision
+                deleted, revision, has_more = run_sync(batch)
+                count += deleted
+                if deleted:
+                    run.record(revision)
+        result = "1 key is deleted" if count == 1 else f"{count} keys are deleted"
+        if run.first != run.last:
+            result += f" from revision {run.first} to revision {run.last}"
+        elif revision := run.last or revision:
+            result += f" at revision {revision}"
+        write(f"{result}\n".encode())
     return OK
 
 

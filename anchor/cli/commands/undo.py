@@ -4,11 +4,19 @@ from __future__ import annotations
 
 import os
 import re
+from contextlib import closing
 from typing import TYPE_CHECKING
 
 from anchor.cli.coordination import COORDINATION_SWITCH
 from anchor.cli.errors import fail
-from anchor.cli.history import ARCHIVE_OPTIONS, archive_in, history_errors, point_option, prefix_of
+from anchor.cli.history import (
+    ARCHIVE_OPTIONS,
+    archive_in,
+    arguments_for,
+    history_errors,
+    point_option,
+    prefix_of,
+)
 from anchor.cli.options import value_types
 from anchor.cli.options.options import (
     DRY_RUN_SWITCH,
@@ -24,8 +32,10 @@ from anchor.cli.progress import Progress
 from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
 from anchor.cli.undo.dialog import Wording, carry_out, show_origin, show_revisions
 from anchor.cli.undo.plan import Plan, PlanFileError, differences
+from anchor.cli.undo.runs import RunChanges
 from anchor.effects import Effect
 from anchor.reports.lines import show_key
+from anchor.settings import RUN_ID_DIGITS
 from anchor.system.text import printable
 
 if TYPE_CHECKING:
@@ -35,8 +45,16 @@ if TYPE_CHECKING:
     from anchor.client import Client
     from anchor.client.entries import Difference
 
+
+def _run_id(text: str) -> str:
+    if not re.fullmatch(f"[0-9a-f]{{{RUN_ID_DIGITS}}}", text):
+        raise ValueError(f"expected {RUN_ID_DIGITS} hexadecimal digits, as 'log --json' shows them")
+    return text
+
+
 UNDO_OPTIONS = (
     Option("prefix", "PREFIX", str, OWN, "undo only the changes to keys with this prefix"),
+    Option("run", "ID", _run_id, OWN, "undo only the changes of this run of a command"),
     MESSAGE_OPTION,
 )
 REVERT_OPTIONS = (
@@ -47,45 +65,62 @@ REVERT_OPTIONS = (
 ALL_SWITCH = switch("all", "all keys, instead of those with PREFIX")
 
 _MAX_PREFIX_LENGTH = 200  # keeps a default message within its limit
+_RESTRICTED_LINE = "\nOnly the keys that you may read are included; others may have changed too."
 _MAX_WORDS = 10  # the operands of undo may be the words that del printed
 
 # Also matches what ``del --prefix`` prints: "3 keys are deleted from revision 7 to revision 9".
 _REVISIONS = re.compile(
     r"(?:[0-9]+ keys? (?:is|are) deleted )?(?:at |from )?(?:revisions? )?([0-9]+)"
-    r"(?:(?: ?(?:-|\.\.) ?| to (?:revision )?)([0-9]+))?\.?"
+    r"(?:(?: ?(?:-|\.\.) ?| to (?:revision )?)([0-9]+|now))?\.?"
 )
 
 
 def undo(client: Client, request: RunSubcommand) -> int:
     """Write the inverse of a revision or a range, unless one of its keys was changed since."""
-    first, last = parse_revisions(request.operands)
+    first, end = parse_revisions(request.operands)
     before = max(first - 1, 1)  # revision 1 is the empty store
     prefix = os.fsencode(request.options.get("prefix", ""))
     subject = " ".join(("undo", *request.operands))
-    client.revision_at(last)  # so that an error names this revision, not the one before it
-    changed = client.diff(prefix, from_=before, to=last, readable=True)
-    title = f"Undo {show_revisions(first, last)}"
-    title += f" in {_show_prefix(prefix)}" if prefix else ""
-    heading = title
-    if first == last:
+    last = client.revision_at(end or "now")  # so that an error names it, not the one before it
+    run_id, origin = request.options.get("run", ""), ""
+    if first == end:
         change = next(client.log(prefix, since=before, until=last, readable=True), None)
-        heading += "" if change is None else show_origin(change)
-    if changed.restricted:
-        heading += "\nOnly the keys that you may read are included; others may have changed too."
-    wording = Wording(
-        subject,
-        heading,
-        request.options.get("message") or title,
-        conflict="later changes would be overwritten",
-        conflict_advice=f"to overwrite them, use 'revert PREFIX --to {before}'",
-        resume_advice="run the same command again to finish",
-    )
-    with Plan(includes_schedules="--include-coordination" in request.switches) as plan:
+        origin = "" if change is None else show_origin(change)
+    elif "deleted" in subject and not run_id:  # the words that del printed mean only its own writes
+        change = next(client.log(prefix, since=before, until=first, readable=True), None)
+        run_id = "" if change is None else change.run
+    # An interrupted run is recognized by its title, which therefore must not depend on the time.
+    title = f"Undo {show_revisions(first, end) if end else f'the revisions from {first}'}"
+    title += f" of run {run_id}" if run_id else ""
+    title += f" in {_show_prefix(prefix)}" if prefix else ""
+    with (
+        Plan(includes_schedules="--include-coordination" in request.switches) as plan,
+        closing(RunChanges(run_id)) as own,
+    ):
+        changed: Iterable[Difference]
+        if run_id:
+            log = client.log(prefix, since=before, until=last, values=True, readable=True)
+            is_restricted, changed = log.restricted, own.read(log)
+        else:
+            diff = client.diff(prefix, from_=before, to=last, readable=True)
+            is_restricted, changed = diff.restricted, diff
         if problem := _fill(plan, changed):
             return fail(subject, problem, ERROR)
-        if changed.restricted and not (plan or plan.skipped or plan.skipped_schedules.count):
+        if run_id and end and not own.revisions and not is_restricted:
+            return fail(subject, f"found no change of run {run_id} in these revisions", ERROR)
+        if is_restricted and not (plan or plan.skipped or plan.skipped_schedules.count):
             return fail(subject, "found no change to a key that you may read", ERROR)
-        checker = UndoChecker(client, plan, last, wording.message)
+        revert_all = arguments_for(request, "revert", "PREFIX", "--to", str(before))
+        wording = Wording(
+            subject,
+            title + origin + _RESTRICTED_LINE * is_restricted,
+            request.options.get("message") or title,
+            conflict="later changes would be overwritten",
+            conflict_advice=f"to overwrite them, use: {revert_all}",
+            resume_advice="run the same command again to finish",
+        )
+        checked = own.first_overwrite - 1 if own.first_overwrite else last
+        checker = UndoChecker(client, plan, checked, wording.message, own.revisions)
         with Progress("checking") as progress:
             checker.advance(on_progress=progress.add)
         return carry_out(client, request, plan, checker, wording)
@@ -153,8 +188,8 @@ def _with_progress(changed: Iterable[Difference], progress: Progress) -> Iterato
         yield each
 
 
-def parse_revisions(operands: Sequence[str]) -> tuple[int, int]:
-    """Return the first and the last revision to undo. Raises ValueError."""
+def parse_revisions(operands: Sequence[str]) -> tuple[int, int | None]:
+    """Return the first and the last revision to undo, or None for "now". Raises ValueError."""
     text = " ".join(" ".join(operands).split())
     subject = f"undo {printable(text, 80)}"
     match = _REVISIONS.fullmatch(text)
@@ -164,10 +199,11 @@ def parse_revisions(operands: Sequence[str]) -> tuple[int, int]:
             "lists revisions, and 'revert PREFIX --to 10m' goes back to a time"
         )
     try:
-        first, last = (value_types.revision(each) for each in (match[1], match[2] or match[1]))
+        first = value_types.revision(match[1])
+        last = None if match[2] == "now" else value_types.revision(match[2] or match[1])
     except ValueError as error:
         raise ValueError(f"{subject}: {error}") from None
-    if first > last:
+    if last is not None and first > last:
         raise ValueError(f"{subject}: the older revision comes first, as in {last}-{first}")
     return first, last
 

@@ -8,9 +8,10 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.undo.plan import State
+from anchor.cli.undo.runs import fit_message
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Mapping
 
     from anchor.cli.undo.plan import Plan, Step
     from anchor.client import Client
@@ -81,11 +82,21 @@ class UndoChecker(Checker):
 
     An interrupted run is recognized by its ``message``. A key that it wrote is finished even if it
     was changed again, because otherwise one such change would block the rest for good.
+
+    ``revisions`` has a later revision for the keys whose earlier changes do not count.
     """
 
-    def __init__(self, client: Client, plan: Plan, revision: int, message: str) -> None:
+    def __init__(
+        self,
+        client: Client,
+        plan: Plan,
+        revision: int,
+        message: str,
+        revisions: Mapping[bytes, int] | None = None,
+    ) -> None:
         super().__init__(client, plan, revision)
-        self._message = message
+        self._message = fit_message(message)
+        self._revisions = revisions or {}
         self._has_work = False  # whether the first check left anything to write
 
     def advance(
@@ -134,6 +145,8 @@ class UndoChecker(Checker):
         return until or since
 
     def _check(self, change: HistoryChange) -> None:
+        if change.revision <= self._revisions.get(change.key, 0):
+            return
         if (step := self._plan.find(change.key)) is None:
             return
         state, is_restored = self._plan.states[step.number], step.results_in(change.entry)

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.errors import fail, print_error, print_note
-from anchor.cli.history import undo_command
 from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE, ask
 from anchor.cli.progress import Progress
 from anchor.cli.undo.plan import State
+from anchor.cli.undo.runs import Run
 from anchor.cli.undo.writer import Writer, batches
 from anchor.client import ClientError, CommitUnknown
 from anchor.effects import Effect
@@ -72,13 +71,9 @@ def carry_out(  # noqa: PLR0913 - the parts of a command
         return fail(wording.subject, reason, USAGE)
     if not is_confirmed and not ask(f"Change {counted(totals.keys, 'key')}?"):
         return fail(wording.subject, f"not confirmed; {_UNCHANGED}", ERROR)
-    writer = Writer(client, plan, checker, wording.message)
-    try:
-        return _write(writer, totals, checker, wording)
-    finally:
-        if writer.written and request.subcommand == "import":
-            command = undo_command(request, *writer.revisions, os.fsdecode(plan.common_prefix()))
-            print_note(f"to take it back, run: {command}")
+    with Run(client, request, wording.message, plan.common_prefix()) as run:
+        run.begin(checker.revision)
+        return _write(Writer(client, plan, checker, run), totals, checker, wording)
 
 
 def _write(writer: Writer, totals: Totals, checker: Checker, wording: Wording) -> int:
@@ -93,8 +88,8 @@ def _write(writer: Writer, totals: Totals, checker: Checker, wording: Wording) -
     if not is_complete:
         return _fail_with_conflicts(checker, wording, _partial_outcome(writer, totals))
     if writer.written:
-        revisions = show_revisions(*writer.revisions)
-        print(f"Changed {counted(writer.written, 'key')} at {revisions}.")
+        revisions = show_revisions(writer.run.first, writer.run.last)
+        print(f"Changed {counted(writer.written, 'key')} at {revisions}.", flush=True)
     else:
         print("Another client has made the same changes.")
     return OK
@@ -103,7 +98,7 @@ def _write(writer: Writer, totals: Totals, checker: Checker, wording: Wording) -
 def _partial_outcome(writer: Writer, totals: Totals) -> str:
     if not writer.written:
         return _UNCHANGED
-    revisions = show_revisions(*writer.revisions)
+    revisions = show_revisions(writer.run.first, writer.run.last)
     return f"changed {writer.written} of {counted(totals.keys, 'key')} at {revisions}"
 
 

@@ -34,6 +34,12 @@ _HEADER = struct.Struct(">IIiQ")  # the sizes of key, details and value (-1: non
 class PlanFileError(Exception):
     """The temporary file cannot be written."""
 
+    def __init__(self, cause: OSError) -> None:
+        super().__init__(
+            f"cannot keep the old values in a temporary file: {cause.strerror or cause}; "
+            "set TMPDIR to a directory with enough free space"
+        )
+
 
 class State(IntEnum):
     """What is known about a key of the plan."""
@@ -154,10 +160,7 @@ class Plan:
             self._file.write(record)
             self._file.flush()
         except OSError as error:
-            raise PlanFileError(
-                f"cannot keep the old values in a temporary file: {error.strerror or error}; "
-                "set TMPDIR to a directory with enough free space"
-            ) from None
+            raise PlanFileError(error) from None
         self.states.append(State.PENDING)
 
     def count(self, *states: State) -> int:

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
     from anchor.cli.undo.conflicts import Checker
     from anchor.cli.undo.plan import Plan, Step
+    from anchor.cli.undo.runs import Run
     from anchor.client import Client
 
 _GUARDED_ATTEMPTS = 3
@@ -25,15 +26,14 @@ _GUARDED_ATTEMPTS = 3
 
 
 class Writer:
-    """Writes a plan. ``written`` counts the keys, and ``revisions`` has the first and the last."""
+    """Writes a plan. ``written`` counts the keys, and ``run`` has the revisions."""
 
-    def __init__(self, client: Client, plan: Plan, checker: Checker, message: str) -> None:
+    def __init__(self, client: Client, plan: Plan, checker: Checker, run: Run) -> None:
         self.written = 0
-        self.revisions = (0, 0)
+        self.run = run
         self._client = client
         self._plan = plan
         self._checker = checker
-        self._message = message
         self._guarded_attempts = 0
 
     def write(self, on_progress: Callable[[int], None]) -> bool:
@@ -89,11 +89,11 @@ class Writer:
 
     def _write_batch(self, batch: Sequence[Step]) -> bool:
         """Return whether the batch's conditions held."""
-        revision = self._send(batch)
-        if revision is None:
-            return False
-        self.written += len(batch)
-        self.revisions = (self.revisions[0] or revision, revision)
+        with self.run.sending():
+            if (revision := self._send(batch)) is None:
+                return False
+            self.written += len(batch)
+            self.run.record(revision)
         try:
             self._checker.advance(revision - 1)  # no request unless another client wrote
         except Compacted:
@@ -121,13 +121,15 @@ class Writer:
         return self._transact(transaction(batch))
 
     def _transact(self, transaction: bytes) -> int | None:
-        outcome = self._client.txn_json(transaction, message=self._message)
+        outcome = self._client.txn_json(transaction, message=self.run.message)
         return int(outcome["revision"]) if outcome["succeeded"] else None
 
     def _put_large_value(self, step: Step) -> int | None:
         key, value = step.key, step.value or b""
         try:
-            return self._client.put_if(key, value, step.mod_index, message=self._message).revision
+            return self._client.put_if(
+                key, value, step.mod_index, message=self.run.message
+            ).revision
         except PreconditionFailed:
             return None
 

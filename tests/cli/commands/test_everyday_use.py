@@ -75,7 +75,7 @@ def test_a_prefix_that_is_used_as_a_key_gets_a_hint(anchor, client, app, flags):
     assert "nothing was deleted" in err
     assert f"del --prefix {app}" in err
     code, out, err = anchor("get", app[:-1], *flags)
-    assert (code, out, f"get --prefix {app}\n" in err) == (3, "", True)
+    assert (code, out, f"get --prefix {app} --endpoints=" in err) == (3, "", True)
     assert "--prefix" not in anchor("get", f"{app}none", *flags)[2]
     assert anchor("del", f"{app}name", *flags) == (0, "OK\n", "")
 

@@ -136,7 +136,9 @@ def test_interrupted_import_reports_its_progress(tmp_path: Path) -> None:
     file = tmp_path / "lines"
     file.write_bytes(LINES * 10_000)
 
-    def respond(_seen: ReceivedRequest) -> Reply | Act:
+    def respond(seen: ReceivedRequest) -> Reply | Act:
+        if seen.target.startswith("/revision"):
+            return Reply(200, b'{"revision": 6}')
         return DONE if len(node.seen) == 1 else Act.HANG
 
     with FakeNode(respond) as node:
@@ -149,6 +151,7 @@ def test_interrupted_import_reports_its_progress(tmp_path: Path) -> None:
             _, message = importing.communicate()
     first, second = (seen.body.count(b"\n") for seen in node.seen)
     assert f"{first} lines are done, and possibly some of the next {second};" in message.decode()
+    assert " undo 7-now --run=" in message.decode()
     assert importing.returncode == 130
 
 

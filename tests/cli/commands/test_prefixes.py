@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 
@@ -106,7 +107,8 @@ def test_deletion_in_batches_names_its_first_and_last_revision():
     with FakeNode([json_reply(batch) for batch in batches]) as node:
         result = run("del", "--prefix", "old/", "--endpoints", node.endpoint)
     assert result.stdout == b"3 keys are deleted from revision 7 to revision 9\n"
-    assert result.stderr.decode().endswith(f" undo 7-9 --prefix=old/ --endpoints={node.endpoint}\n")
+    expected = rf" undo 7-9 --prefix=old/ --run=\w+ --endpoints={node.endpoint}\n$"
+    assert re.search(expected, result.stderr.decode())
 
 
 def test_refused_import_from_a_pipe_writes_nothing_if_the_cause_comes_last(anchor, client):

@@ -1,8 +1,14 @@
 """``undo`` and ``revert`` for users with few permissions."""
 
+import os
+import re
+import shlex
+import subprocess
+
 import pytest
 
 from anchor.client import Client, Key
+from tests.cli.processes import COMMAND, environment, run
 from tests.cli.undo.keys import load, newest, state
 from tests.cluster.harness.secure import running_secure_cluster
 from tests.security.pki import create_pki
@@ -71,3 +77,30 @@ def test_revert_needs_to_read_the_whole_prefix(anchor, client, app):
     assert anchor("revert", app + "a", "--to", point, "--yes").code == 0
     (change,) = client.log(app, limit=1, values=True)
     assert (change.value, change.author) == (b"1", app.rstrip("/"))
+
+
+@pytest.mark.parametrize("source", ["flags", "variables"])
+def test_printed_undo_works_in_a_new_shell(client, app, endpoint, certificates, tmp_path, source):
+    token_file = tmp_path / "it's a\ttoken"
+    token_file.write_text(os.environ["ANCHOR_TOKEN"])
+    options = {"endpoints": endpoint, "ca": certificates / "ca.crt", "token-file": token_file}
+    flags = [f"--{name}={value}" for name, value in options.items() if source == "flags"]
+    variables = {
+        f"ANCHOR_{name.upper().replace('-', '_')}": str(value)
+        for name, value in options.items()
+        if source == "variables"
+    }
+    client.put(f"{app}a", "1")
+    errors = run("del", "--prefix", f"{app}a", *flags, **variables).stderr.decode()
+    assert (state(client, app), token_file.read_text() in errors) == ({}, False)
+    line = f"{shlex.join(COMMAND)} {re.search(r'run: .*? (undo .*)', errors)[1]} --yes"
+    subprocess.run(["bash", "-c", line], env=environment(), check=True)
+    assert state(client, app) == {b"a": b"1"}
+
+
+def test_token_in_the_environment_is_named_but_not_printed(anchor, client, app, endpoint):
+    client.put(f"{app}a/b", "1")
+    suggestion = anchor("del", f"{app}a").err
+    assert f"use: del --prefix {app}a/ --endpoints={endpoint}" in suggestion
+    errors = anchor("del", "--prefix", f"{app}a").err
+    assert ("same ANCHOR_TOKEN" in errors, os.environ["ANCHOR_TOKEN"] in errors) == (True, False)

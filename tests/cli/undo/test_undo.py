@@ -2,6 +2,7 @@
 
 import os
 import pty
+import re
 import shlex
 import subprocess
 
@@ -35,6 +36,7 @@ def mistake(client, app):
         ("7", (7, 7)),
         ("7-9", (7, 9)),
         ("7..9", (7, 9)),
+        ("7-now", (7, None)),
         ("at revision 7", (7, 7)),
         ("revisions 7-9.", (7, 9)),
         ("3 keys are deleted from revision 7 to revision 9", (7, 9)),
@@ -82,7 +84,10 @@ def test_inverse_is_one_new_revision_that_can_be_undone_too(anchor, client, app,
         "4 keys in one transaction: 2 to create, 1 to update, 1 to delete.",
         f"Changed 4 keys at revision {mistake + 1}.",
     ]
-    assert (result.code, result.err, state(client, app)) == (0, "", BEFORE)
+    assert (result.code, state(client, app)) == (0, BEFORE)
+    assert re.fullmatch(
+        rf"to take it back, run: .* undo {mistake + 1} --endpoints=\S+\n", result.err
+    )
     assert "4 keys are already in the earlier state" in anchor("undo", mistake, "--yes").out
     assert anchor("undo", mistake + 1, "--yes", "-m", "Redo").code == 0
     assert state(client, app) == after
@@ -152,15 +157,16 @@ def test_later_change_is_named_and_never_overwritten(anchor, client, app, mistak
         result = anchor("undo", mistake, answer=agreeing_after(interfere))
     else:
         result = anchor("undo", mistake, "--yes", before_write=at_batch(0, interfere))
-    conflict, error = result.err.removeprefix("Change 4 keys? [y/N] ").splitlines()
+    conflict, error, *undo = result.err.removeprefix("Change 4 keys? [y/N] ").splitlines()
     assert result.code == 4
     assert conflict.startswith(f"conflict: {app}{key}  ")
     assert f" at revision {revisions[0]} (" in conflict
     if (name, moment) == ("created and deleted", "write"):  # no condition can detect it
         assert "changed 4 of 4 keys" in error
+        assert f" undo {revisions[0] + 1} " in undo[0]
     else:
         assert "nothing was changed" in error
-        assert [newest(client)] == revisions
+        assert ([newest(client)], undo) == (revisions, [])
 
 
 def test_key_that_another_client_restores_meanwhile_is_left_out(anchor, client, app, mistake):

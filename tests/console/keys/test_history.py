@@ -91,7 +91,9 @@ def test_long_histories_and_large_revisions_are_paged(tabs, node):
     expect(entries.first).to_contain_text("paged/1100")
 
     dialog = start_undo(page, revision)
-    expect(dialog.locator("code")).to_have_text(f"anchor.pyz undo {revision}")
+    expect(dialog.locator("code")).to_have_text(
+        f"anchor.pyz undo {revision} --endpoints={page.url.partition('/ui/')[0]}"
+    )
     submit(page, "Close")
     press(page, "Show more keys")
     expect(page.locator(".history-change")).to_have_count(40)

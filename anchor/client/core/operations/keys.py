@@ -186,27 +186,34 @@ class KeyOperations(BaseOperations):
         prefix = to_parameter(prefix, "prefix")
         if not prefix:
             raise ValueError("an empty prefix would delete all keys")
-        path = f"/kv?{urlencode({'prefix': prefix})}"
-        request = Request("DELETE", path, None, message_headers(message))
         count = first_revision = 0
         while True:
             try:
-                response = await self._write(request, timeout)
+                deleted, revision, has_more = await self.delete_batch(prefix, message, timeout)
             except ClientError as error:
                 if count:
                     error.with_effect(Effect.PARTIAL)
                 raise
-            result = json_object(response)
-            deleted = result.get("deleted")
-            revision = result.get("revision", 0)
-            if not isinstance(deleted, int) or not isinstance(revision, int):
-                raise not_anchor(response)
             count += deleted
             first_revision = first_revision or revision
-            if result.get("next") is None:
+            if not has_more:
                 total = DeletedCount(count)
                 total.first_revision, total.revision = first_revision, revision
                 return total
+
+    async def delete_batch(
+        self, prefix: bytes, message: str | None, timeout: float | None
+    ) -> tuple[int, int, bool]:
+        """Delete the first keys with a prefix. Returns count, revision and whether keys remain."""
+        path = f"/kv?{urlencode({'prefix': prefix})}"
+        response = await self._write(
+            Request("DELETE", path, None, message_headers(message)), timeout
+        )
+        result = json_object(response)
+        deleted, revision = result.get("deleted"), result.get("revision", 0)
+        if not isinstance(deleted, int) or not isinstance(revision, int):
+            raise not_anchor(response)
+        return deleted, revision, result.get("next") is not None
 
     async def txn(
         self,

@@ -75,3 +75,9 @@ export function shellWord(key) {
   if (text === toText(bytesOf(key))) return `'${text.replaceAll("'", "'\\''")}'`;
   return `$'${text.replace(/\\(?!x[0-9a-f]{2})|'/g, "\\$&")}'`;
 }
+
+/** Return the flag that sends a command to the node, or the proxy, that serves this console. */
+export function endpointsFlag() {
+  const root = new URL("../..", import.meta.url).href;
+  return `--endpoints=${shellWord(root.replace(/\/$/, ""))}`;
+}

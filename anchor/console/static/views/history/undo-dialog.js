@@ -12,7 +12,7 @@ import { reloader } from "../../lib/changes.js";
 import { h } from "../../lib/dom.js";
 import { nothingWas } from "../../lib/effects.js";
 import { formatTime, plural } from "../../lib/format.js";
-import { bytesOf, shellWord, spell } from "../../lib/keys.js";
+import { bytesOf, endpointsFlag, shellWord, spell } from "../../lib/keys.js";
 import { href } from "../../lib/links.js";
 import { MAX_KEYS, checkConflicts, planUndo, toTransaction, valueOf } from "./undo-plan.js";
 
@@ -83,13 +83,13 @@ function findObstacle({ revision, steps, isTooLarge }, filter, user) {
     const option = filter.name && ` --prefix=${shellWord(filter.name)}`;
     const text = `The console undoes up to ${MAX_KEYS} keys and 3 MiB, in one transaction. ` +
       "This revision is larger, so use the command line:";
-    return [notice("info", text), command(`anchor.pyz undo ${revision}${option}`)];
+    return [notice("info", text), command(`anchor.pyz undo ${revision}${option} ${endpointsFlag()}`)];
   }
   const conflicts = steps.filter((step) => step.state === "conflict");
   if (conflicts.length) {
     const text = `${plural(conflicts.length, "key")} changed after this revision, and an undo ` +
       "never overwrites a later change. To discard all later changes to a prefix, use ";
-    const revert = h("code", `anchor.pyz revert PREFIX --to ${revision - 1}`);
+    const revert = h("code", `anchor.pyz revert PREFIX --to ${revision - 1} ${endpointsFlag()}`);
     const list = h("ul.history-conflicts", conflicts.map(conflictView));
     return [notice("bad", text, revert, "."), list];
   }

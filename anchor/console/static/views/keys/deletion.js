@@ -10,7 +10,7 @@ import { ApiError, isAbort } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { nothingSentence } from "../../lib/effects.js";
 import { formatCount, plural, sentence } from "../../lib/format.js";
-import { shellWord, spell } from "../../lib/keys.js";
+import { endpointsFlag, shellWord, spell } from "../../lib/keys.js";
 import { describeEnds } from "./expiry.js";
 import { deleteKey, deletePrefix, listKeys } from "./requests.js";
 
@@ -55,7 +55,8 @@ export async function confirmPrefixDeletion(prefix, { signal, wrote }) {
   const { items, next } = page;
   if (next !== null) {
     const text = `It has more than ${plural(items.length, "key")}. Use the command line:`;
-    const body = [h("p", text), command(`anchor.pyz del --prefix -- ${shellWord(prefix)}`)];
+    const line = `anchor.pyz del --prefix ${endpointsFlag()} -- ${shellWord(prefix)}`;
+    const body = [h("p", text), command(line)];
     dialog({ title: "This prefix is too large to delete here", body });
     return;
   }
