@@ -8,7 +8,7 @@ import time
 from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.backup.locations import age
+from anchor.backup.locations import LocationError, Problem, age
 from anchor.backup.locations.backups import short_id
 from anchor.backup.segments import Segment, SegmentName, encode_segment, gap_name
 from anchor.backup.timelines import cluster_of
@@ -50,6 +50,8 @@ class ArchiveWriter:
         self._clock = clock
         self._compress_at = clock()  # when the bytes compressed so far are within the rate again
         self._checksums: dict[SegmentName, str] = {}  # of encrypted segments, until they are stored
+        self._recorded_index = 0  # segments up to this entry may have a checksum already
+        self._has_listed = False
 
     def write_entries(
         self, entries: Sequence[Entry], start_revision: int, end_revision: int, digest: bytes
@@ -78,10 +80,32 @@ class ArchiveWriter:
             )
             content = encode_segment(segment, compress=self._may_compress(run.entries))
             stored = b"".join(age.encrypt([content], self._recipients))
-            if self._location.create(str(name), [stored]) and name.is_encrypted:
-                self._checksums[name] = sha256(stored).hexdigest()
+            if name.is_encrypted:
+                self._store_encrypted(name, stored)
+            else:
+                self._location.create(str(name), [stored])
             size_bytes += len(content)
         return size_bytes
+
+    def _store_encrypted(self, name: SegmentName, stored: bytes) -> None:
+        """If the segment may replace a lost one, record its checksum first.
+
+        It would otherwise contradict the older checksum until the next flush, or after a crash.
+        """
+        checksum = sha256(stored).hexdigest()
+        if not self._has_listed:
+            lists = _checksum_lists(self._location, self.timeline, name.first_index - 1)
+            self._recorded_index = max([0, *(index for index, _ in lists)])
+            self._has_listed = True
+        self._checksums.pop(name, None)
+        if is_repeated := name.last_index <= self._recorded_index:
+            write_checksums(self._location, self.timeline, name.last_index, {str(name): checksum})
+        if self._location.create(str(name), [stored]) and not is_repeated:
+            self._checksums[name] = checksum
+
+    def expect_repeats(self) -> None:
+        """Note that the next entries may have been archived before."""
+        self._has_listed = False
 
     def flush_checksums(self) -> None:
         """Store the checksums of the encrypted segments since the last call, as one object."""
@@ -125,6 +149,9 @@ def _split_at_backward_jumps(entries: Sequence[Entry]) -> Iterator[_Run]:
 #
 # ``checksums/TIMELINE/INDEX-RANDOM.sha256`` has the format of ``sha256sum``. It covers objects that
 # a replay needs only up to the log entry ``INDEX``.
+#
+# Encryption is randomized, so a segment that was lost and uploaded again has a second checksum.
+# Each belongs to a correct upload, and either is accepted.
 
 _NAME = re.compile(r"checksums/\w+/(\d{13})-\w+\.sha256", re.ASCII)
 
@@ -149,12 +176,26 @@ def write_checksums(
     location.create(name, [lines.encode()])
 
 
-def read_checksums(location: Location, timeline: str, after_index: int) -> dict[str, str]:
+def read_checksums(location: Location, timeline: str, after_index: int) -> dict[str, set[str]]:
     """Return the checksums of what a replay from this entry needs. Raises LocationError."""
-    prefix, checksums = checksum_prefix(timeline), {}
-    for stored in location.list(prefix, f"{prefix}{after_index + 1:013}"):
-        if parse_checksum_name(stored.name) is not None:
-            for line in b"".join(location.read(stored.name)).decode(errors="replace").splitlines():
-                checksum, _, name = line.partition("  ")
-                checksums[name] = checksum
+    checksums: dict[str, set[str]] = {}
+    for _index, list_name in _checksum_lists(location, timeline, after_index):
+        try:
+            content = b"".join(location.read(list_name))
+        except LocationError as error:
+            if error.problem is not Problem.MISSING:
+                raise
+            continue  # retention has deleted it
+        for line in content.decode(errors="replace").splitlines():
+            checksum, _, name = line.partition("  ")
+            checksums.setdefault(name, set()).add(checksum)
     return checksums
+
+
+def _checksum_lists(
+    location: Location, timeline: str, after_index: int
+) -> Iterator[tuple[int, str]]:
+    prefix = checksum_prefix(timeline)
+    for stored in location.list(prefix, f"{prefix}{after_index + 1:013}"):
+        if (index := parse_checksum_name(stored.name)) is not None:
+            yield index, stored.name

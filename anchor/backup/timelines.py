@@ -66,6 +66,9 @@ class Marker(NamedTuple):
     # The cluster had a quorum at ``quiet_ms``, and nothing had changed after ``quiet_index``.
     quiet_index: int = 0
     quiet_ms: int = 0
+    # The segments after this entry are for these recipients: see scheduled/recipients.py.
+    recipients: str = ""
+    recipients_index: int = 0
     # The last restore check, and the last one that succeeded.
     checked_ms: int = 0
     check_failure: str = ""
@@ -80,7 +83,7 @@ class Marker(NamedTuple):
     def decode(cls, content: bytes) -> Marker | None:
         """Return the marker, or None if it is damaged. Unknown fields are ignored."""
         try:
-            fields = json.loads(content)
+            fields = {"recipients": "", "recipients_index": 0} | json.loads(content)
             values = [fields[name] for name in cls._fields]
         except (KeyError, RecursionError, TypeError, ValueError):
             return None

@@ -134,6 +134,9 @@ class Reporter:
             "interval_seconds": scheduler.options.interval_seconds,
             "age_seconds": None if newest is None else time.time() - newest.started_at,
             "failures": failures,
+            "newest": None if newest is None else newest.name,
+            "recipients": scheduler.options.fingerprint,
+            "keys": str(scheduler.keys),
         }
 
 

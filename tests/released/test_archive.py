@@ -2,9 +2,20 @@
 
 import pytest
 
-from tests.cluster.backups.support import archive_of, await_archived, run_cli
+from anchor.backup.continuous.restore_worker import check
+from anchor.backup.locations import open_location
+from anchor.backup.locations.backups import list_full_backups
+from tests.backup.locations.keys import new_identity
+from tests.cluster.backups.support import (
+    archive_of,
+    await_archived,
+    await_backups_pass,
+    exported,
+    put,
+    run_cli,
+)
 from tests.cluster.harness.writers import Writers
-from tests.released.running import restart, run_subcommand
+from tests.released.running import restart, run_subcommand, single_node
 from tests.released.versions import SINCE_PROTOCOL_5
 from tests.waiting import eventually
 from tests.witness.pair import Pair
@@ -36,7 +47,28 @@ def test_rolling_upgrade_keeps_the_witness_and_leaves_no_gap_in_the_archive(tmp_
     assert run_cli("snapshot", "info", location).stdout.endswith("All of it was verified.\n")
     assert '"old"' in run_cli("export", "--archive", location, f"--at={old_revision}").stdout
     for version in (None, sources):
-        exported = run_subcommand(version, "export", "--archive", location).stdout.decode()
+        content = run_subcommand(version, "export", "--archive", location).stdout.decode()
         assert [
-            key for key in (*writers.acknowledged, "degraded") if f'"{key}"' not in exported
+            key for key in (*writers.acknowledged, "degraded") if f'"{key}"' not in content
         ] == []
+
+
+@pytest.mark.parametrize("released", SINCE_PROTOCOL_5[:1], ids=str)
+def test_encrypted_archive_without_records_is_checked_and_gets_a_new_backup(tmp_path, sources):
+    (path := tmp_path / "archive").mkdir()
+    recipient, location = new_identity(tmp_path / "key"), open_location(path)
+    flags = f"--backup-to={path}", "--backup-continuous", f"--backup-recipient={recipient}"
+    with single_node(tmp_path / "node", sources, 5) as node:
+        node._flags += flags
+        restart(node, sources)
+        await_archived(node)
+        put(node, "old")
+        await_archived(node)
+        (backup,) = list_full_backups(location)
+        arguments = location, backup.cluster, archive_of(node)["index"], "", int, int
+        assert "no recorded checksum" in check(*arguments)["note"]
+        (path / backup.name).write_bytes(b"")
+        assert check(*arguments) == {"failure": f"{backup.name}: it is empty"}
+        restart(node, None)
+        await_backups_pass(node)
+        assert '"old"' in exported(path, tmp_path / "key")

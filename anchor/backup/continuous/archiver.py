@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from anchor.backup.continuous.timeline import Peers
     from anchor.backup.scheduled.host import Host
     from anchor.backup.scheduled.scheduler import BackupScheduler
-    from anchor.backup.timelines import Survey
+    from anchor.backup.timelines import Marker, Survey
     from anchor.raft import Raft
     from anchor.transport import Transport
 
@@ -98,6 +98,16 @@ class Archiver:
     def timeline_id(self) -> str:
         """The timeline that full backups belong to; "" until this node knows it."""
         return self.timeline.id
+
+    @property
+    def marker(self) -> Marker | None:
+        """The timeline's marker, as this node last saw it."""
+        return self.timeline.marker
+
+    @property
+    def owns_marker(self) -> bool:
+        """Whether this process wrote the marker, and so is the one that uploads."""
+        return self.timeline.owns_marker
 
     @property
     def lag_seconds(self) -> float:
@@ -241,8 +251,13 @@ class Archiver:
         timeline, check = self.timeline, self.restore_check
         if check.result or check.can_start(self.head.log_index):
             return True
+        if self._has_other_recipients() and timeline.marker and not self._turns.delay_seconds:
+            return True
         overdue_seconds = self._clock() - timeline.marker_seen_at - MARKER_SECONDS
         return overdue_seconds >= (0.0 if timeline.owns_marker else self._turns.delay_seconds)
+
+    def _has_other_recipients(self) -> bool:
+        return (self.marker.recipients if self.marker else "") != self._host.backups.fingerprint
 
     def _is_waiting(self) -> bool:
         return self._incomplete_since is not None or not self.timeline.is_verified
@@ -386,8 +401,11 @@ class Archiver:
             check.start(self.timeline.id)
         return True
 
-    def _write_marker(self, **fields: int) -> bool:
+    def _write_marker(self, **fields: object) -> bool:
         result = self.restore_check.result
+        if self._has_other_recipients():  # an upload for the earlier ones may still be under way
+            index = self._backlog.mark().log_index
+            fields |= {"recipients": self._host.backups.fingerprint, "recipients_index": index}
         is_written = self.timeline.write_marker(**fields, **result)
         if is_written and result:
             self.restore_check.result = {}

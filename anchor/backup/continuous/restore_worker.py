@@ -1,6 +1,6 @@
 """The process that restores one entry of a timeline, and compares the digest with the cluster's.
 
-Without the key or without space, it checks only the chain and the checksums.
+Without the key or without space, it checks only the chain, the format and the checksums.
 """
 
 from __future__ import annotations
@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 import shutil
 import tempfile
-from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,9 +15,9 @@ from anchor.backup.locations import open_location
 from anchor.backup.locations.backups import list_full_backups
 from anchor.backup.replay.archive import Archive, RetryingLocation
 from anchor.backup.replay.catalog import ArchiveError, index_of, recent_catalog
+from anchor.backup.replay.encrypted import KeylessCheck
 from anchor.backup.replay.rebuild import Goal, obstacle, replayed
 from anchor.backup.scheduled.task import ProgressReporter
-from anchor.backup.segment_writer import read_checksums
 from anchor.settings import S3_SCHEME
 from anchor.storage.errors import DiskFullError, StorageError
 from anchor.system import child_server
@@ -55,12 +54,12 @@ def check(  # noqa: PLR0913, PLR0917 - the fields of the request
         archive = Archive(direct, catalogs=[catalog], on_read=lambda _: progress())
         chain = _chain(catalog, index)
         if catalog.bases[0].is_encrypted or any(name.is_encrypted for name in chain):
-            return _check_checksums(archive, catalog, chain, "the node has no key")
+            return _check_checksums(archive, catalog, index, "the node has no key")
         try:
             _restore(archive, catalog, Goal(index), digest, spare_bytes)
         except DiskFullError:
             archive.on_read = lambda _: progress()
-            return _check_checksums(archive, catalog, chain, "the disk has no space for a restore")
+            return _check_checksums(archive, catalog, index, "the disk has no space for a restore")
     except StorageError as error:
         return {} if _is_overtaken(direct, timeline, backups) else {"failure": str(error)}
     return {"method": "restore", "note": ""}
@@ -116,29 +115,27 @@ def _restore(
             raise ArchiveError(f"entry {goal.entry_index} restores to another state than it had")
 
 
-def _check_checksums(
-    archive: Archive, catalog: Catalog, chain: list[SegmentName], reason: str
-) -> dict[str, str]:
-    """Read the backup and its segments. Raises ArchiveError."""
-    backup, location = catalog.bases[0], archive.location
+def _check_checksums(archive: Archive, catalog: Catalog, index: int, reason: str) -> dict[str, str]:
+    """Read the backup and the segments up to an entry. Raises ArchiveError."""
+    backup, reached = catalog.bases[0], index_of(catalog.bases[0])
+    keyless = KeylessCheck(archive, catalog.cluster, reached)
     if not backup.is_encrypted:
         with archive.open_backup(backup) as reader:
             reader.verify()
-    for name in chain:
-        if not name.is_encrypted and archive.read_segment(name) is None:
-            raise ArchiveError(archive.unusable[name])
-    encrypted = [backup.name] * backup.is_encrypted + [str(n) for n in chain if n.is_encrypted]
-    checksums = read_checksums(location, catalog.cluster, index_of(backup)) if encrypted else {}
-    for stored in filter(checksums.__contains__, encrypted):
-        actual = sha256()
-        for chunk in location.read(stored):
-            actual.update(chunk)
-            archive.on_read(len(chunk))
-        if actual.hexdigest() != checksums[stored]:
-            raise ArchiveError(f"{stored}: its checksum is wrong, so it was altered or truncated")
+    elif not keyless.is_intact(backup.name):
+        raise ArchiveError(archive.unusable[backup.name])
+
+    def is_intact(name: SegmentName) -> bool:
+        return keyless.is_intact(name) if name.is_encrypted else bool(archive.read_segment(name))
+
+    while reached < index:  # as in a restore, a segment may replace a damaged one that it overlaps
+        if (segment := next(filter(is_intact, catalog.segments_with(reached + 1)), None)) is None:
+            raise ArchiveError(obstacle(archive, catalog, reached))
+        reached = segment.last_index
     note = f"{_ONLY_CHECKSUMS} {reason}"
-    if unknown := len(set(encrypted) - checksums.keys()):
-        note += f"; {counted(unknown, 'object has', 'objects have')} no recorded checksum"
+    if keyless.unrecorded:
+        objects = counted(keyless.unrecorded, "object has", "objects have")
+        note += f"; {objects} no recorded checksum, but a valid format"
     return {"method": "checksums", "note": note}
 
 

@@ -42,6 +42,7 @@ class Service:
         return max(map(number_of, own), default=1)
 
     def survey(self, timeline: str, known_index: int, dropped_index: int) -> Survey:
+        self._writer(timeline).expect_repeats()  # only a survey moves the head back
         found = survey(self._location, timeline, known_index, dropped_index)
         return found._replace(marker=self._unwritten.get(found.marker, found.marker))
 

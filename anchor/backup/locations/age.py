@@ -8,7 +8,9 @@ is thus consumed in the caller's thread, and only a few chunks are in memory.
 from __future__ import annotations
 
 import queue
+import re
 import threading
+from hashlib import sha256
 from io import BytesIO
 from itertools import chain
 from typing import TYPE_CHECKING
@@ -23,6 +25,14 @@ SUFFIX = ".age"
 MAGIC = b"age-encryption.org/"
 
 _MAX_IDENTITY_FILE_BYTES = 1 << 20
+_MAX_HEADER_BYTES = 1 << 20
+_HEADER = re.compile(
+    rb"age-encryption\.org/v1\n"
+    rb"(?:->(?: [!-~]+)+\n(?:[A-Za-z0-9+/]{64}\n)*[A-Za-z0-9+/]{0,63}\n)+"
+    rb"--- [A-Za-z0-9+/]{43}\n"
+)
+_NONCE_BYTES, _CHUNK_BYTES, _TAG_BYTES = 16, 64 << 10, 16
+_HOLE = bytes(16)  # what a crash leaves of unwritten blocks; ciphertext is random
 
 
 class DecryptionError(StorageError):
@@ -53,6 +63,12 @@ def load_identities(path: Path) -> tuple[object, ...]:
             "age-keygen, with a line that starts with AGE-SECRET-KEY-1"
         )
     return identities
+
+
+def fingerprint(recipients: Iterable[str]) -> str:
+    """Return a short name for a set of public keys, or "" if it is empty."""
+    keys = " ".join(sorted(set(recipients)))
+    return keys and sha256(keys.encode()).hexdigest()[:16]
 
 
 def encrypt(chunks: Iterable[bytes], recipients: Sequence[str]) -> Generator[bytes]:
@@ -92,6 +108,29 @@ def decrypt(chunks: Iterable[bytes], identities: Sequence[object]) -> Generator[
         if "No matching keys" in pipe.error:
             raise WrongKeyError("it was encrypted for another key than the one in --identity")
         raise DecryptionError("decryption failed: it is truncated or was altered")
+
+
+def check_format(chunks: Iterable[bytes], min_content_bytes: int) -> None:
+    """Read all the data. Raise DecryptionError if it is evident that no key decrypts it.
+
+    Only the key shows an altered byte, or a cut that leaves a valid length.
+    """
+    start, previous, size_bytes, has_hole = b"", b"", 0, False
+    for chunk in chunks:
+        start += chunk[: _MAX_HEADER_BYTES - len(start)]
+        size_bytes += len(chunk)
+        previous = previous[-len(_HOLE) :] + chunk
+        has_hole = has_hole or _HOLE in previous
+    if not size_bytes:
+        raise DecryptionError("it is empty")
+    if (header := _HEADER.match(start)) is None:
+        raise DecryptionError("it has no valid age header, so it was altered or truncated")
+    whole, rest_bytes = divmod(size_bytes - header.end() - _NONCE_BYTES, _CHUNK_BYTES + _TAG_BYTES)
+    content_bytes = whole * _CHUNK_BYTES + max(0, rest_bytes - _TAG_BYTES)
+    if 0 < rest_bytes <= _TAG_BYTES or whole < 0 or content_bytes < min_content_bytes:
+        raise DecryptionError("it is truncated")
+    if has_hole:
+        raise DecryptionError("a part of it was replaced with zeros")
 
 
 class _Pipe:

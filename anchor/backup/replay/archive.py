@@ -162,7 +162,7 @@ class Archive:
     @contextmanager
     def open_backup(self, backup: FullBackup) -> Iterator[BackupReader]:
         """Open a backup. It and its reader raise UnusableError."""
-        with self._checking(backup.name), closing(self._chunks(backup.name)) as chunks:
+        with self.checking(backup.name), closing(self._chunks(backup.name)) as chunks:
             reader = BackupReader(_reader_of(chunks), backup.name)
             check_protocol(reader)
             header, position = reader.header, backup.position
@@ -187,7 +187,7 @@ class Archive:
             return None
         segment = self._last_segment
         try:
-            with self._checking(name):
+            with self.checking(name):
                 if segment is None or segment.name != name:
                     segment = self._last_segment = decode_segment(name, self._content(name))
                 if not segment.cluster_id.startswith(cluster_id or cluster_of(name.cluster)):
@@ -216,7 +216,7 @@ class Archive:
                 yield chunk
 
     @contextmanager
-    def _checking(self, name: object) -> Iterator[None]:
+    def checking(self, name: object) -> Iterator[None]:
         """Turn the faults of one object into UnusableError. A failure of the storage passes."""
         try:
             yield

@@ -11,6 +11,7 @@ from anchor.backup.locations import LocationError
 from anchor.backup.locations.backups import list_full_backups
 from anchor.backup.replay.archive import UnusableError
 from anchor.backup.replay.catalog import index_of, mark_of
+from anchor.backup.replay.encrypted import KeylessCheck
 from anchor.backup.replay.rebuild import Goal, replayed
 from anchor.backup.segments import GapRecord, gap_prefix, parse_gap_name
 from anchor.backup.timelines import cluster_of, number_of
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 
     from anchor.backup.replay.archive import Archive
     from anchor.backup.replay.catalog import Catalog, Period
+    from anchor.backup.segments import SegmentName
 
 MAX_GAP_RECORD_BYTES = 64 << 10
 MAX_EXPIRY_DELAY_DAYS = 2  # how long a lifecycle rule may take for the objects of one day
@@ -56,9 +58,12 @@ class Report:
 def verify(archive: Archive, catalog: Catalog) -> Report:
     """Verify one timeline's objects. Those that retention deletes meanwhile are no problem."""
     backups = catalog.backups
-    encrypted: list[object] = [each.name for each in backups if each.is_encrypted]
+    encrypted: list[str | SegmentName] = [each.name for each in backups if each.is_encrypted]
     encrypted += [each for each in catalog.segments if each.is_encrypted]
-    locked = set() if archive.identities else set(encrypted)
+    locked: list[object] = []
+    if encrypted and not archive.identities:
+        keyless = KeylessCheck(archive, catalog.cluster, 0)
+        locked = [each for each in encrypted if keyless.is_intact(each)]
     archive.unusable |= dict.fromkeys(locked, "")
     cluster_id = _read_all(archive, catalog)
     for name in locked:

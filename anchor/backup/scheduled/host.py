@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, Protocol
 
+from anchor.backup.locations import age
+
 if TYPE_CHECKING:
     from anchor.fsm import StateMachine
     from anchor.raft import Raft
@@ -32,6 +34,11 @@ class BackupOptions:
         """The location, whatever the working directory is."""
         location = self.location
         return location if isinstance(location, str) else str(Path(location or "").absolute())
+
+    @property
+    def fingerprint(self) -> str:
+        """Identifies the set of recipients; "" without encryption."""
+        return age.fingerprint(self.recipients)
 
     @property
     def description(self) -> str:

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import gevent
 from gevent.lock import Semaphore
 
+from anchor.backup.locations.age import SUFFIX
 from anchor.backup.locations.backups import Holdings
 from anchor.storage.directory import BACKUP_LOCATION_FILE
 from anchor.system.fsync import atomic_write
@@ -77,6 +78,11 @@ class LocationMemory:
         self._known_at = -math.inf
         self._misses = 0  # listings in a row that lacked the known backups
         self.is_paused = False  # if so, nothing may be written to the location
+
+    @property
+    def had_encrypted_backups(self) -> bool:
+        """Whether one of the newest backups was encrypted when the location was last seen."""
+        return any(name.endswith(SUFFIX) for name in self._known.holdings.names)
 
     def observe(self, holdings: Holdings, started_at: float) -> None:
         """Compare a listing that was started at this time of the clock. May block this greenlet."""

@@ -124,9 +124,10 @@ def _last_index_of_segment(name: str) -> int | None:
 # The backups of one cluster in a location, and which of them have expired.
 #
 # :mod:`anchor.backup.locations.backups` defines their names. Files with any other name are left
-# alone, except for two hidden ones: ``.<name>.<number>.part`` exists while a backup is being
+# alone, except for three hidden ones: ``.<name>.<number>.part`` exists while a backup is being
 # written, and the marker ``.<name>.then`` until the post-backup command has succeeded. Where it
-# cannot be deleted, it gets a content instead.
+# cannot be deleted, it gets a content instead. The empty ``.<name>.<fingerprint>.recipients`` shows
+# for whom a backup is encrypted.
 #
 # A wrong clock can date a backup in the future. Such a backup is older than the next one to be
 # made, whatever its name says, so it is deleted first. It does not count as the newest backup, not
@@ -138,7 +139,7 @@ ABANDONED_SECONDS = 86_400.0  # another node's partial file is deleted after thi
 MAX_DELETIONS = 100
 
 _PREFIXES = ".anchor-", "anchor-"
-_UNFINISHED = re.compile(r"\.(?P<backup>.+)\.(then|\d+\.part)")
+_HIDDEN = re.compile(r"\.(?P<backup>.+)\.(then|\d+\.part|(?P<keys>\w+)\.recipients)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,6 +153,7 @@ class BackupFile:
     size_bytes: int
     command_pending: bool
     position: Position | None = None
+    recipients: str | None = ""  # their fingerprint; None if it is encrypted for unknown ones
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,12 +193,18 @@ class BackupListing:
         by_age = sorted(self.files, key=lambda file: file.name not in self.misdated)
         files = by_age[: max(0, len(self.files) + 1 - keep)][:MAX_DELETIONS]
         markers = [marker_name(file.name) for file in files if file.command_pending]
-        return (*markers, *(file.name for file in files))
+        records = [recipients_name(file.name, file.recipients) for file in files if file.recipients]
+        return (*markers, *(file.name for file in files), *records)
 
 
 def marker_name(name: str) -> str:
     """Return the name of the marker file for a backup whose command has not succeeded yet."""
     return f".{name}.then"
+
+
+def recipients_name(name: str, fingerprint: str) -> str:
+    """Return the name of the file that records the recipients of a backup."""
+    return f".{name}.{fingerprint}.recipients"
 
 
 def list_backups(directory: Path, timeline: str, node_id: str, now: float) -> BackupListing:
@@ -234,11 +242,14 @@ def build_listing(
     """Classify one timeline's objects as the node ``node_id`` sees them at Unix time ``now``."""
     by_name = {each.name: each for each in objects}
     files, in_progress, leftovers = [], [], []
-    for name, stored in sorted(by_name.items()):
-        unfinished = _UNFINISHED.fullmatch(name)
-        backup = parse_backup_name(unfinished["backup"] if unfinished else name)
+    recipients: dict[str, str | None] = {}
+    for name, stored in sorted(by_name.items()):  # the hidden names sort first
+        hidden = _HIDDEN.fullmatch(name)
+        backup = parse_backup_name(hidden["backup"] if hidden else name)
         if backup is None or backup.cluster != short_id(timeline):
             continue
+        if hidden and hidden["keys"]:  # two attempts within a second may have the same name
+            recipients[backup.name] = None if backup.name in recipients else hidden["keys"]
         marker = by_name.get(marker_name(name))
         file = BackupFile(
             name,
@@ -248,8 +259,9 @@ def build_listing(
             size_bytes=stored.size_bytes,
             command_pending=marker is not None and not marker.size_bytes,
             position=backup.position,
+            recipients=recipients.get(name) if backup.is_encrypted else "",
         )
-        if unfinished is None:
+        if hidden is None:
             files.append(file)
         elif backup.name not in by_name or name.endswith(".part"):
             if file.node_id == node_id or file.modified_at < now - ABANDONED_SECONDS:

@@ -14,6 +14,7 @@ import gevent
 from anchor.backup.locations.backups import backup_name, short_id
 from anchor.backup.scheduled.launcher import BackupError, list_remote_backups, run_task
 from anchor.backup.scheduled.location_memory import BackupFailures, LocationMemory
+from anchor.backup.scheduled.recipients import Allowance, Keys, needed_keys
 from anchor.backup.scheduled.retention import MAX_CLOCK_SKEW_SECONDS, BackupListing, list_backups
 from anchor.backup.scheduled.task import Task
 from anchor.settings import ARCHIVE_PROTOCOL
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 
     from anchor.backup.scheduled.host import HeldSnapshot, Host
     from anchor.backup.scheduled.retention import BackupFile
+    from anchor.backup.timelines import Marker
     from anchor.raft import Raft
     from anchor.transport import Transport
 
@@ -46,6 +48,12 @@ class ContinuousBackup(Protocol):
 
     @property
     def timeline_id(self) -> str: ...
+
+    @property
+    def marker(self) -> Marker | None: ...
+
+    @property
+    def owns_marker(self) -> bool: ...
 
     def prepare_backup(self, index: int) -> str: ...
 
@@ -80,11 +88,25 @@ class BackupScheduler:
         self._required_index = 0
         self._is_requested = False
         self._listed_timeline = ""
+        self._is_listed = False
+        self._key_changes = Allowance()
 
     @property
     def newest(self) -> BackupFile | None:
         """The newest finished backup in the last directory listing."""
         return self._listing.newest(time.time())
+
+    @property
+    def keys(self) -> Keys:
+        """Which keys the latest point needs, as far as the last listing and the marker show."""
+        own, newest = self.options.fingerprint, self.newest
+        archive = self.archive if self._is_base else None
+        marker = archive.marker if archive else None
+        if newest is not None and (marker is not None or archive is None):
+            return needed_keys(own, newest, marker)
+        is_empty = self._is_listed and newest is None
+        is_encrypted = own or self.location_memory.had_encrypted_backups
+        return Keys.UNKNOWN if is_encrypted and not is_empty else Keys.CURRENT
 
     @property
     def _cluster_id(self) -> str:
@@ -173,7 +195,16 @@ class BackupScheduler:
 
     def _is_required(self) -> bool:
         index = self._required_index
-        return 0 < index <= self._host.raft.last_applied and not self._listing.includes(index)
+        is_gap = 0 < index <= self._host.raft.last_applied and not self._listing.includes(index)
+        return is_gap or self._must_change_keys()
+
+    def _must_change_keys(self) -> bool:
+        """Return whether it falls to this node to take a backup for the current recipients."""
+        if self.keys is Keys.CURRENT or self.newest is None:
+            return False
+        archive, raft = self.archive if self._is_base else None, self._host.raft
+        is_own = archive.owns_marker if archive else self._assignment.is_first()
+        return is_own and self._key_changes.is_left(len(raft.configuration.members))
 
     # ----------------------------------------------------------------- listing the location
 
@@ -184,6 +215,7 @@ class BackupScheduler:
         timeline, started_at = self._timeline, time.monotonic()
         if timeline != self._listed_timeline:
             self._listed_timeline, self._listing = timeline, BackupListing()
+            self._is_listed = False
         if isinstance(location, str):
             is_urgent, seconds = self.options.continuous, REMOTE_LIST_INTERVAL_SECONDS
             listing = list_remote_backups(
@@ -226,7 +258,7 @@ class BackupScheduler:
         """Store the listing, and log backups that are newly found with a date in the future."""
         earlier = self._listing
         latest = time.time() + min(MAX_CLOCK_SKEW_SECONDS, self.options.interval_seconds)
-        self._listing = listing.with_misdated(earlier, latest)
+        self._listing, self._is_listed = listing.with_misdated(earlier, latest), True
         if new := self._listing.misdated - earlier.misdated:
             warning = (
                 f"found backups that are dated in the future ({len(new)}, up to {max(new)}); they "
@@ -294,6 +326,8 @@ class BackupScheduler:
     def _on_backup_written(self, seconds: float, address: str, size_bytes: int, index: int) -> None:
         self.failures.record_success("backup")
         self._is_requested = False
+        if self.keys is not Keys.CURRENT:  # by the listing from before this backup
+            self._key_changes.use()
         message = f"backed up all data as of entry {index} to {address} in {seconds:.1f} s"
         self._host.events.emit("snapshot", message, backup=address, size_bytes=size_bytes)
 
@@ -328,6 +362,7 @@ def _list_or_error(directory: Path, timeline: str, node_id: str) -> BackupListin
 
 TAKEOVER_SECONDS = 600.0
 """A shorter absence is treated as a restart, and a shorter pause in a backup as slowness."""
+URGENT_TAKEOVER_SECONDS = 5.0  # for a backup that cannot wait for a restart
 
 
 class ProgressTracker:
@@ -386,25 +421,30 @@ class BackupAssignment:
         newest = listing.newest(now)
         return newest is None or now - newest.started_at >= rank * self._interval_seconds
 
+    def is_first(self) -> bool:
+        """Return whether a backup that is needed at once falls to this node."""
+        return self._is_up_to_date() and not any(
+            self._transport.connected(each) or self._silent_seconds(each) < URGENT_TAKEOVER_SECONDS
+            for each in self._predecessors()
+        )
+
     def _rank(self) -> int | None:
         """Return after how many intervals without a backup this node takes one; None for never."""
         if not self._is_up_to_date():
             return None
-        predecessors = self._count_predecessors()
+        silences = map(self._silent_seconds, self._predecessors())
+        predecessors = sum(seconds < self._takeover_seconds for seconds in silences)
         return 1 + predecessors if not predecessors or self._is_shared else None
 
-    def _count_predecessors(self) -> int:
-        """Count the live voters that precede this node in name order."""
-        raft = self._raft
-        return sum(
-            map(self._is_alive, (voter for voter in raft.configuration.voters if voter < raft.id))
-        )
+    def _predecessors(self) -> list[str]:
+        """Return the voters that precede this node in name order."""
+        return [voter for voter in self._raft.configuration.voters if voter < self._raft.id]
 
-    def _is_alive(self, member_id: str) -> bool:
+    def _silent_seconds(self, member_id: str) -> float:
         silent_seconds = self._transport.silent_seconds(member_id)
         if silent_seconds is None:
             now = self._clock()
             silent_seconds = now - self._unseen_since.setdefault(member_id, now)
         else:
             self._unseen_since.pop(member_id, None)
-        return silent_seconds < self._takeover_seconds
+        return silent_seconds

@@ -23,7 +23,7 @@ from anchor.backup.locations import LocationError, Problem, age, open_location
 from anchor.backup.locations.backups import Position, backup_name
 from anchor.backup.locations.directory import DirectoryLocation, sync_location
 from anchor.backup.scheduled import retention
-from anchor.backup.scheduled.retention import list_objects, marker_name
+from anchor.backup.scheduled.retention import list_objects, marker_name, recipients_name
 from anchor.backup.scheduled.task import (
     REPORT_SECONDS,
     CpuLimiter,
@@ -84,6 +84,9 @@ def create_backup(task: Task, location: Location, progress: ProgressReporter) ->
         if task.time_ms:
             task = replace(task, name=_name_with_position(task, backup.header))
 
+        if task.recipients:
+            location.replace(recipients_name(task.name, age.fingerprint(task.recipients)), b"")
+
         def content() -> Iterator[bytes]:
             yield from iter(backup.read, b"")
             reading.close()
@@ -104,7 +107,9 @@ def create_backup(task: Task, location: Location, progress: ProgressReporter) ->
 def delete_expired(task: Task, location: Location, progress: ProgressReporter) -> str:
     """Apply retention; return the reason if that fails. The new backup is valid all the same."""
     # After the clock was set back, the new backup can have the name of an old one.
-    expired = [name for name in task.expired if name not in (task.name, marker_name(task.name))]
+    record = recipients_name(task.name, age.fingerprint(task.recipients))
+    own = task.name, marker_name(task.name), record
+    expired = [name for name in task.expired if name not in own]
     try:
         location.delete(*expired)
         retention.delete_unneeded_segments(location, task.timeline, task.node_id, progress)

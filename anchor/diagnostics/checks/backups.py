@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from operator import itemgetter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from anchor.diagnostics.deployments import Variable, client_command, deployment_of, word
 from anchor.diagnostics.findings import Finding, Fix, Result, passed
@@ -20,7 +20,10 @@ MAX_ARCHIVE_LAG_SECONDS = 60.0  # as in the alert rules
 
 
 def check_backups(cluster: Cluster) -> list[Finding]:
-    """Warn without scheduled backups or if the newest is overdue; fail if they fail."""
+    """Warn without scheduled backups or if the newest is overdue; fail if they fail.
+
+    Fail too while the keys of the current recipients cannot restore the latest point.
+    """
     backups = {i: each["backup"] for i, each in cluster.documents.items() if each["backup"]}
     if not backups:
         deployment = deployment_of(cluster, cluster.leader_last()[0])
@@ -41,6 +44,8 @@ def check_backups(cluster: Cluster) -> list[Finding]:
         for step, failure in backup["failures"].items()
     ]:
         return problems
+    if problems := _check_keys(cluster, backups):
+        return problems
     # With a directory of its own, only the member that makes the backups sees them.
     ages = [each["age_seconds"] for each in backups.values() if each["age_seconds"] is not None]
     if ages:
@@ -58,6 +63,31 @@ def check_backups(cluster: Cluster) -> list[Finding]:
     deployment = deployment_of(cluster, member_id)
     advice = f"If /events shows no backup in progress, one may hang. {deployment.restart_advice}"
     return [Finding(Result.WARN, message, [member_id], Fix(advice, deployment.restart()))]
+
+
+def _check_keys(cluster: Cluster, backups: dict[str, Any]) -> list[Finding]:
+    """Ask the members that have seen the newest backup. Versions up to 0.4.0 do not know."""
+    known = {i: each for i, each in backups.items() if "keys" in each}
+    if len({each["recipients"] for each in known.values()}) > 1:
+        message = "the members have different recipients, so a restore may need all their keys"
+        deployment = deployment_of(cluster, min(known))
+        advice = f"Give all members the same --backup-recipient. {deployment.restart_advice}"
+        return [Finding(Result.FAIL, message, list(known), Fix(advice, deployment.restart()))]
+    listed = [each for each in known.values() if each["age_seconds"] is not None]
+    newest = min(listed, key=itemgetter("age_seconds"))["newest"] if listed else None
+    keys = {i: each["keys"] for i, each in known.items() if each["newest"] == newest}
+    if not (members := [i for i, each in keys.items() if each != "current"]):
+        return []
+    if "other" in keys.values():
+        result, message = Result.FAIL, "the latest point was backed up for other recipients"
+    else:
+        result, message = Result.WARN, "it is not known yet which keys restore the latest point"
+    deployment = deployment_of(cluster, min(members))
+    advice = (
+        "Keep the earlier keys. A full backup for the current recipients starts by itself. "
+        f"{deployment.restart_advice} if /events shows none"
+    )
+    return [Finding(result, message, members, Fix(advice, deployment.restart()))]
 
 
 def _repair(cluster: Cluster, member_id: str, step: str, failure: str) -> Fix:

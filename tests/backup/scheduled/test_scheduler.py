@@ -51,7 +51,7 @@ class Harness:
         self.backups = BackupScheduler(self._deps, self.node.snapshots.take, lambda: True)
         if self._deps.backups.continuous:
             self.backups.archive = SimpleNamespace(
-                failure="", timeline_id="c", prepare_backup=lambda _index: "c"
+                failure="", timeline_id="c", prepare_backup=lambda _index: "c", marker=None
             )
 
     @property

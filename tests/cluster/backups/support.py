@@ -6,6 +6,7 @@ import pytest
 
 from anchor.client import Client, Compacted
 from tests.cluster.processes import ROOT, Cluster, command
+from tests.diagnostics.doctor.fixing import examine
 from tests.waiting import READY_SECONDS, eventually
 
 
@@ -55,3 +56,26 @@ def run_cli(*arguments: object) -> subprocess.CompletedProcess[str]:
 def endpoints(cluster: Cluster) -> str:
     """Return the cluster's client endpoints."""
     return ",".join(f"127.0.0.1:{node.http_port}" for node in cluster.nodes)
+
+
+def backup_check(node):
+    return next(each for each in examine(node)["findings"] if each["check"] == "backups")
+
+
+def await_backups_pass(node):
+    def has_passed():
+        check = backup_check(node)
+        return check["result"] == "pass" and check["message"] != "the first backup is due"
+
+    eventually("the node responds", node.status)
+    eventually("the check of the backups passes", has_passed, 600, poll_seconds=0.25)
+
+
+def put(node, key):
+    assert node.request("PUT", f"/kv/{key}", b"value")[0] == 200
+
+
+def exported(location, key=None):
+    done = run_cli("export", "--archive", location, *([f"--identity={key}"] if key else []))
+    assert done.returncode == 0, done.stderr
+    return done.stdout

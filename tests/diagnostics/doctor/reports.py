@@ -47,7 +47,8 @@ def healthy_report(member_id="node1", member_ids=("node1", "node2", "node3"), la
         "disk_stalls": False, "election_timeout_ms": 1000, "min_round_trip_seconds": {},
         "is_pinned": False, "host": "10.0.0.1", "is_permissive": False,
         "certificate": {"days_left": 800, "is_ca": False, "file": "/n.crt", "ca_directory": None},
-        "backup": {"interval_seconds": 3600, "age_seconds": 60, "failures": {}},
+        "backup": {"interval_seconds": 3600, "age_seconds": 60, "failures": {}}
+        | {"newest": "first", "recipients": "", "keys": "current"},
         "launch": launch or process,
         "received_at": 1000.0, "responded_at": 1000.0,
     }  # fmt: skip
