@@ -134,6 +134,8 @@ class Descendants:
         while self.reap():
             for target in self._targets(with_nested_runs=True):
                 _send(target, signal.SIGKILL)
+            if not self._is_subreaper and self.exit_code is not None:
+                return  # The rest are init's children, and may remain as zombies.
             seconds = time.monotonic() - started_at
             if seconds > _WARNING_SECONDS and not has_warned:
                 has_warned = True

@@ -117,10 +117,11 @@ class Run:
             self.exit_code = code
         else:  # the reaper was killed
             self._reaper.wait()
+            command = self._pid or self._reaper.pid  # It may have died before its first reply.
             if self._is_subreaper:
-                reaper.Descendants(self._pid, is_subreaper=True).kill()
-            elif self._pid:
-                reaper.signal_group(self._pid, signal.SIGKILL)
+                reaper.Descendants(command, is_subreaper=True).kill()
+            else:
+                reaper.signal_group(command, signal.SIGKILL)
         _adopt_orphans(False)  # before the reaper exits, so that daemons move to init
         self._hang_up()
         self._reaper.wait()
