@@ -11,6 +11,7 @@ The marker ``timelines/ID.json`` is the only object that is overwritten. It is n
 from __future__ import annotations
 
 import json
+import re
 from collections import deque
 from contextlib import closing
 from typing import TYPE_CHECKING, NamedTuple
@@ -29,6 +30,7 @@ from anchor.backup.segments import (
 
 if TYPE_CHECKING:
     from anchor.backup.locations import Location
+    from anchor.backup.locations.backups import FullBackup
 
 MARKER_SECONDS = 10.0  # between two writes of a running cluster's marker
 
@@ -49,6 +51,14 @@ def number_of(timeline: str) -> int:
     """Return the number of a timeline."""
     number = timeline.partition("_")[2]
     return int(number) if number.isdecimal() else 1
+
+
+class Extent(NamedTuple):
+    """How far a timeline reaches. Whatever it writes later changes one of these."""
+
+    written_ms: int  # of its marker
+    last_index: int
+    single_seconds: int  # the time of its newest ordinary backup
 
 
 class Marker(NamedTuple):
@@ -75,6 +85,13 @@ class Marker(NamedTuple):
     passed_ms: int = 0
     passed_method: str = ""
     passed_note: str = ""
+    # The result of ``list_extents`` when the timeline began. Release 0.4.0 omits it.
+    others: str = ""
+
+    def extents(self) -> dict[str, Extent] | None:
+        """Return how far the other timelines reached when this one began, if that was recorded."""
+        found = re.findall(r"(\w+):(\d{1,20}):(\d{1,20}):(\d{1,20})", self.others)
+        return {name: Extent(*map(int, rest)) for name, *rest in found} if self.others else None
 
     def encode(self) -> bytes:
         return json.dumps(self._asdict(), sort_keys=True).encode() + b"\n"
@@ -83,7 +100,7 @@ class Marker(NamedTuple):
     def decode(cls, content: bytes) -> Marker | None:
         """Return the marker, or None if it is damaged. Unknown fields are ignored."""
         try:
-            fields = {"recipients": "", "recipients_index": 0} | json.loads(content)
+            fields = {"others": "", "recipients": "", "recipients_index": 0} | json.loads(content)
             values = [fields[name] for name in cls._fields]
         except (KeyError, RecursionError, TypeError, ValueError):
             return None
@@ -111,6 +128,31 @@ def list_timelines(location: Location) -> list[str]:
     """Return the short IDs of the timelines that have a marker. Raises LocationError."""
     names = (each.name.removeprefix(_PREFIX) for each in location.list(_PREFIX))
     return [name.removesuffix(_SUFFIX) for name in names if name.endswith(_SUFFIX)]
+
+
+def list_extents(location: Location) -> str:
+    """Return ``ID:WRITTEN:INDEX:SECONDS`` for each timeline, or "none". Raises LocationError."""
+    backups, texts = [*backups_in(location.list("anchor-"))], []
+    for timeline in sorted({*list_timelines(location), *(each.cluster for each in backups)}):
+        try:
+            extent = _extent(location, timeline, [b for b in backups if b.cluster == timeline])
+            texts.append(":".join(map(str, (timeline, *extent))))
+        except LocationError as error:
+            if error.problem is not Problem.DENIED:  # another cluster's objects may be private
+                raise
+    return " ".join(texts) or "none"
+
+
+def _extent(location: Location, timeline: str, backups: list[FullBackup]) -> Extent:
+    marker = read_marker(location, timeline) or Marker()
+    index = max([marker.log_index, *(each.position.index for each in backups if each.position)])
+    listing = location.list(segment_prefix(timeline), segments_after(timeline, index))
+    segments = filter(None, (parse_segment_name(each.name) for each in listing))
+    return Extent(
+        marker.written_ms,
+        max((each.last_index for each in segments), default=index),
+        max((int(each.started_at) for each in backups if not each.position), default=0),
+    )
 
 
 # --------------------------------------------------------------------- survey

@@ -249,7 +249,7 @@ class Archiver:
     def _is_marker_due(self) -> bool:
         """Return whether it is this node's turn to rewrite the marker, as far as it knows."""
         timeline, check = self.timeline, self.restore_check
-        if check.result or check.can_start(self.head.log_index):
+        if check.result or check.can_start(self.head.log_index) or timeline.lacks_parent:
             return True
         if self._has_other_recipients() and timeline.marker and not self._turns.delay_seconds:
             return True
@@ -432,6 +432,7 @@ class Archiver:
         self._report_start(replaced, record)
         # The log is held from here on, and the next survey asks for the backup.
         self._incomplete_since = self._clock() - self.lag_seconds
+        self._waiting_since = self._clock()
         timeline.start_at(Head(mark.log_index, mark.revision))
         return True
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.backup.segment_writer import time_of
 from anchor.backup.segments import parse_segment_name
-from anchor.backup.timelines import MARKER_SECONDS, Head, Marker, Survey, timeline_id
+from anchor.backup.timelines import MARKER_SECONDS, NO_HEAD, Head, Marker, Survey, timeline_id
 from anchor.fsm.mvcc.records import MAX_CLAMPED_US, to_ms
 from anchor.system.yielding import Yielder
 
@@ -89,6 +89,11 @@ class Timeline:
         """Whether this node could not tell if the head is from its history."""
         return 0 < self.head.log_index <= self._doubtful_index
 
+    @property
+    def lacks_parent(self) -> bool:
+        """Whether the marker lacks the parent, which only the node that was restored knows."""
+        return bool(self.marker and not self.marker.parent and self._directory.identity.succeeds)
+
     def report(self) -> dict[str, object]:
         """Return what ``follow_uploader`` on another node needs."""
         is_usable = self.is_verified and not (self.survey.needs_backup or self.is_doubtful)
@@ -144,7 +149,7 @@ class Timeline:
         newest = timeline_id(cluster_id, number)
         if (survey := self._survey(newest, 0)) is None:
             return
-        verdict = self._compare(survey)
+        verdict = Verdict.OTHER if own and self._is_from_copy(survey) else self._compare(survey)
         if own and verdict is not Verdict.SAME:  # a copy of this cluster runs beside it
             self._last_number = number if verdict is Verdict.OTHER else self._last_number
         elif verdict is Verdict.AHEAD:
@@ -158,6 +163,17 @@ class Timeline:
             if verdict is Verdict.UNKNOWN and not self._may_continue(survey):
                 self._doubtful_index = survey.head.log_index
             self._accept(survey, is_verified=True)
+
+    def _is_from_copy(self, survey: Survey) -> bool:
+        """Return whether another timeline's node has a namesake here that uses this timeline.
+
+        An idle copy has no entry that this cluster lacks, so a comparison would not show it.
+        """
+        if survey.marker is None:
+            return False
+        node_id = survey.marker.node_id
+        is_own = node_id == self._peers.own_id
+        return is_own or self._peers.report_of(node_id).get("timeline") == self.id
 
     def _may_continue(self, survey: Survey) -> bool:
         """Return whether a head that cannot be compared may be continued all the same.
@@ -209,6 +225,8 @@ class Timeline:
             else mark.revision
         )
         marker = self.marker or Marker(started_ms=now_ms, start_revision=first)
+        if self.marker is None and self.head == NO_HEAD:
+            marker = marker._replace(others=self._uploader.list_extents())
         marker = marker._replace(
             node_id=self._peers.own_id,
             written_ms=now_ms,

@@ -33,6 +33,10 @@ class Uploader:
         """Return the highest number of a cluster's timelines; 1 if it has none."""
         return int(self._call("last_timeline", (cluster_id,)))
 
+    def list_extents(self) -> str:
+        """Return the result of :func:`anchor.backup.timelines.list_extents`."""
+        return str(self._call("list_extents", ()))
+
     def survey(self, timeline: str, known_index: int, dropped_index: int) -> Survey:
         """Return the result of :func:`anchor.backup.timelines.survey`."""
         found = Survey(*self._call("survey", (timeline, known_index, dropped_index)))

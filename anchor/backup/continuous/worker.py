@@ -16,6 +16,7 @@ from anchor.backup.timelines import (
     Marker,
     Survey,
     cluster_of,
+    list_extents,
     list_timelines,
     marker_name,
     number_of,
@@ -40,6 +41,9 @@ class Service:
         names |= {each.cluster for each in list_full_backups(self._location)}
         own = (each for each in names if cluster_of(each) == short_id(cluster_id))
         return max(map(number_of, own), default=1)
+
+    def list_extents(self) -> str:
+        return list_extents(self._location)
 
     def survey(self, timeline: str, known_index: int, dropped_index: int) -> Survey:
         self._writer(timeline).expect_repeats()  # only a survey moves the head back

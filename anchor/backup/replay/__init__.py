@@ -7,10 +7,10 @@
         for key, record in state.view().iterate(KEY_PREFIX): ...
     restore_archive(archive, Target(time_us=...), directory, member)
 
-``catalog`` knows what the names in a location say, and which timeline a point means. ``archive``
-reads and verifies the objects, and retries after the errors of S3. ``rebuild`` chooses the objects
-for a point, and replays them into a temporary database (``scratch``). ``restore``, ``history`` and
-``verify`` build on that.
+``catalog`` knows what the names in a location say, and ``lineage`` which timeline a point means.
+``archive`` reads and verifies the objects, and retries after the errors of S3. ``rebuild`` chooses
+the objects for a point, and replays them into a temporary database (``scratch``). ``restore``,
+``history`` and ``verify`` build on that.
 
 All calls block, and raise StorageError with a message of one line.
 """

@@ -12,22 +12,24 @@ from typing import TYPE_CHECKING
 from anchor.backup.file_format import BackupError, BackupReader
 from anchor.backup.locations import LocationError, Problem, age
 from anchor.backup.replay.catalog import (
+    LATEST,
     AmbiguousError,
     ArchiveError,
-    candidates,
-    families,
     list_catalogs,
     mark_of,
     named,
+    selector,
 )
+from anchor.backup.replay.lineage import Lineage, branches
 from anchor.backup.restore import check_protocol
 from anchor.backup.segments import MAX_SEGMENT_BYTES, SegmentError, decode_segment
-from anchor.backup.timelines import MARKER_SECONDS, cluster_of, read_marker
+from anchor.backup.timelines import MARKER_SECONDS, cluster_of
 from anchor.settings import S3_SCHEME
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 
+    from anchor.backup.file_format import BackupHeader
     from anchor.backup.locations import Location, StoredObject
     from anchor.backup.locations.backups import FullBackup
     from anchor.backup.replay.catalog import Catalog, Target
@@ -43,9 +45,10 @@ class UnusableError(ArchiveError):
 class Archive:
     """A location as it was listed once. ``identities`` are the private keys, if it is encrypted.
 
-    ``cluster_id`` selects a cluster or timeline, and ``own_cluster`` is preferred without it.
+    ``cluster_id`` selects a cluster or timeline, and ``own_cluster`` is the running one that the
+    data is for. Both are a cluster's ID, with ``_N`` for one of its timelines.
     ``on_read`` is called with the size of each chunk read, and ``on_wait`` with the reason for each
-    pause. ``catalogs`` replaces the listing.
+    pause. ``catalogs`` replaces the listing. Errors name ``point_option`` for choosing a time.
     """
 
     def __init__(  # noqa: PLR0913 - all but one have defaults
@@ -58,6 +61,7 @@ class Archive:
         on_read: Callable[[int], object] = int,
         on_wait: Callable[[str], object] = str,
         catalogs: Sequence[Catalog] = (),
+        point_option: str = "--to",
     ) -> None:
         self.is_remote = str(location).startswith(S3_SCHEME)
         self.location = RetryingLocation(location, on_wait) if self.is_remote else location
@@ -65,7 +69,9 @@ class Archive:
         self.on_read = on_read
         self._on_wait = on_wait
         self._cluster_id = cluster_id
-        self._own_cluster = "" if cluster_id else own_cluster
+        self._own_cluster = own_cluster
+        self._point_option = point_option
+        self._has_waited = False
         # The problem with each unusable object, by the name of a backup or a SegmentName.
         self.unusable: dict[object, str] = {}
         self.undecryptable: set[object] = set()  # those of them that need another key
@@ -99,60 +105,113 @@ class Archive:
         """The selected clusters that have a full backup."""
         return [each for each in self.catalogs if each.backups]
 
-    def choose(self, target: Target) -> Catalog:
-        """Return the timeline that a target belongs to. Raises AmbiguousError."""
-        if not self.restorable:
-            raise ArchiveError(f"{self.location}: has segments, but no full backup to start from")
-        found = self._candidates(target)
-        if len(found) == 1 and self._await_markers(found[0], target):
-            found = self._candidates(target)
-        if len(found) > 1:
-            raise AmbiguousError(self.location, target, found)
-        for each in self.catalogs:
-            if not each.backups:
-                self.warn(f"cluster {each.cluster} is ignored, because it has no full backup")
-        if others := [each.cluster for each in self.restorable if each is not found[0]]:
-            self.warn(
-                f"cluster {found[0].cluster} is used; --cluster-id selects another: "
-                + ", ".join(others)
-            )
-        return found[0]
+    @property
+    def relevant(self) -> list[Catalog]:
+        """The selected timelines, except replaced ones of which only the marker is left."""
+        current = self._lineage().candidates(self.catalogs, LATEST)
+        return [each for each in self.catalogs if each.backups or each.segments or each in current]
 
-    def _candidates(self, target: Target) -> list[Catalog]:
-        family = families(
-            [each for each in self.all_catalogs if each.backups], self._first_revision
-        )
-        return candidates(self.restorable, target, family, self._own_cluster)
+    def choose(self, target: Target, *, onward: bool = False) -> Catalog:
+        """Return the timeline that a target belongs to. Raises AmbiguousError.
 
-    def _first_revision(self, catalog: Catalog) -> int:
-        """Return the first revision of a timeline, or 0 if it is unknown."""
-        oldest = min(catalog.backups, key=lambda each: mark_of(each).time_ms)
-        if oldest.position is not None:
-            started = [catalog.marker.start_revision] if catalog.marker else []
-            return min([oldest.position.revision, *started])
-        with suppress(UnusableError), self.open_backup(oldest) as reader:
-            return reader.header.revision or 0
-        return 0
-
-    def _await_markers(self, chosen: Catalog, target: Target) -> bool:
-        """Find out whether the clusters that seem to have ended just now still run.
-
-        Return whether any marker was read again.
+        With ``onward``, everything after the target is asked for too.
         """
-        now = time.time()
-        recent = {
-            each: min(RUNNING_SECONDS, each.marker.written_ms / 1000 + RUNNING_SECONDS - now)
-            for each in self.restorable[: self.restorable.index(chosen)]
-            if each.marker and each.marker.written_ms / 1000 + RUNNING_SECONDS > now
-        }
-        if not recent or target.revision is not None or self._own_cluster:
+        if not self.restorable:
+            names = ", ".join(each.cluster for each in self.catalogs)
+            raise ArchiveError(f"{self.location}: cluster {names} has no full backup to start from")
+        for each in self.all_catalogs if len(self.all_catalogs) > 1 else ():
+            ends = {*each.singles[:1], *each.singles[-1:]}
+            each.single_revisions = [h.revision or 0 for h in map(self._header, ends) if h]
+        lineage = self._lineage()
+        chosen = self._only_candidate(lineage, target, onward=onward)
+        if self._await_markers(lineage, chosen, target):
+            return self.choose(target, onward=onward)
+        self._check_singles(chosen, target)
+        if others := [each for each in self.restorable if each is not chosen]:
+            names = ", ".join(selector(each, self.all_catalogs) for each in others)
+            self.warn(f"cluster {chosen.cluster} is used; --cluster-id selects another: {names}")
+        return chosen
+
+    def _lineage(self) -> Lineage:
+        return Lineage(self.all_catalogs, time.time() * 1000)
+
+    @property
+    def _own(self) -> str:
+        """The running cluster, unless the location lacks it or ``cluster_id`` overrides it."""
+        is_selected = "_" not in self._cluster_id and named(
+            self.catalogs, cluster_of(self._own_cluster)
+        )
+        return self._own_cluster if is_selected else ""
+
+    def _only_candidate(self, lineage: Lineage, target: Target, *, onward: bool) -> Catalog:
+        fitting = found = lineage.candidates(self.catalogs, target)
+        if self._own:
+            found = lineage.for_cluster(fitting, target, self._own)
+        if onward and len(found) == 1:
+            found = [*found, *(c for c in lineage.successors(found[0]) if c in self.catalogs)]
+        if not found:
+            problem = f"{target} is not known to be in the history of the running cluster"
+            found = [*fitting, *named(self.catalogs, self._own)]
+        elif len(found) > 1:
+            is_one = len({cluster_of(each.cluster) for each in found}) == 1
+            subject = f"the range from {target}" if onward else target
+            problem = f"{subject} may mean {len(found)} {'timelines' if is_one else 'clusters'}"
+        elif not found[0].backups:
+            problem = f"{target} is in cluster {found[0].cluster}, which has no full backup"
+        else:
+            return found[0]
+        if not any(each.backups for each in found):
+            found = [*found, *self.restorable]
+        choices = {selector(c, self.all_catalogs): c for c in self.catalogs if c in found}
+        raise AmbiguousError(f"{self.location}: {problem}", "--cluster-id", choices)
+
+    def _await_markers(self, lineage: Lineage, chosen: Catalog, target: Target) -> bool:
+        """Give the predecessors of a timeline that has just begun time to show that they still run.
+
+        Return whether the location was listed again.
+        """
+        if self._has_waited or target.revision is not None or "_" in self._own:
             return False
-        seconds, names = max(recent.values()), ", ".join(each.cluster for each in recent)
-        self._on_wait(f"waiting {seconds:.0f} s to see whether cluster {names} still runs")
+        own, now_ms, left = chosen.marker, time.time() * 1000, {}
+        for each in self.catalogs:
+            if each.marker and lineage.follows(chosen, each):
+                age_ms = now_ms - each.marker.written_ms
+                if own and own.others:  # any one of the clocks may be wrong
+                    age_ms = max(
+                        own.written_ms - own.started_ms, min(age_ms, now_ms - own.started_ms)
+                    )
+                if age_ms < RUNNING_SECONDS * 1000:
+                    left[each.cluster] = RUNNING_SECONDS - max(0, age_ms) / 1000
+        if not left:
+            return False
+        seconds, self._has_waited = max(left.values()), True
+        self._on_wait(
+            f"waiting {seconds:.0f} s to see whether cluster {', '.join(left)} still runs"
+        )
         time.sleep(seconds)
-        for each in recent:
-            each.marker = read_marker(self.location, each.cluster) or each.marker
+        self.list_again()
         return True
+
+    def _check_singles(self, catalog: Catalog, target: Target) -> None:
+        """Raise AmbiguousError unless the ordinary backups continue each other in time order.
+
+        The exact time of a backup selects it.
+        """
+        times_us = {mark_of(each).time_ms * 1000 for each in catalog.singles}
+        if not catalog.singles or target.revision is not None or target.time_us in times_us:
+            return
+        headers = {each: header for each in catalog.singles if (header := self._header(each))}
+        if len(choices := branches(catalog, headers, target)) > 1:
+            problem = (
+                f"{self.location}: {target} may mean {len(choices)} states, because cluster "
+                f"{catalog.cluster} was cloned or rolled back, or its clock was wrong"
+            )
+            raise AmbiguousError(problem, self._point_option, choices)
+
+    def _header(self, backup: FullBackup) -> BackupHeader | None:
+        with suppress(UnusableError), self.open_backup(backup) as reader:
+            return reader.header
+        return None
 
     def warn(self, message: str) -> None:
         """Add a line to ``warnings``, once."""

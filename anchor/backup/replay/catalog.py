@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from bisect import bisect_left
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -13,15 +12,15 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.backup.locations.backups import list_full_backups, short_id
 from anchor.backup.segments import parse_segment_name, segment_prefix, segments_after
 from anchor.backup.timelines import Marker, cluster_of, list_timelines, number_of, read_marker
-from anchor.fsm.mvcc.revision_bump import FALLBACK_BUMP
 from anchor.storage.errors import StorageError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterator, Sequence
+    from collections.abc import Container, Iterator, Sequence
 
     from anchor.backup.locations import Location
     from anchor.backup.locations.backups import FullBackup
     from anchor.backup.segments import SegmentName
+    from anchor.backup.timelines import Extent
 
 MAX_LISTED_PERIODS = 6  # in an error message
 
@@ -101,6 +100,7 @@ class Catalog:
     singles: list[FullBackup] = field(default_factory=list)
     segments: list[SegmentName] = field(default_factory=list)
     marker: Marker | None = None
+    single_revisions: list[int] = field(default_factory=list)  # if their headers were read
     _lowest_firsts: list[int] = field(default_factory=list)  # of the segments from each one on
 
     def sort(self) -> None:
@@ -117,10 +117,24 @@ class Catalog:
 
     @property
     def started_ms(self) -> int:
-        """When the timeline began, even if its first objects have expired; 0 without a backup."""
+        """When the timeline began by its own clock, even if its first objects have expired."""
         times_ms = [mark_of(each).time_ms for each in self.backups]
-        return min(
-            [*times_ms, self.marker.started_ms] if self.marker and times_ms else times_ms, default=0
+        times_ms += [self.marker.started_ms] if self.marker else []
+        return min(times_ms or [each.latest_ms for each in self.segments[:1]], default=0)
+
+    @property
+    def is_continuous(self) -> bool:
+        """Whether continuous backup was on in the end, so that it shows when the cluster stops."""
+        times_ms = [mark_of(each).time_ms for each in self.bases]
+        times_ms += [self.marker.written_ms] if self.marker else []
+        return all(mark_of(each).time_ms <= max(times_ms, default=0) for each in self.singles)
+
+    def has_grown(self, extent: Extent) -> bool:
+        """Return whether the timeline was written to after it had this extent."""
+        return (
+            (self.marker is not None and self.marker.written_ms != extent.written_ms)
+            or self.last_index > extent.last_index
+            or any(each.started_at > extent.single_seconds for each in self.singles)
         )
 
     def quiet_until_ms(self, index: int) -> int:
@@ -135,10 +149,19 @@ class Catalog:
         return max([0, *lasts, *map(index_of, self.bases[-1:])])
 
     @property
+    def first_revision(self) -> int:
+        """The revision at which the timeline began, as far as that is known; otherwise 0."""
+        revisions = self._start_revisions() or [each.start_revision for each in self.segments[:1]]
+        return min(revisions, default=0)
+
+    @property
     def last_revision(self) -> int:
-        """The highest revision in any name."""
-        revisions = [mark_of(each).revision or 0 for each in self.bases]
-        return max([0, *revisions, *(each.end_revision for each in self.segments)])
+        """The highest revision of which the archive knows."""
+        return max([0, *self._start_revisions(), *(each.end_revision for each in self.segments)])
+
+    def _start_revisions(self) -> list[int]:
+        revisions = [*self.single_revisions, *(mark_of(each).revision or 0 for each in self.bases)]
+        return [*revisions, self.marker.start_revision] if self.marker else revisions
 
     def segments_with(self, index: int) -> list[SegmentName]:
         """Return the segments that have this entry, the one that reaches furthest first."""
@@ -196,8 +219,9 @@ class Catalog:
             mark = Mark(segment.last_index, revision, segment.latest_ms or mark.time_ms)
 
     def span(self) -> Period:
-        """Return the first and the last state, whatever is missing between. Needs a backup."""
-        periods = self.periods()
+        """Return the first and the last state, whatever is missing between."""
+        first = Mark(0, self.first_revision, self.started_ms)
+        periods = self.periods() or [Period(first, first)]
         last = periods[-1].last
         if self.segments and last.entry_index is not None and self.last_index > last.entry_index:
             segment = self.segments[-1]
@@ -206,7 +230,7 @@ class Catalog:
 
 
 def list_catalogs(location: Location) -> list[Catalog]:
-    """List a location. The timelines without a full backup come first, then the others by age.
+    """List a location. Each timeline comes after those that existed when it began.
 
     The backups are listed last: retention deletes only segments that those do not need.
     """
@@ -222,10 +246,27 @@ def list_catalogs(location: Location) -> list[Catalog]:
     for backup in list_full_backups(location):
         catalog = catalog_of(backup.cluster)
         (catalog.singles if backup.position is None else catalog.bases).append(backup)
+    for timeline, marker in markers.items():
+        if marker is not None:
+            catalog_of(timeline).marker = marker
     for catalog in found.values():
-        catalog.marker = markers.get(catalog.cluster)
         catalog.sort()
-    return sorted(found.values(), key=attrgetter("started_ms"))
+    left, ordered = sorted(found.values(), key=attrgetter("started_ms")), []
+    while left:
+        ready = (each for each in left if not any(_precedes(other, each) for other in left))
+        ordered.append(next(ready, left[0]))
+        left.remove(ordered[-1])
+    return ordered
+
+
+def _precedes(earlier: Catalog, later: Catalog) -> bool:
+    """Return whether the names or the marker record this order."""
+    cluster, marker = cluster_of(earlier.cluster), later.marker or Marker()
+    if cluster == cluster_of(later.cluster):
+        return number_of(earlier.cluster) < number_of(later.cluster)
+    if (extents := marker.extents()) is not None:
+        return earlier.cluster in extents
+    return cluster == short_id(cluster_of(marker.parent))
 
 
 def recent_catalog(location: Location, timeline: str, index: int) -> Catalog:
@@ -257,38 +298,38 @@ def describe_periods(catalogs: Sequence[Catalog], unusable: Container[object] = 
 
 
 # --------------------------------------------------------------------- choice
-# Decides which cluster or timeline of a location a point belongs to, without guessing.
-#
-# The timelines of one cluster, and the clusters that were restored from them, form a *family*. A
-# member of a family *supersedes* those that had ended when it began. Unrelated clusters never
-# supersede each other: a cluster that has stopped may be exactly the one that has to be restored.
+# How the user chooses among the histories that :mod:`anchor.backup.replay.lineage` finds.
 
 
 class AmbiguousError(ArchiveError):
-    """A point may mean several clusters or timelines. ``rows`` describes them."""
+    """A point may mean several histories. ``rows`` has each, and the option that selects it."""
 
-    HEADINGS = ("CLUSTER ID", "FROM", "TO", "FROM REVISION", "TO REVISION", "LAST BACKUP BY")
+    HEADINGS = (
+        "CLUSTER ID", "FROM", "TO", "FROM REVISION", "TO REVISION", "LAST BACKUP BY", "OPTION",
+    )  # fmt: skip
 
-    def __init__(self, location: object, target: Target, found: Sequence[Catalog]) -> None:
-        clusters = [cluster_of(each.cluster) for each in found]
+    def __init__(self, problem: str, option: str, choices: dict[str, Catalog]) -> None:
+        """``choices`` are the histories by their value of ``option``."""
         self.rows = [
-            _row(each, is_numbered=clusters.count(cluster) > 1)
-            for each, cluster in zip(found, clusters, strict=True)
+            (*_row(each), f"{option} {value}" if each.backups else "none: it has no full backup")
+            for value, each in choices.items()
         ]
-        kind = "timelines" if len(set(clusters)) == 1 else "clusters"
-        super().__init__(
-            f"{location}: {target} may mean {len(found)} {kind}; choose one with --cluster-id: "
-            + ", ".join(str(row[0]) for row in self.rows)
-        )
+        values = ", ".join(value for value, each in choices.items() if each.backups)
+        super().__init__(f"{problem}; choose one with {option}: {values}")
 
 
-def _row(catalog: Catalog, *, is_numbered: bool) -> tuple[object, ...]:
-    (first, last), name = catalog.span(), catalog.cluster
-    if is_numbered:
-        name = f"{cluster_of(name)}_{number_of(name)}"
-    newest = max(catalog.backups, key=lambda each: each.started_at)
+def _row(catalog: Catalog) -> tuple[object, ...]:
+    first, last = catalog.span()
+    node_id = catalog.backups[-1].node_id if catalog.backups else None
     times = format_ms(first.time_ms), format_ms(last.time_ms)
-    return name, *times, first.revision, last.revision, newest.node_id
+    return catalog.cluster, *times, first.revision, last.revision, node_id
+
+
+def selector(catalog: Catalog, catalogs: Sequence[Catalog]) -> str:
+    """Return the value of ``--cluster-id`` that selects only this one of the timelines."""
+    cluster = cluster_of(catalog.cluster)
+    is_alone = len(named(catalogs, cluster)) == 1
+    return catalog.cluster if is_alone else f"{cluster}_{number_of(catalog.cluster)}"
 
 
 def named(catalogs: Sequence[Catalog], cluster_id: str) -> list[Catalog]:
@@ -296,79 +337,3 @@ def named(catalogs: Sequence[Catalog], cluster_id: str) -> list[Catalog]:
     prefix, number = short_id(cluster_of(cluster_id)), number_of(cluster_id)
     found = [each for each in catalogs if cluster_of(each.cluster).startswith(prefix)]
     return [each for each in found if "_" not in cluster_id or number_of(each.cluster) == number]
-
-
-def families(
-    catalogs: Sequence[Catalog], first_revision: Callable[[Catalog], int]
-) -> dict[str, str]:
-    """Return a name for the family of each cluster. ``catalogs`` are ordered by age.
-
-    A marker names the parent. Earlier releases and ordinary backups have none; there the jump of
-    the revision shows that a cluster was restored, presumably from the one before it.
-    """
-    family: dict[str, str] = {}
-    for position, catalog in enumerate(catalogs):
-        cluster = cluster_of(catalog.cluster)
-        parent = short_id(cluster_of(catalog.marker.parent)) if catalog.marker else ""
-        if position and not parent and cluster not in family:
-            before = catalogs[position - 1]
-            if first_revision(catalog) > max(FALLBACK_BUMP, before.last_revision):
-                parent = cluster_of(before.cluster)
-        family.setdefault(cluster, family.get(parent, parent) or cluster)
-    return family
-
-
-def candidates(
-    catalogs: Sequence[Catalog], target: Target, family: dict[str, str], own_cluster: str = ""
-) -> list[Catalog]:
-    """Return what a target may mean. Each of the ``catalogs`` has a backup; they are in order.
-
-    ``own_cluster`` is the running cluster that the data is for. Its history is preferred, and if
-    the location has that history, no unrelated cluster is ever the only candidate.
-    """
-    found = _fitting(catalogs, target, family)
-    unrelated = {*family.values()} - {_family_of(each, family) for each in found}
-    found += (
-        c for c in catalogs if _family_of(c, family) in unrelated and _may_have_run(c, target)
-    )
-    own_cluster = short_id(own_cluster)
-    if own := [each for each in found if cluster_of(each.cluster) == own_cluster]:
-        return own[-1:]
-    relatives = [each for each in catalogs if _family_of(each, family) == family.get(own_cluster)]
-    return [each for each in found if each in relatives] or [*found, *relatives[-1:]]
-
-
-def _family_of(catalog: Catalog, family: dict[str, str]) -> str:
-    return family[cluster_of(catalog.cluster)]
-
-
-def _fitting(catalogs: Sequence[Catalog], target: Target, family: dict[str, str]) -> list[Catalog]:
-    if target.revision is not None:
-        revision = target.revision
-        return [each for each in catalogs if _had_revision(each, revision)] or [catalogs[-1]]
-    time_ms = math.inf if target.time_us is None else target.time_us / 1000
-    begun = [each for each in catalogs if each.started_ms <= time_ms] or [catalogs[0]]
-    return [
-        each
-        for position, each in enumerate(begun)
-        if not any(
-            _family_of(later, family) == _family_of(each, family)
-            and each.span().last.time_ms <= later.started_ms
-            for later in begun[position + 1 :]
-        )
-    ]
-
-
-def _may_have_run(catalog: Catalog, target: Target) -> bool:
-    """Return whether a cluster that lacks a point may have had it before retention."""
-    if target.revision is not None:
-        return not catalog.bases
-    is_whole = any((mark_of(each).revision or 0) <= 1 for each in catalog.bases)
-    return catalog.marker is None and not is_whole
-
-
-def _had_revision(catalog: Catalog, revision: int) -> bool:
-    """Count the revisions that retention has deleted too, or another cluster would stand in."""
-    firsts = [mark_of(each).revision or 0 for each in catalog.bases[:1]]
-    firsts += [catalog.marker.start_revision] if catalog.marker else []
-    return bool(firsts) and min(firsts) <= revision <= catalog.last_revision

@@ -44,7 +44,8 @@ def read_log(
     Any part of that range which the archive lacks is skipped, with a warning.
     """
     _check_order(since, until)
-    catalog = archive.choose(since if since is not None and until == LATEST else until)
+    is_open = since is not None and until == LATEST
+    catalog = archive.choose(since if since and is_open else until, onward=is_open)
     if not catalog.bases:
         raise ArchiveError(
             f"{archive.location}: has only full backups, which hold no history; changes are "

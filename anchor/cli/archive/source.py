@@ -50,6 +50,8 @@ if TYPE_CHECKING:
 
 CHUNK_BYTES = 1 << 16
 
+_POINT_OPTIONS = {"export": "--at", "log": "--until"}  # the other subcommands have --to
+
 
 class ArchiveSource:
     """A ``Source``. Its results can be read until ``resources`` is closed."""
@@ -112,7 +114,8 @@ def open_archive_source(
 ) -> Iterator[ArchiveSource]:
     """Yield the source, and delete its temporary data afterwards. Raises StartError."""
     try:
-        with open_archive(options, own_cluster=own_cluster) as archive, ExitStack() as resources:
+        option = _POINT_OPTIONS.get(subcommand, "--to")
+        with open_archive(options, int, own_cluster, option) as archive, ExitStack() as resources:
             yield ArchiveSource(archive, resources)
     except StorageError as error:
         raise StartError(f"{subcommand}: {error}") from None
@@ -143,7 +146,10 @@ def _newest(documents: Iterable[dict[str, object]], limit: int) -> Iterator[dict
 
 @contextmanager
 def open_archive(
-    options: ArchiveOptions, on_read: Callable[[int], object] = int, own_cluster: str = ""
+    options: ArchiveOptions,
+    on_read: Callable[[int], object] = int,
+    own_cluster: str = "",
+    point_option: str = "--to",
 ) -> Iterator[Archive]:
     """Yield the archive, and print its warnings afterwards. Raises StorageError.
 
@@ -158,6 +164,7 @@ def open_archive(
         own_cluster=own_cluster,
         on_read=on_read,
         on_wait=print_error,
+        point_option=point_option,
     )
     with ExitStack() as resources:
         resources.callback(print_warnings, archive)
@@ -214,7 +221,7 @@ def describe(options: ArchiveOptions, *, as_json: bool) -> int:
     """Verify and describe the archive, and return the exit code. Raises StorageError."""
     progress = Progress("checking")
     with open_archive(options, progress.add) as archive, progress:
-        reports = [verify(archive, each) for each in archive.catalogs]
+        reports = [verify(archive, each) for each in archive.relevant]
     if as_json:
         write_json({"location": str(archive.location), "clusters": [*map(_fields, reports)]})
     else:

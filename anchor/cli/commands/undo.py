@@ -33,6 +33,7 @@ from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
 from anchor.cli.undo.dialog import Wording, carry_out, show_origin, show_revisions
 from anchor.cli.undo.plan import Plan, PlanFileError, differences
 from anchor.cli.undo.runs import RunChanges
+from anchor.client import Refused
 from anchor.effects import Effect
 from anchor.reports.lines import show_key
 from anchor.settings import RUN_ID_DIGITS
@@ -135,11 +136,21 @@ def revert(client: Client, request: RunSubcommand) -> int:
         return _revert_to(client, request, revision, changed, changed.to_revision)
     from anchor.cli.archive.source import open_archive_source  # noqa: PLC0415 - loads RocksDB
 
-    own_cluster = str(client.administer("GET", "/members").get("cluster_id", ""))
-    with open_archive_source(archive, request.subcommand, own_cluster) as source:
+    with open_archive_source(archive, request.subcommand, _own_timeline(client)) as source:
         revision, entries = source.items(prefix, point)
         items = client.items(prefix)
         return _revert_to(client, request, revision, differences(entries, items), items.revision)
+
+
+def _own_timeline(client: Client) -> str:
+    """Return the cluster's ID, with ``_N`` if its timeline is known. A clone has the same ID."""
+    try:
+        status = client.administer("GET", "/status")
+    except Refused:  # the user may not see the state
+        status = client.administer("GET", "/members")
+    archive, cluster_id = status.get("archive"), str(status.get("cluster_id", ""))
+    number = archive.get("timeline") if isinstance(archive, dict) else None
+    return f"{cluster_id}_{number}" if number else cluster_id
 
 
 def _revert_to(

@@ -17,7 +17,7 @@ def test_whatever_is_reported_as_restorable_restores_exactly(tmp_path_factory, s
     counts = Counter()
     for seed in seeds:
         counts += run_seed(FIRST_SEED + seed, tmp_path_factory.mktemp("model"))
-    assert counts.keys() >= {*WEIGHTS, "questions"}
+    assert counts.keys() >= {*WEIGHTS, "questions", "clone", "wrong_clock", "ordinary"}
     assert counts["claims"] > 5 * len(seeds)
 
 
@@ -32,4 +32,4 @@ REGRESSIONS = {
 
 @pytest.mark.parametrize("case", REGRESSIONS)
 def test_seeds_that_once_found_a_fault(tmp_path, case):
-    assert run_seed(REGRESSIONS[case], tmp_path)["claims"]
+    assert run_seed(REGRESSIONS[case], tmp_path, "plain")["claims"]

@@ -13,7 +13,7 @@ from anchor.backup.scheduled.scheduler import REMOTE_LIST_INTERVAL_SECONDS
 from anchor.fsm import Write
 from anchor.raft import EntryKind
 from tests.backup.continuous import harness
-from tests.backup.continuous.model.run import Run
+from tests.backup.continuous.model.run import Run, own_timeline
 from tests.backup.continuous.model.world import World
 
 DAY_SECONDS = 86_400
@@ -76,7 +76,7 @@ def test_revision_of_two_timelines_needs_a_choice_unless_the_cluster_runs(world)
     put(cluster := replace(cluster, disks), b"new")
     with pytest.raises(AmbiguousError, match=r"2 timelines; .*: \w{8}_1, \w{8}_2"):
         value_at(world, Target(3))
-    assert value_at(world, Target(3), own_cluster=cluster.id) == b"new"
+    assert value_at(world, Target(3), own_cluster=own_timeline(cluster)) == b"new"
 
 
 def test_histories_that_differ_only_in_an_entry_without_a_time(world):

@@ -9,7 +9,8 @@ import pytest
 
 from tests import conda
 from tests.cluster.backups.support import archive_of, await_archived, endpoints, run_cli
-from tests.cluster.processes import running_cluster
+from tests.cluster.processes import Cluster, running_cluster
+from tests.ports import free_ports
 from tests.tiers import UNSUPPORTED
 from tests.waiting import eventually
 
@@ -17,6 +18,10 @@ from tests.waiting import eventually
 def put(node, value):
     assert node.request("PUT", "/kv/k", value)[0] == 200
     await_archived(node)
+
+
+def members_of(cluster):
+    return cluster.nodes[0].request("GET", "/members")[-1]
 
 
 def test_rolled_back_and_lost_disks_leave_every_history_restorable(tmp_path, mock_s3):
@@ -73,6 +78,42 @@ def test_rolled_back_and_lost_disks_leave_every_history_restorable(tmp_path, moc
         assert "choose one with --cluster-id" in reverted.stderr
     for selected, value in ((f"{cluster_id}_1", "abandoned"), (cluster_id, "current")):
         assert value in run_cli("export", "--archive", location, f"--cluster-id={selected}").stdout
+
+
+def test_revert_on_a_cloned_node_uses_its_own_history(tmp_path):
+    (location := tmp_path / "archive").mkdir()
+    with running_cluster(tmp_path, 1, f"--backup-to={location}", "--backup-continuous") as cluster:
+        (original,) = cluster.nodes
+        put(original, b"common")
+        original.stop()
+        shutil.copytree(original.directory, tmp_path / "clone" / original.node_id)
+        ports, flags = free_ports(2), (f"--backup-to={location}", "--backup-continuous")
+        # A cloned VM cannot reach its original. Here the copy takes its own address beforehand.
+        with Cluster(tmp_path / "clone", 1, ports=ports) as moved:
+            moved.nodes[0].start()
+            moved.wait_until_healthy(30)
+            eventually("it has moved", lambda: f":{ports[0]}".encode() in members_of(moved))
+            moved.nodes[0].stop()
+        original.start()
+        cluster.wait_until_healthy()
+        put(original, b"original")
+        with Cluster(tmp_path / "clone", 1, *flags, ports=ports) as copy:
+            (clone,) = copy.nodes
+            clone.start()
+            copy.wait_until_healthy(30)
+            put(clone, b"clone")
+            revision = original.status()["revision"]
+            assert (revision, archive_of(clone)["timeline"]) == (clone.status()["revision"], 2)
+            for each, value in ((cluster, b"original"), (copy, b"clone")):
+                put(each.nodes[0], b"mistake")
+                options = f"--to={revision}", "--yes", f"--endpoints={endpoints(each)}"
+                reverted = run_cli("revert", "k", "--archive", location, *options)
+                assert reverted.returncode == 0, reverted
+                assert each.nodes[0].request("GET", "/kv/k")[-1] == value
+            asked = run_cli("snapshot", "restore", location, "--id=new", f"--dir={tmp_path}/new")
+            cluster_id = original.status()["cluster_id"][:8]
+    assert (asked.returncode, (tmp_path / "new").exists()) == (1, False), asked
+    assert all(f"--cluster-id {cluster_id}_{number}\n" in asked.stderr for number in (1, 2)), asked
 
 
 @pytest.mark.extended

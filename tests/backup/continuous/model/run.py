@@ -2,12 +2,13 @@
 
 import random
 from collections import Counter
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from typing import NamedTuple
 
 from anchor.backup.locations import open_location
 from anchor.backup.locations.backups import list_full_backups
-from anchor.backup.replay import LATEST, Archive, Target, state_at
+from anchor.backup.replay import LATEST, Archive, ArchiveError, Target, state_at
 from anchor.backup.replay.catalog import AmbiguousError
 from anchor.backup.replay.verify import verify
 from anchor.backup.timelines import timeline_id
@@ -24,6 +25,17 @@ WEIGHTS = {
     "copy_disks": 5, "roll_back": 6, "recover": 3, "restore": 2, "lose_disks": 1, "bootstrap": 1,
     "expire": 2, "settle": 2,
 }  # fmt: skip
+# Each seed has one of these. "ordinary" is a location without continuous backup.
+VARIANTS = (
+    "plain",
+    "clone",
+    "wrong_clock",
+    "clone wrong_clock",
+    "ordinary",
+    "ordinary wrong_clock",
+)
+ORDINARY_EVENTS = ("write", "write", "restore", "lose_disks", "bootstrap", "rewind")
+SKEWS_SECONDS = (-86_400, -3600, -100, -20, 0, 20, 3600)
 
 
 class Claim(NamedTuple):
@@ -35,14 +47,21 @@ class Claim(NamedTuple):
     keys: dict
 
 
-def run_seed(seed, directory):
+def own_timeline(cluster):
+    """Return what ``revert`` learns from a running cluster."""
+    number = cluster.leader.process.archiver.status()["timeline"]
+    return f"{cluster.id}_{number}" if number else cluster.id
+
+
+def run_seed(seed, directory, variant=None):
     """Run the events of a seed; return how often each took effect. Errors have them as a note."""
-    run = Run(World(directory, random.Random(seed)))
+    variant = variant or VARIANTS[seed % len(VARIANTS)]
+    run = Run(World(directory, random.Random(seed)), variant.split())
     try:
         with run.world.patched():
-            run.run()
+            run.run_ordinary() if "ordinary" in variant else run.run()
     except Exception as error:
-        error.add_note("\n".join([f"seed {seed}", *run.world.events]))
+        error.add_note("\n".join([f"seed {seed}: {variant}", *run.world.events]))
         raise
     return run.counts
 
@@ -50,16 +69,19 @@ def run_seed(seed, directory):
 class Run:
     """Each event is a method that takes a cluster, and returns False if it does not apply."""
 
-    def __init__(self, world):
+    def __init__(self, world, variant=()):
         self.world, self.rng, self.counts = world, world.rng, Counter()
+        self._variant = variant
         self._claims, self._copies = {}, {}
         self._families = set()  # of the clusters that have ever had a backup
         self._needs_flag = False  # whether the location may have several lines of history
 
     def run(self):
         self.settle(self.world.bootstrap(self.rng.choice((1, 1, 3, 4))))
-        for name in self.rng.choices(list(WEIGHTS), list(WEIGHTS.values()), k=EVENTS):
+        for drawn in self.rng.choices(list(WEIGHTS), list(WEIGHTS.values()), k=EVENTS):
             cluster = self.rng.choice(self.world.clusters)
+            name = "clone" if "clone" in self._variant and self.rng.random() < 0.1 else drawn
+            self._draw_clock()
             self.world.note(f"{name} {cluster.id[:8]}")
             if getattr(self, name)(cluster) is not False:
                 self.counts[name] += 1
@@ -69,7 +91,46 @@ class Run:
         for claim in self.rng.sample(list(self._claims.values()), min(6, len(self._claims))):
             self._check_claim(claim)
 
+    def run_ordinary(self):
+        """Every cluster takes a backup after each event, but nothing shows which ones run."""
+        world = self.world
+        world.is_continuous = False
+        self._check_ordinary(world.bootstrap(1))
+        for name in self.rng.choices(ORDINARY_EVENTS, k=EVENTS // 4):
+            cluster = self.rng.choice(world.clusters)
+            self._draw_clock()
+            world.note(f"{name} {cluster.id[:8]}")
+            getattr(self, name)(cluster)
+            self.counts["ordinary"] += 1
+            self._check_ordinary(self.rng.choice(world.clusters))
+
+    def _draw_clock(self):
+        """Set the clock of the hosts on which the next history starts."""
+        if "wrong_clock" in self._variant:
+            self.world.skew_seconds = self.rng.choice(SKEWS_SECONDS)
+            self.counts["wrong_clock"] += 1
+
     # ----------------------------------------------------------------- the rule
+
+    def _check_ordinary(self, cluster):
+        for each in self.world.clusters:
+            self.write(each)
+            self.world.sleep(1)
+            each.leader.process.take_backup()
+        keys = keys_in(cluster.leader.disk.store)
+        try:
+            restored = self._restore(LATEST)
+        except AmbiguousError:
+            assert self._needs_flag, "a location with one line of history needs a flag"
+        else:
+            assert (restored, len(self.world.clusters)) == (keys, 1), "the latest point is a guess"
+        exact = Target(time_us=int(cluster.now) * 1_000_000)
+        if cluster is self.world.clusters[-1]:
+            assert self._restore(exact, cluster_id=cluster.id) == keys
+        try:
+            assert self._restore(LATEST, own_cluster=cluster.id) == keys
+        except AmbiguousError:
+            assert cluster.id in self._copies, "a cluster with one history needs a flag"
 
     def _restore(self, target, **options):
         with state_at(Archive(open_location(self.world.path), **options), target) as state:
@@ -117,20 +178,28 @@ class Run:
             self.heal(cluster)
         world.sleep(SETTLE_SECONDS)
         self._families |= {cluster.family for cluster in world.clusters}
-        recently = Target(time_us=int((world.now - 15) * 1e6))
         for cluster in world.clusters:
+            recently = Target(time_us=int((cluster.now - 15) * 1e6))
             for node in cluster.nodes:
                 status = node.process.archiver.status()
                 problems = status["lag_seconds"], status["waiting_for"], status["failure"]
                 assert problems == (0, None, None), f"{node} has not caught up: {status}"
                 node.disk.has_seen_backups = True
             self._check_choice(cluster, self.rng.choice((LATEST, recently)))
+            if "wrong_clock" in self._variant:
+                self._check_choice(cluster, LATEST)
         archive = Archive(open_location(world.path))
         for catalog in archive.restorable[-1:]:
             assert verify(archive, catalog).problems == []
 
     def _check_choice(self, cluster, target):
+        """A time by a wrong clock may lie in several histories, or before the first backup."""
         keys = keys_in(cluster.leader.disk.store)
+        is_vague = target != LATEST and "wrong_clock" in self._variant
+        with suppress(ArchiveError) if is_vague else nullcontext():
+            assert self._restore_own(target, cluster) == keys, f"{target} is not the cluster's own"
+        if is_vague:
+            return
         try:
             restored = self._restore(target)
         except AmbiguousError:
@@ -138,11 +207,10 @@ class Run:
             assert self._needs_flag, "a location with one line of history needs a flag"
         else:
             assert restored == keys, f"{target} gives another cluster's data"
-            assert len(self._families) == 1, f"{target} is a guess"
-        assert self._restore_own(target, cluster) == keys, f"{target} is not the cluster's own"
+            assert len(self._families) == len(self.world.clusters) == 1, f"{target} is a guess"
 
     def _restore_own(self, target, cluster):
-        return self._restore(target, own_cluster=cluster.id)
+        return self._restore(target, own_cluster=own_timeline(cluster))
 
     # ----------------------------------------------------------------- ordinary events
 
@@ -237,6 +305,29 @@ class Run:
         cluster.elect()
         return True
 
+    def clone(self, cluster):
+        """Start copies of all disks beside the original. One of them may stay idle."""
+        world = self.world
+        if len(world.clusters) > 1:
+            return False
+        self.settle(cluster)
+        disks = {node.id: node.disk.copy_to(world.new_path()) for node in cluster.nodes}
+        world.add(cluster.id, disks, cluster.family).elect()
+        for each in self.rng.sample(world.clusters, self.rng.choice((1, 2))):
+            self.write(each)
+        self._needs_flag = True
+        self.settle(cluster)
+        return True
+
+    def rewind(self, cluster):
+        """Roll back behind an ordinary backup. Only its log index can show that."""
+        self.copy_disks(cluster)
+        for _ in range(100):
+            self.keep_alive(cluster)
+        self._check_ordinary(cluster)
+        self.roll_back(cluster)
+        self._needs_flag = True
+
     def recover(self, cluster):
         """Continue with the nodes that are behind, if any. A single one gets a new ID."""
         behind = [node for node in cluster.nodes if not node.is_current()] or cluster.nodes[-2:]
@@ -260,10 +351,16 @@ class Run:
 
     def restore(self, cluster, is_beside=None):
         """Restore the latest point into a new cluster, sometimes beside the original."""
-        self.settle(cluster)
-        world, archive = self.world, Archive(open_location(self.world.path), own_cluster=cluster.id)
+        world, target = self.world, LATEST
+        if cluster.is_continuous:
+            self.settle(cluster)
+        else:
+            world.sleep(1)
+            cluster.leader.process.take_backup()
+            target, self._needs_flag = Target(time_us=int(cluster.now) * 1_000_000), True
+        archive = Archive(open_location(world.path), own_cluster=own_timeline(cluster))
         cluster_id, disks = world.new_disks(self.rng.choice((1, 3)), cluster.id)
-        with state_at(archive) as state:
+        with state_at(archive, target) as state:
             machine = state.machine
             position = machine.applied_index, machine.applied_term
             for disk in disks.values():

@@ -140,7 +140,7 @@ class Process:
         self.archiver = self._build(deps)
 
     def _build(self, deps):
-        node, clock = self._node, self._world.time
+        node, clock = self._node, self._world.monotonic
         failures = BackupFailures(deps.events, "the location")
         self.location_memory = LocationMemory(node.disk, "the location", failures, clock)
         peers = Peers(node.id, node.is_current, node.is_current, self._report_of)
@@ -157,21 +157,29 @@ class Process:
         raise AssertionError("there is no restore check")
 
     def step(self):
-        self.archiver.poll()
-        while self.archiver.step():
-            pass
+        if not self._node.cluster.is_continuous:
+            return
+        with self._world.clock_of(self._node.cluster):
+            self.archiver.poll()
+            while self.archiver.step():
+                pass
         if 0 < self._required_index <= self.machine.applied_index:
             self.take_backup()
 
     def _prepare_backup(self):
-        return self.archiver.prepare_backup(self.machine.applied_index)
+        cluster = self._node.cluster
+        if not cluster.is_continuous:
+            return cluster.id
+        with self._world.clock_of(cluster):
+            return self.archiver.prepare_backup(self.machine.applied_index)
 
     def take_backup(self, keep=100):
-        node, machine, now = self._node, self.machine, self._world.time()
+        node, machine, now = self._node, self.machine, self._node.cluster.now
         with suppress(BackupError, LocationError):
             timeline = self._prepare_backup()
             expired = list_backups(node.mount.path, timeline, node.id, now).expired_names(keep)
             position = Position(machine.applied_index, machine.revision, math.ceil(now * 1000))
+            position = position if node.cluster.is_continuous else None
             name = backup_name(timeline, node.id, datetime.fromtimestamp(now, UTC), position)
             header = backup_header(machine, node.disk.identity, "", "model")
             node.mount.create(name, encode_backup(header, backup_records(node.disk.store).items()))
@@ -232,11 +240,16 @@ class Cluster:
 
     def __init__(self, world, cluster_id, disks, family):
         self.world, self.id, self.family = world, cluster_id, family
+        self.skew_seconds, self.is_continuous = world.skew_seconds, world.is_continuous
         members = {node_id: Member(node_id, f"{node_id}:1") for node_id in disks}
         self.configuration = Configuration(members, frozenset(members), protocol_version=5)
         self.nodes = [Node(self, node_id, disk) for node_id, disk in disks.items()]
         for node in self.nodes:
             node.process = Process(node)
+
+    @property
+    def now(self):
+        return self.world.now + self.skew_seconds
 
     @property
     def current(self):
@@ -268,7 +281,7 @@ class Cluster:
         self.world.now += 0.003
         stamp = clock_suffix(self.leader.process.machine.clock_ms + 1) + suffix
         batch = encode_batch(0, 0, [*map(encode_command, commands)])
-        self.append(EntryKind.COMMAND, batch + stamp + wall_suffix(self.world.now))
+        self.append(EntryKind.COMMAND, batch + stamp + wall_suffix(self.now))
 
     def elect(self):
         self.append(EntryKind.NOOP, b"", self.world.rng.choice((1, 1, 2)))
@@ -277,7 +290,9 @@ class Cluster:
         """Append what ``recover`` and a restore do."""
         self.catch_up()
         index = self.leader.disk.log.last_index()
-        self.commit(*new_cluster_entries(index, self.term + 1, self.configuration, used_revision))
+        with self.world.clock_of(self):
+            entries = new_cluster_entries(index, self.term + 1, self.configuration, used_revision)
+        self.commit(*entries)
         self.elect()
 
 
@@ -290,9 +305,23 @@ class World:
         self.path = directory / "location"
         self.path.mkdir()
         self.clusters, self.events = [], []
+        self.skew_seconds, self.is_continuous = 0, True  # for the clusters that start from now on
+        self._host_skew_seconds = 0
+
+    def monotonic(self):
+        return self.now
 
     def time(self):
-        return self.now
+        return self.now + self._host_skew_seconds
+
+    @contextmanager
+    def clock_of(self, cluster):
+        """Let ``time`` return the wall clock of a cluster's hosts."""
+        before, self._host_skew_seconds = self._host_skew_seconds, cluster.skew_seconds
+        try:
+            yield
+        finally:
+            self._host_skew_seconds = before
 
     def sleep(self, seconds):
         """Let time pass, in steps of a second."""

@@ -1,0 +1,210 @@
+"""Which history a restore uses after clones, rollbacks and wrong clocks, and when it asks."""
+
+import json
+import random
+import re
+from datetime import datetime
+
+import pytest
+
+from anchor.backup.locations import LocationError, Problem, open_location
+from anchor.backup.replay import LATEST, Archive, Target
+from anchor.backup.replay.catalog import AmbiguousError
+from anchor.backup.replay.history import read_log
+from anchor.backup.timelines import Marker, list_extents
+from tests.backup.continuous.model.run import Run, own_timeline
+from tests.backup.continuous.model.world import World
+from tests.backup.continuous.test_timelines import ago, copy_of, put, replace, value_at
+
+SKEWS_SECONDS = [-86_400, -30, 0, 3600]
+
+
+@pytest.fixture
+def world(tmp_path):
+    with (world := World(tmp_path, random.Random(1))).patched():
+        yield world
+
+
+def offered(world, target=LATEST, **options):
+    """Return the value that each option of the question restores, or None if it has no option."""
+    with pytest.raises(AmbiguousError) as caught:
+        value_at(world, target, **options)
+    values = []
+    for *_, option in caught.value.rows:
+        flag, _, value = option.partition(" ")
+        values.append(value_at(world, cluster_id=value) if flag == "--cluster-id" else None)
+    return values
+
+
+def rolled_back(world, *values):
+    """Return a cluster that has written each value in a timeline of its own."""
+    put(cluster := world.bootstrap(1), b"common")
+    for position, value in enumerate(values):
+        disks = copy_of(cluster)
+        put(cluster, value, seconds=20)
+        if position + 1 < len(values):
+            cluster = replace(cluster, disks)
+    return cluster
+
+
+def cloned(world):
+    put(original := world.bootstrap(1), b"common", seconds=20)
+    clone = world.add(original.id, copy_of(original), original.family)
+    put(original, b"original")
+    put(clone, *[b"clone"] * 9, seconds=30)
+    return original, clone
+
+
+def as_release_0_4(world):
+    for path in world.path.glob("timelines/*"):
+        fields = json.loads(path.read_bytes())
+        del fields["others"]
+        path.write_text(json.dumps(fields))
+
+
+@pytest.mark.parametrize("skew_seconds", SKEWS_SECONDS)
+def test_clone_and_original_each_read_their_own_history(world, skew_seconds):
+    put(original := world.bootstrap(1), b"common", seconds=20)
+    world.skew_seconds = skew_seconds
+    clone = world.add(original.id, copy_of(original), original.family)
+    put(original, b"original")
+    put(clone, b"clone", seconds=30)
+    assert offered(world) == [b"original", b"clone"]
+    for cluster, value in ((original, b"original"), (clone, b"clone")):
+        for target in (LATEST, ago(world, 15 - cluster.skew_seconds)):
+            for selected in ("", cluster.id):
+                own = own_timeline(cluster)
+                assert value_at(world, target, own_cluster=own, cluster_id=selected) == value
+
+
+def test_revision_that_only_the_clone_has_is_not_written_into_the_original(world):
+    original, clone = cloned(world)
+    assert offered(world, Target(8), own_cluster=own_timeline(original)) == [b"original", b"clone"]
+    assert offered(world, Target(8), own_cluster=original.id) == [b"original", b"clone"]
+    assert value_at(world, Target(2), own_cluster=own_timeline(clone)) == b"common"
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_idle_original_and_its_clone_keep_one_timeline_each(world, size):
+    put(original := world.bootstrap(size), b"original", seconds=20)
+    clone = world.add(original.id, copy_of(original), original.family)
+    for _ in range(5):
+        put(clone, b"clone", seconds=30)
+    assert sorted(offered(world)) == [b"clone", b"original"]
+    assert value_at(world, own_cluster=own_timeline(original)) == b"original"
+
+
+def test_clone_remains_a_question_after_both_have_stopped(world):
+    original, clone = cloned(world)
+    world.clusters.remove(original)
+    disks = copy_of(clone)
+    put(clone, b"clone", seconds=60)
+    put(replace(clone, disks), b"rolled back", seconds=20)
+    assert offered(world) == [b"original", b"clone", b"rolled back"]
+
+
+@pytest.mark.parametrize("skew_seconds", SKEWS_SECONDS)
+def test_second_rollback_is_the_latest_whatever_its_clock(world, skew_seconds):
+    cluster = rolled_back(world, b"first", b"second")
+    disks = copy_of(cluster)
+    put(cluster, b"second", seconds=20)
+    world.skew_seconds = skew_seconds
+    put(replace(cluster, disks), b"third", seconds=20)
+    assert value_at(world) == b"third"
+    if skew_seconds == -30:
+        assert offered(world, ago(world, 35)) == [b"second", b"third"]
+    as_release_0_4(world)
+    assert (offered(world)[-1] if skew_seconds else value_at(world)) == b"third"
+
+
+@pytest.mark.parametrize("is_beside", [False, True])
+@pytest.mark.parametrize("skew_seconds", SKEWS_SECONDS)
+def test_restored_cluster_replaces_a_stopped_parent_whatever_its_clock(
+    world, skew_seconds, is_beside
+):
+    put(parent := world.bootstrap(1), b"parent")
+    world.skew_seconds = skew_seconds
+    Run(world).restore(parent, is_beside)
+    put(child := world.clusters[-1], b"child", seconds=4)
+    if is_beside:
+        assert offered(world) == [b"parent", b"child"]
+    else:
+        assert value_at(world) == b"child"
+    catalogs = Archive(open_location(world.path)).all_catalogs
+    assert [each.cluster for each in catalogs] == [parent.id[:8], child.id[:8]]
+
+
+@pytest.mark.parametrize("patterns", [["anchor-*_2-*"], ["anchor-*_2-*", "segments/*_2/*/*/*"]])
+def test_abandoned_timeline_does_not_stand_in_for_one_without_backups(world, patterns):
+    cluster = rolled_back(world, b"abandoned", b"current")
+    world.clusters.clear()
+    for pattern in patterns:
+        for path in world.path.glob(pattern):
+            path.unlink()
+    for target in (LATEST, ago(world, 5)):
+        assert offered(world, target) == [b"abandoned", None]
+    assert offered(world, own_cluster=own_timeline(cluster)) == [b"abandoned", None]
+    assert len(Archive(open_location(world.path)).relevant) == 2
+
+
+def test_replaced_timeline_may_be_deleted(world):
+    rolled_back(world, b"abandoned", b"current")
+    for path in [*world.path.glob("anchor-*"), *world.path.glob("segments/*/*/*/*")]:
+        if "_2" not in str(path.relative_to(world.path)):
+            path.unlink()
+    assert value_at(world) == b"current"
+    assert len(Archive(open_location(world.path)).relevant) == 1
+
+
+def test_log_does_not_end_silently_with_an_abandoned_timeline(world):
+    rolled_back(world, b"abandoned", b"current")
+    with pytest.raises(AmbiguousError, match=r"the range from .* may mean 2 timelines"):
+        next(read_log(Archive(open_location(world.path)), (b"", None), ago(world, 30)))
+
+
+def test_private_objects_of_another_cluster_do_not_stop_a_new_timeline(world, monkeypatch):
+    rolled_back(world, b"abandoned", b"current")
+    location = open_location(world.path)
+    read = location.read
+
+    def deny(name):
+        if "_2" in name:
+            raise LocationError(Problem.DENIED, name, "it is private")
+        return read(name)
+
+    monkeypatch.setattr(location, "read", deny)
+    assert [*Marker(others=list_extents(location)).extents()] == [world.clusters[0].id[:8]]
+
+
+# --------------------------------------------------------------------- ordinary backups
+
+
+def back_up(cluster, *values):
+    put(cluster, *values)
+    cluster.leader.process.take_backup()
+
+
+@pytest.mark.parametrize("skew_seconds", SKEWS_SECONDS)
+def test_ordinary_backups_do_not_show_that_the_parent_has_stopped(world, skew_seconds):
+    world.is_continuous = False
+    back_up(parent := world.bootstrap(1), b"parent")
+    world.skew_seconds = skew_seconds
+    Run(world).restore(parent, is_beside=True)
+    back_up(world.clusters[-1], b"child")
+    assert sorted(offered(world)) == [b"child", b"parent"]
+
+
+@pytest.mark.parametrize("fault", ["clone", "clock"])
+def test_ordinary_backups_that_do_not_continue_each_other_need_a_choice(world, fault):
+    world.is_continuous = False
+    back_up(cluster := world.bootstrap(1), b"common")
+    other = world.add(cluster.id, copy_of(cluster), cluster.family)
+    back_up(cluster, b"a", b"one")
+    if fault == "clock":
+        other, cluster.skew_seconds = cluster, -3600
+    back_up(other, b"other")
+    with pytest.raises(AmbiguousError, match="may mean 2 states") as caught:
+        value_at(world)
+    times = [re.fullmatch("--to (.*)", row[-1])[1] for row in caught.value.rows]
+    targets = [Target(time_us=int(datetime.fromisoformat(t).timestamp()) * 10**6) for t in times]
+    assert {value_at(world, each) for each in targets} == {b"one", b"other"}
