@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.fsm import (
+    UNIQUE_ETAGS_SUFFIX,
     Compact,
     encode_batch,
     encode_command,
@@ -15,8 +16,9 @@ from anchor.fsm import (
     revision_by_clock,
     revisions_suffix,
 )
+from anchor.fsm.mvcc.revision_bump import may_be_restored
 from anchor.raft import FreeSpace, Role
-from anchor.settings import HISTORY_PROTOCOL
+from anchor.settings import HISTORY_PROTOCOL, UNIQUE_IDS_PROTOCOL
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -63,6 +65,20 @@ class AutoCompactor:
         if raft.configuration.protocol_version >= HISTORY_PROTOCOL:
             return revisions_suffix(revision_by_clock(self._wall_clock()))
         return b""
+
+    def etags_suffix(self) -> bytes:
+        """Return the flag that makes ETags follow the revision, if that has jumped or may do so.
+
+        Other batches omit it, so that earlier releases can still read the cluster's archive.
+        """
+        raft, machine = self._raft, self._machine
+        if raft.configuration.protocol_version < UNIQUE_IDS_PROTOCOL:
+            return b""
+        # A restore or recovery writes the bump right after a configuration, in an earlier term.
+        may_jump = not machine.revision or (
+            machine.applied_term != raft.term and machine.applied_index <= raft.configuration_index
+        )
+        return UNIQUE_ETAGS_SUFFIX if may_jump or may_be_restored(machine.revision) else b""
 
     def next_proposal(self) -> bytes | None:
         """Return the batch to propose now, or None. Call ``proposed`` after proposing it."""

@@ -19,7 +19,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.fsm import UNIQUE_ETAGS_SUFFIX, Compact, batch_takes_space, takes_space
+from anchor.fsm import Compact, batch_takes_space, takes_space
 from anchor.raft import NoSpace, NotLeader, RejectedError, Role, limit_size
 from anchor.raft.entry import size_of
 from anchor.replica.auth_revision import (
@@ -36,7 +36,6 @@ from anchor.replica.errors import DiskFull, PermissionsChanged
 from anchor.replica.leader_clock import LeaderClock, WallClock
 from anchor.replica.reads import ReadQueue
 from anchor.replica.writes import Batch, Pending, WriteQueue
-from anchor.settings import UNIQUE_IDS_PROTOCOL
 from anchor.system.failpoints import point
 
 if TYPE_CHECKING:
@@ -586,9 +585,7 @@ class Replica:
         # After a pause the clock is behind, and sessions used now would get too early a timestamp.
         self._host.catch_up_with_time()
         suffix = self.clock.suffix() + self.auto_compactor.suffix() + self.wall_clock.suffix()
-        # The entry that sets the protocol version precedes the batch, so it need not be committed.
-        if self.raft.configuration.protocol_version >= UNIQUE_IDS_PROTOCOL:
-            suffix += UNIQUE_ETAGS_SUFFIX
+        suffix += self.auto_compactor.etags_suffix()
         return [payload + suffix for payload in payloads] if suffix else payloads
 
     # ----------------------------------------------------------------- local ReadIndex requests

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from anchor.fsm import Compact, revision_by_clock
-from anchor.settings import HISTORY_PROTOCOL
+from anchor.fsm import UNIQUE_ETAGS_SUFFIX, Compact, revision_by_clock
+from anchor.settings import HISTORY_PROTOCOL, UNIQUE_IDS_PROTOCOL
 from tests.replica.replicas import WALL_CLOCK_SECONDS, World, put
 
 
@@ -85,3 +85,15 @@ def test_nothing_is_proposed_while_the_last_proposal_is_pending() -> None:
         leader.sweep(0.0)
         world.run()
     assert leader.raft.last_log_index == last + 1
+
+
+def test_etags_follow_the_revision_before_a_new_leader_has_applied_the_bump() -> None:
+    """A cluster that was never restored does without the flag, which 0.4.0 cannot read."""
+    world = World(protocol_version=UNIQUE_IDS_PROTOCOL)
+    leader = world.elect("n1")
+    sweep(world)
+    assert leader.auto_compactor.etags_suffix() == b""
+    leader.machine.applied_term -= 1
+    assert leader.auto_compactor.etags_suffix() == b""
+    leader.machine.applied_index = leader.raft.configuration_index
+    assert leader.auto_compactor.etags_suffix() == UNIQUE_ETAGS_SUFFIX
