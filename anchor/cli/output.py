@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterable, Sequence
 
 from anchor.client import ClientError, Refused
+from anchor.effects import Effect
 from anchor.system.text import printable
 
 OK, ERROR, USAGE, NOT_FOUND, PRECONDITION_FAILED, NO_LEADER, LOCKED = 0, 1, 2, 3, 4, 5, 6
@@ -44,7 +45,8 @@ def describe_error(error: ClientError) -> str:
             "user; see --token-file and 'user grant'"
         )
     is_too_early = error.details.get("before_cluster")  # Its code, compacted, would mislead.
-    return f"rejected: {error.detail if is_too_early else error}"
+    outcome = "failed" if error.effect in {Effect.UNKNOWN, Effect.APPLIED} else "rejected"
+    return f"{outcome}: {error.detail if is_too_early else error}"
 
 
 def write(output: bytes) -> None:

@@ -8,6 +8,7 @@ import pickle
 import pytest
 
 from anchor.api.http.responses import Problem
+from anchor.cli.output import describe_error
 from anchor.client import Client, ClientError, CommitUnknown, Effect, NoLeader, Refused
 from tests.client.fakes import Act, FakeNode, Reply
 from tests.client.replies import json_reply
@@ -60,6 +61,7 @@ def test_a_retry_can_learn_that_a_transaction_was_applied() -> None:
         with pytest.raises(Refused) as raised:
             client.txn_json(b"{}")
         check(raised.value, Effect.APPLIED)
+        assert describe_error(raised.value).startswith("failed: ")  # not "rejected"
 
 
 @pytest.mark.parametrize(
