@@ -18,6 +18,7 @@ def test_whatever_is_reported_as_restorable_restores_exactly(tmp_path_factory, s
     for seed in seeds:
         counts += run_seed(FIRST_SEED + seed, tmp_path_factory.mktemp("model"))
     assert counts.keys() >= {*WEIGHTS, "questions", "clone", "wrong_clock", "ordinary"}
+    assert counts.keys() >= {"change_keys", "lose_segment"}
     assert counts["claims"] > 5 * len(seeds)
 
 

@@ -6,15 +6,18 @@ from contextlib import nullcontext, suppress
 from dataclasses import replace
 from typing import NamedTuple
 
+from anchor.backup.continuous import restore_worker
 from anchor.backup.locations import open_location
 from anchor.backup.locations.backups import list_full_backups
 from anchor.backup.replay import LATEST, Archive, ArchiveError, Target, state_at
 from anchor.backup.replay.catalog import AmbiguousError
 from anchor.backup.replay.verify import verify
+from anchor.backup.scheduled.recipients import Keys
+from anchor.backup.segments import segment_prefix
 from anchor.backup.timelines import timeline_id
 from anchor.fsm import Write
 from anchor.raft import SnapshotMetadata
-from tests.backup.continuous.model.world import Process, World, keys_in
+from tests.backup.continuous.model.world import IDENTITIES, Process, World, keys_in
 from tests.fsm.random_log import backup_records
 
 EVENTS = 30
@@ -31,6 +34,7 @@ VARIANTS = (
     "clone",
     "wrong_clock",
     "clone wrong_clock",
+    "change_keys",
     "ordinary",
     "ordinary wrong_clock",
 )
@@ -81,12 +85,16 @@ class Run:
         for drawn in self.rng.choices(list(WEIGHTS), list(WEIGHTS.values()), k=EVENTS):
             cluster = self.rng.choice(self.world.clusters)
             name = "clone" if "clone" in self._variant and self.rng.random() < 0.1 else drawn
+            if "change_keys" in self._variant and self.rng.random() < 0.25:
+                name = self.rng.choice(("change_keys", "change_keys", "lose_segment"))
             self._draw_clock()
             self.world.note(f"{name} {cluster.id[:8]}")
             if getattr(self, name)(cluster) is not False:
                 self.counts[name] += 1
             self.world.sleep(self.rng.choice((0, 1, 1, 3)))
             self._check_reports()
+            for each in self.world.clusters:
+                self._check_keys(each)
         self.settle(None)
         for claim in self.rng.sample(list(self._claims.values()), min(6, len(self._claims))):
             self._check_claim(claim)
@@ -132,8 +140,44 @@ class Run:
         except AmbiguousError:
             assert cluster.id in self._copies, "a cluster with one history needs a flag"
 
+    def _archive(self, recipients=IDENTITIES, **options):
+        identities = [IDENTITIES[each] for each in recipients]
+        return Archive(open_location(self.world.path), identities, **options)
+
+    def _check_keys(self, cluster):
+        """If ``doctor`` would pass, each current key alone restores as much as all keys do."""
+        processes = [node.process for node in cluster.current]
+        reports = {(each.options.recipients, each.keys()) for each in processes}
+        (recipients, keys), *others = reports
+        if others or keys is not Keys.CURRENT or len(processes) < len(cluster.nodes):
+            return False
+        try:
+            latest = self._restore(LATEST, cluster_id=own_timeline(cluster))
+        except ArchiveError:  # the check of the archive reports that
+            return False
+        for alone in [[each] for each in recipients] or [[]]:
+            assert (
+                self._restore(LATEST, recipients=alone, cluster_id=own_timeline(cluster)) == latest
+            )
+        return True
+
+    def _finish_key_change(self):
+        """Restart the nodes that have earlier recipients, one at a time."""
+        world = self.world
+        for node in (node for cluster in world.clusters for node in cluster.nodes):
+            if node.process.options.recipients != world.recipients:
+                node.process = Process(node)
+                world.sleep(self.rng.choice((0, 1, 5)))
+
+    def _check_without_key(self, cluster):
+        """The restore check passes, also after segments were uploaded again."""
+        archiver, location = cluster.leader.process.archiver, open_location(self.world.path)
+        index = archiver.status()["index"]
+        outcome = restore_worker.check(location, archiver.timeline_id, index, "", int, int)
+        assert outcome.get("method") == "checksums", outcome
+
     def _restore(self, target, **options):
-        with state_at(Archive(open_location(self.world.path), **options), target) as state:
+        with state_at(self._archive(**options), target) as state:
             return keys_in(state.store)
 
     def _check_reports(self):
@@ -176,6 +220,7 @@ class Run:
         world = self.world
         for cluster in world.clusters:
             self.heal(cluster)
+        self._finish_key_change()
         world.sleep(SETTLE_SECONDS)
         self._families |= {cluster.family for cluster in world.clusters}
         for cluster in world.clusters:
@@ -185,10 +230,13 @@ class Run:
                 problems = status["lag_seconds"], status["waiting_for"], status["failure"]
                 assert problems == (0, None, None), f"{node} has not caught up: {status}"
                 node.disk.has_seen_backups = True
+            if world.has_encrypted:
+                assert self._check_keys(cluster), "no backup was taken for the current recipients"
+                self._check_without_key(cluster)
             self._check_choice(cluster, self.rng.choice((LATEST, recently)))
             if "wrong_clock" in self._variant:
                 self._check_choice(cluster, LATEST)
-        archive = Archive(open_location(world.path))
+        archive = self._archive()
         for catalog in archive.restorable[-1:]:
             assert verify(archive, catalog).problems == []
 
@@ -236,6 +284,20 @@ class Run:
     def back_up(self, cluster):
         self.rng.choice(cluster.current).process.take_backup(self.rng.choice((1, 2, 100)))
 
+    def change_keys(self, cluster):
+        """Begin a rolling change to other recipients, or to none. Any restart continues it."""
+        world, node = self.world, self.rng.choice(cluster.current[:2])
+        world.recipients = tuple(self.rng.sample(list(IDENTITIES), self.rng.choice((0, 1, 1, 2))))
+        world.has_encrypted = True
+        node.process = Process(node)
+        if len(cluster.current) > 1 and self.rng.random() < 0.5:  # another node uploads once more
+            world.sleep(10)
+            node.is_isolated = True
+            self.write(cluster)
+            world.sleep(5)
+            self.write(cluster)
+            self.settle(cluster)
+
     def expire(self, _cluster):
         """Delete each timeline's oldest objects, as a lifecycle rule does."""
         backups = list_full_backups(location := open_location(self.world.path))
@@ -271,6 +333,19 @@ class Run:
         rate = self.rng.choice((0.3, 0.3, 4.0))
         for node in self.rng.sample(cluster.nodes, self.rng.randint(1, len(cluster.nodes))):
             node.mount.failure_rate = rate
+
+    def lose_segment(self, cluster):
+        """Delete the newest segment. The nodes still have its entries, and upload them again."""
+        self.settle(cluster)
+        location, timeline = (
+            open_location(self.world.path),
+            cluster.leader.process.archiver.timeline_id,
+        )
+        before = {each.name for each in location.list(segment_prefix(timeline))}
+        cluster.execute(Write(b"key0", self.rng.randbytes(4)))
+        self.world.sleep(13)  # until its checksum is stored
+        location.delete(*{each.name for each in location.list(segment_prefix(timeline))} - before)
+        self.settle(cluster)
 
     def unmount(self, cluster):
         node = self.rng.choice(cluster.current)
@@ -358,7 +433,7 @@ class Run:
             world.sleep(1)
             cluster.leader.process.take_backup()
             target, self._needs_flag = Target(time_us=int(cluster.now) * 1_000_000), True
-        archive = Archive(open_location(world.path), own_cluster=own_timeline(cluster))
+        archive = self._archive(own_cluster=own_timeline(cluster))
         cluster_id, disks = world.new_disks(self.rng.choice((1, 3)), cluster.id)
         with state_at(archive, target) as state:
             machine = state.machine

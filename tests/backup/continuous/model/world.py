@@ -8,11 +8,13 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 from unittest.mock import patch
 
+import pyrage
+
 from anchor.backup.continuous.archiver import Archiver
 from anchor.backup.continuous.timeline import Peers
 from anchor.backup.file_format import encode_backup
 from anchor.backup.file_writer import backup_header
-from anchor.backup.locations import LocationError, Problem
+from anchor.backup.locations import LocationError, Problem, age
 from anchor.backup.locations.backups import Position, backup_name
 from anchor.backup.locations.directory import DirectoryLocation
 from anchor.backup.new_history import new_cluster_entries
@@ -20,7 +22,12 @@ from anchor.backup.replay.scratch import ScratchState
 from anchor.backup.scheduled.host import BackupOptions
 from anchor.backup.scheduled.launcher import BackupError
 from anchor.backup.scheduled.location_memory import BackupFailures, LocationMemory
-from anchor.backup.scheduled.retention import delete_unneeded_segments, list_backups
+from anchor.backup.scheduled.recipients import Keys, needed_keys
+from anchor.backup.scheduled.retention import (
+    delete_unneeded_segments,
+    list_backups,
+    recipients_name,
+)
 from anchor.fsm import (
     KEY_PREFIX,
     LIMITS_GRACE_SUFFIX,
@@ -41,6 +48,10 @@ from tests.fsm.stores import DictStore
 from tests.storage.log.memory_log import MemoryLog
 
 THRESHOLDS = Thresholds(8, 100)  # the log is held up to about 25 entries
+KEY_BACKUP_SECONDS = 6  # a node may upload and stop before its backup for other recipients is done
+IDENTITIES = {
+    str(each.to_public()): each for each in (pyrage.x25519.Identity.generate() for _ in "abc")
+}
 _WALL_CLOCK_USERS = (
     "backup.continuous.archiver",
     "backup.continuous.timeline",
@@ -125,8 +136,11 @@ class Process:
     def __init__(self, node):
         world, cluster = node.cluster.world, node.cluster
         self._node, self._world, self._required_index = node, world, 0
+        self._backup_steps = 0
         self.machine = StateMachine(node.disk.store)
-        options = BackupOptions(world.path, continuous=True)
+        self.options = options = BackupOptions(
+            world.path, continuous=True, recipients=world.recipients
+        )
         events = SimpleNamespace(emit=lambda _kind, text, *_, **__: world.note(f"  {node}: {text}"))
         deps = SimpleNamespace(
             backups=options,
@@ -163,8 +177,20 @@ class Process:
             self.archiver.poll()
             while self.archiver.step():
                 pass
-        if 0 < self._required_index <= self.machine.applied_index:
+        is_for_others = self.archiver.owns_marker and self.keys() not in {Keys.CURRENT, None}
+        self._backup_steps = self._backup_steps + 1 if is_for_others else 0
+        is_required = 0 < self._required_index <= self.machine.applied_index
+        if is_required or self._backup_steps >= KEY_BACKUP_SECONDS:
             self.take_backup()
+
+    def keys(self):
+        """Return what the node reports to ``doctor``, or None if it lacks a backup or a marker."""
+        node, archiver = self._node, self.archiver
+        if not (self._world.has_encrypted and archiver.marker):
+            return None
+        now = node.cluster.now
+        newest = list_backups(node.mount.path, archiver.timeline_id, node.id, now).newest(now)
+        return newest and needed_keys(self.options.fingerprint, newest, archiver.marker)
 
     def _prepare_backup(self):
         cluster = self._node.cluster
@@ -180,11 +206,16 @@ class Process:
             expired = list_backups(node.mount.path, timeline, node.id, now).expired_names(keep)
             position = Position(machine.applied_index, machine.revision, math.ceil(now * 1000))
             position = position if node.cluster.is_continuous else None
-            name = backup_name(timeline, node.id, datetime.fromtimestamp(now, UTC), position)
+            started_at, recipients = datetime.fromtimestamp(now, UTC), self.options.recipients
+            name = backup_name(timeline, node.id, started_at, position, encrypted=bool(recipients))
+            record = recipients_name(name, self.options.fingerprint)
+            if recipients:
+                node.mount.replace(record, b"")
             header = backup_header(machine, node.disk.identity, "", "model")
-            node.mount.create(name, encode_backup(header, backup_records(node.disk.store).items()))
+            content = encode_backup(header, backup_records(node.disk.store).items())
+            node.mount.create(name, age.encrypt(content, recipients))
             self._required_index = 0
-            node.mount.delete(*(each for each in expired if each != name))
+            node.mount.delete(*(each for each in expired if each not in {name, record}))
             delete_unneeded_segments(node.mount, timeline, node.id, lambda: None)
 
 
@@ -305,6 +336,7 @@ class World:
         self.path = directory / "location"
         self.path.mkdir()
         self.clusters, self.events = [], []
+        self.recipients, self.has_encrypted = (), False  # for the processes that start from now on
         self.skew_seconds, self.is_continuous = 0, True  # for the clusters that start from now on
         self._host_skew_seconds = 0
 
