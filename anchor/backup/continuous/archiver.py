@@ -422,9 +422,12 @@ class Archiver:
         else:
             is_due = self._turns.may_record_gap(self._overdue_seconds)
             reason = "the log no longer had the entries"
+        if not (is_due and self._peers.is_caught_up()):
+            return False
+        timeline.leave_if_doubtful()
         if replaced := timeline.replaced:
             reason = "the cluster was recovered or rolled back"
-        if not (is_due and self._peers.is_caught_up() and self._write_marker()):
+        if not self._write_marker():
             return False
         created = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         record = GapRecord(reason, self._host.raft.id, created, mark.revision)

@@ -155,14 +155,22 @@ class Timeline:
         elif verdict is Verdict.AHEAD:
             self.id, self.survey = "", Survey()
         elif verdict is Verdict.OTHER:
-            self._switch(timeline_id(cluster_id, number + 1), number + 1)
-            self._accept(Survey(), is_verified=True)
-            self.replaced = newest
+            self._replace(newest, number + 1)
         else:
             self._switch(newest, number)
             if verdict is Verdict.UNKNOWN and not self._may_continue(survey):
                 self._doubtful_index = survey.head.log_index
             self._accept(survey, is_verified=True)
+
+    def leave_if_doubtful(self) -> None:
+        """Move to a new timeline before a gap is recorded in one that may be a clone's."""
+        if self.is_doubtful and self._last_number > 1:
+            self._replace(self.id, self._last_number + 1)
+
+    def _replace(self, replaced: str, number: int) -> None:
+        self._switch(timeline_id(self._directory.identity.cluster_id, number), number)
+        self._accept(Survey(), is_verified=True)
+        self.replaced = replaced
 
     def _is_from_copy(self, survey: Survey) -> bool:
         """Return whether another timeline's node has a namesake here that uses this timeline.
@@ -286,6 +294,7 @@ def compare(survey: Survey, log: LogStorage, backlog: Backlog) -> Verdict:
     by_marker = _compare_marker(marker, log) if marker else Verdict.SAME
     by_segment = _compare_segment(segment, log) if segment else Verdict.SAME
     is_contradicted = any(map(backlog.contradicts, (survey.head, survey.last_start)))
+    is_contradicted |= survey.last_start.revision > backlog.mark().revision
     if is_contradicted or Verdict.OTHER in {by_marker, by_segment}:
         return Verdict.OTHER
     return by_marker if marker_index >= segment_index else by_segment

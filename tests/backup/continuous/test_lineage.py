@@ -94,6 +94,31 @@ def test_idle_original_and_its_clone_keep_one_timeline_each(world, size):
     assert value_at(world, own_cluster=own_timeline(original)) == b"original"
 
 
+def test_original_that_restarts_does_not_continue_the_timeline_of_an_idle_clone(world):
+    original, clone = cloned(world)
+    for _ in range(3):
+        put(original, *[b"original"] * 20)
+    original.nodes[0].compact()
+    Run(world).restart_all(original)
+    world.sleep(30)
+    assert own_timeline(clone) == f"{clone.id}_2"
+    assert value_at(world, cluster_id=f"{clone.id}_2") == b"clone"
+    assert value_at(world, own_cluster=own_timeline(original)) == b"original"
+
+
+def test_rollback_is_noticed_by_its_revision_if_the_marker_has_no_fingerprint(world):
+    put(cluster := world.bootstrap(1), b"common")
+    disks = copy_of(cluster)
+    back_up(cluster, b"abandoned")
+    for path in world.path.glob("segments/*/*/*/*"):
+        path.unlink()
+    for path in world.path.glob("timelines/*"):
+        path.write_bytes(Marker.decode(path.read_bytes())._replace(fingerprint="").encode())
+    replace(cluster, disks).elect()
+    world.sleep(20)
+    assert value_at(world) == b"common"
+
+
 def test_clone_remains_a_question_after_both_have_stopped(world):
     original, clone = cloned(world)
     world.clusters.remove(original)

@@ -2,7 +2,7 @@
 
 import random
 from collections import Counter
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -244,10 +244,14 @@ class Run:
         """A time by a wrong clock may lie in several histories, or before the first backup."""
         keys = keys_in(cluster.leader.disk.store)
         is_vague = target != LATEST and "wrong_clock" in self._variant
-        with suppress(ArchiveError) if is_vague else nullcontext():
-            assert self._restore_own(target, cluster) == keys, f"{target} is not the cluster's own"
         if is_vague:
+            others = [keys_in(each.leader.disk.store) for each in self.world.clusters]
+            with suppress(ArchiveError):
+                restored = self._restore_own(target, cluster)
+                is_own = restored in (keys, *cluster.leader.disk.states.values())
+                assert is_own or restored not in others, f"{target} gives another cluster's data"
             return
+        assert self._restore_own(target, cluster) == keys, f"{target} is not the cluster's own"
         try:
             restored = self._restore(target)
         except AmbiguousError:
