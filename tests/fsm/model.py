@@ -43,12 +43,22 @@ class Model:
     revision: int = 0
     compacted: int = 0
     index: int = 0
+    lowest_etag: int = 0
     has_writes: bool = False  # true even if all keys were deleted since
     clock_ms: int = 0
     expired: set[int] = field(default_factory=set)  # the revisions at which keys expired
     sessions: dict[int, bytes] = field(default_factory=dict)  # session IDs by number
     access: dict[bytes, bytes] = field(default_factory=dict)
     access_version: int = 0
+
+    @property
+    def mod_index(self) -> int:
+        """The ETag of the current entry's writes."""
+        return max(self.index, self.lowest_etag)
+
+    def choose_etag(self, *, is_unique: bool) -> None:
+        """Let the current entry's ETag follow the revision, if it asks to and that has jumped."""
+        self.lowest_etag = self.revision + 1 if is_unique and self.revision >= 10**9 else 0
 
     def enable_revisions(self, by_clock: int) -> None:
         """Enable revisions."""
@@ -93,10 +103,10 @@ class Model:
             after = None
             self.keys.pop(key, None)
         else:
-            first = (self.index, revision) if before is None else (before[1], before[4])
+            first = (self.mod_index, revision) if before is None else (before[1], before[4])
             version = 1 if before is None else before.version + 1
             expiry = None if lifetime is None else self.compute_expiry(lifetime, before)
-            after = KeyValue(value, first[0], self.index, version, first[1], revision, expiry)
+            after = KeyValue(value, first[0], self.mod_index, version, first[1], revision, expiry)
             self.keys[key] = after
         if before or after:
             self.changes.append((revision, key, after, before))
@@ -161,7 +171,7 @@ class Model:
         self.record_state()
         current = self.keys.get(write.key)
         create_index = current.create_index if current else 0
-        return Result(existed, create_index, self.index, version, revision=self.revision)
+        return Result(existed, create_index, self.mod_index, version, revision=self.revision)
 
     def transact(self, transaction: Transaction) -> Result:
         """Execute a transaction atomically."""
@@ -182,7 +192,7 @@ class Model:
         counts = [self.execute_step(step, self.revision + 1) for step in steps]
         self.revision += len(self.changes) > known
         self.record_state()
-        result = Result(holds, 0, self.index, 0, revision=self.revision)
+        result = Result(holds, 0, self.mod_index, 0, revision=self.revision)
         return result._replace(counts=b"".join(count.to_bytes(8, "big") for count in counts))
 
     def choose(self, transaction: Transaction, steps: list[bool | Operation]) -> bool:

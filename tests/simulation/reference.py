@@ -59,6 +59,7 @@ class Reference:
         batch = decode_batch(entry.payload)
         if batch.revisions_by_clock:
             self.model.enable_revisions(batch.revisions_by_clock)
+        self.model.choose_etag(is_unique=batch.unique_etags)
         self.expiry.limits_grace |= batch.limits_grace
         self.stamps.begin(batch)
         self.expiry.advance_clock(batch.clock_ms)
