@@ -26,7 +26,7 @@ def _uncompared_field() -> int:
 class Entry:
     """A key with its value and metadata.
 
-    ``create_index`` and ``mod_index`` are the log indexes of the key's first and latest write, and
+    ``create_index`` and ``mod_index`` are the ETags of the key's first and latest write, and
     ``version`` counts its writes. The revisions belong to the same two writes; they are 0 if the
     cluster does not support revisions yet. ``expires`` means that the key has a TTL or a lease.
     """

@@ -289,7 +289,7 @@ SESSION_WRITE_ERRORS = {
 ENCODING = ref("Encoding")
 KEY = {"key": text(), "key_encoding?": ENCODING}
 METADATA = {
-    "create_index": count("The log index of the write that created the key."),
+    "create_index": count("The `mod_index` of the write that created the key."),
     "mod_index": count("Its ETag: the log index of its last write, or higher after a restore."),
     "version": count("The number of writes since it was created."),
     "create_revision": count("The revision that created it."),

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import time
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.backup.file_format import BackupHeader
@@ -13,8 +15,9 @@ from anchor.etcd.snapshot import embedded, state
 from anchor.etcd.snapshot.bbolt import Database, SnapshotError
 from anchor.etcd.snapshot.reader import SnapshotReader, count_keys, counting_passes, summarize
 from anchor.etcd.snapshot.state import map_accounts
+from anchor.fsm.mvcc.revision_bump import revision_after_restore
 from anchor.raft import Configuration, Member
-from anchor.settings import NEWEST_PROTOCOL
+from anchor.settings import NEWEST_PROTOCOL, UNIQUE_IDS_PROTOCOL
 from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
@@ -90,7 +93,14 @@ def restore(
     accounts = map_accounts(reader.users(), reader.roles())
     header = _header(member, min(settings.stay_at_protocol, NEWEST_PROTOCOL))
     configuration = header.configuration.encode()
-    writer = state.StateWriter(reader, summary.revision, accounts.records(), configuration)
+    mod_index = state.INDEX
+    if header.configuration.protocol_version >= UNIQUE_IDS_PROTOCOL:
+        # Clients may have kept the ETags of other values, from the restore of another snapshot.
+        mod_index = revision_after_restore(summary.revision, time.time())
+        member = replace(member, used_revision=mod_index)
+    writer = state.StateWriter(
+        reader, summary.revision, mod_index, accounts.records(), configuration
+    )
 
     def write(store: RocksState) -> None:
         writer.write(store)

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from anchor.fsm import KeyRange, StateStore
 
 INDEX = TERM = 1
-"""The log position of the state. Its index is every key's ETag, until the key is written again."""
+"""The log position of the state."""
 DIGEST = bytes(records.DIGEST_BYTES)
 
 _BATCH_BYTES = 1 << 20
@@ -60,17 +60,22 @@ class KeyStatistics:
 
 
 class StateWriter:
-    """Writes a snapshot to an empty store. ``keys`` is complete after ``write``."""
+    """Writes a snapshot to an empty store. ``keys`` is complete after ``write``.
+
+    ``mod_index`` is every key's ETag, until the key is written again.
+    """
 
     def __init__(
         self,
         reader: SnapshotReader,
         revision: int,
+        mod_index: int,
         access_records: Mapping[bytes, bytes],
         configuration: bytes,
     ) -> None:
         self._reader = reader
         self._revision = revision
+        self._mod_index = mod_index
         self._access_records = access_records
         self._configuration = configuration
         self._session_ids: dict[int, bytes] = {}  # by lease ID
@@ -93,7 +98,8 @@ class StateWriter:
             yield KEY_PREFIX + change.record.key, record
 
     def _encode_key(self, key: KeyValue) -> bytes:
-        numbers = INDEX, INDEX, key.version, key.create_revision, key.mod_revision
+        index = self._mod_index
+        numbers = index, index, key.version, key.create_revision, key.mod_revision
         header = records.pack_header_with_revisions(records.FORMAT_WITH_REVISIONS, *numbers)
         if not key.lease:
             return header + key.value

@@ -42,6 +42,15 @@ def test_empty_store_is_restored(restore):
     assert (machine.revision, keys_of(machine)) == (1, [])
 
 
+def test_restores_of_two_snapshots_share_no_etag(tmp_path):
+    etags = []
+    for name in ("first", "second"):
+        file = tmp_path / f"{name}.db"
+        file.write_bytes(snapshot([put(2, b"a", name.encode())]))
+        etags.append(restored_state(file, tmp_path / name).get(b"a").mod_index)
+    assert etags[0] < etags[1]
+
+
 def test_leases_expire_with_their_keys_after_the_remaining_ttl(restore):
     leases = [Lease(id=1, ttl=600, remaining_ttl=20), Lease(id=2, ttl=30)]
     changes = [put(2, b"a", lease=1), put(3, b"b", lease=2), put(4, b"c")]
