@@ -329,6 +329,7 @@ class Node:
         self.configuration_changed(configuration)
         if configuration.voters == {self.raft.id} and not configuration.voters_outgoing:
             self.raft.campaign()  # the only voter need not wait for an election timeout
+        self.replica.planned_protocol = self._deps.max_protocol
         membership = self.membership
         tasks = [self.loop.run, self._persist, self._tick, self._scrub, self.snapshots.run]
         stale_check = StaleDirectoryMonitor(

@@ -170,6 +170,8 @@ class Replica:
         self._read_handlers: dict[int, Callable[[int | None], None]] = {}
         self._read_contexts = 0
         self._retry_after_tick = False
+        self.planned_protocol = 0
+        """The protocol version that the host will propose as soon as all members support it."""
         self._access_version = machine.access_version
         # Called with the requests that stop queueing, because they now wait for Raft.
         self.on_dispatch: Callable[[Sequence[Pending]], None] = lambda _waiters: None
@@ -532,6 +534,7 @@ class Replica:
         if (
             self.writes.has_unsent(leader)
             and not self.back_pressure.is_full
+            and not self._awaits_upgrade()
             and (self.writes.sends_authors or not self.wall_clock.is_undecided)
             and (
                 not (is_leader and self.machine.access_version)
@@ -556,6 +559,17 @@ class Replica:
                 self._request_read_index(partial(self._on_local_read_index, request.number))
             else:
                 self._host.forward_read(leader_id, request.number, lease=request.lease)
+
+    def _awaits_upgrade(self) -> bool:
+        """Return whether this is the only member, and is about to upgrade the protocol.
+
+        After the restore of an older backup, earlier writes would reuse ETags.
+        """
+        configuration = self.raft.configuration
+        return (
+            configuration.protocol_version < self.planned_protocol
+            and len(configuration.members) == 1
+        )
 
     def _propose(self, batches: Sequence[Batch]) -> None:
         try:

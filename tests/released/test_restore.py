@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import pytest
@@ -62,6 +65,34 @@ def test_watchers_are_notified_of_a_restore_from_a_backup_without_revisions(
             for revision in known:
                 check_watch_fails(client, revision)
             known.append(newest)
+
+
+def test_the_first_write_after_the_restore_of_a_released_backup_has_an_unused_etag(
+    tmp_path: Path, sources: Path, node: NodeProcess
+) -> None:
+    """The write is pending when the node starts, before it has upgraded the protocol."""
+    endpoint, backup = f"127.0.0.1:{node.http_port}", tmp_path / "backup"
+    run_snapshot(sources, "save", backup, "--endpoints", endpoint)
+    abandoned = [int(node.request("PUT", "/kv/k", b"old")[1]["ETag"][1:-1]) for _ in range(20)]
+    node.stop()
+    node.directory = tmp_path / "new"
+    flags = ("--id", node.node_id, "--port", node.port, "--http-port", node.http_port)
+    run_snapshot(None, "restore", backup, *flags, "--dir", node.directory)
+
+    def write_at_once() -> int:
+        deadline = time.monotonic() + READY_SECONDS
+        while time.monotonic() < deadline:
+            with suppress(OSError):
+                status, headers, _ = node.request("PUT", "/kv/k", b"new")
+                if status == 200:
+                    return int(headers["ETag"][1:-1])
+            time.sleep(0.002)
+        raise TimeoutError
+
+    with ThreadPoolExecutor(1) as pool:
+        first = pool.submit(write_at_once)
+        start(node, None, NEWEST_PROTOCOL)
+        assert first.result() > max(abandoned)
 
 
 def test_a_directory_of_released_backups_is_restored(

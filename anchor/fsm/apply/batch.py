@@ -233,14 +233,15 @@ class StagedEntries:
         self._clock_ms = max(previous_ms, clock_ms)  # the clock never goes back
         if batch.limits_grace:
             self._grace = self._grace.limited()
-        mod_index = unused_mod_index(index, self._kv.revision) if batch.unique_etags else index
         keeps_history = not batch.skips_history
         context = EntryContext(
-            index, mod_index, self._clock_ms, self._grace, trace, keeps_history, batch.wall_us
+            index, index, self._clock_ms, self._grace, trace, keeps_history, batch.wall_us
         )
         if batch.revisions_by_clock:
             has_writes = bool(self._known_origins if self.origins is None else self.origins)
             self.history.enable_revisions(context, batch.revisions_by_clock, has_writes=has_writes)
+        if batch.unique_etags:
+            context.mod_index = unused_mod_index(index, self._kv.revision)
         if not self.history.time_us and batch.wall_us:
             self.history.date_current_revision(context)
         if self._clock_ms // EXPIRY_INTERVAL_MS != previous_ms // EXPIRY_INTERVAL_MS:

@@ -80,10 +80,10 @@ class ProtocolNegotiator:
         configuration = self._raft.committed_configuration
         if configuration.protocol_version >= self.newest:
             return False
-        if self._clock() - self._polled_at < POLL_SECONDS:
+        others = [member for i, member in configuration.members.items() if i != self._raft.id]
+        if others and self._clock() - self._polled_at < POLL_SECONDS:
             return False
         self._polled_at = self._clock()
-        others = [member for i, member in configuration.members.items() if i != self._raft.id]
         responses = probe_members(self._transport, others).values()
         if len(responses) < len(others):
             return False  # an unreachable member may run an old version

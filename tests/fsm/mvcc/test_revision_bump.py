@@ -17,7 +17,9 @@ from anchor.fsm import (
     Write,
     check_batch,
     revision_by_clock,
+    revisions_suffix,
 )
+from anchor.fsm.commands import BATCH_POSITION_BITS, random_session_number
 from anchor.fsm.mvcc.revision_bump import FALLBACK_BUMP, revision_after_restore, unused_revision
 from anchor.raft import Entry
 from tests.fsm.entries import BY_CLOCK, entry_of
@@ -97,6 +99,22 @@ def test_etags_follow_the_revision_after_a_bump(bump: int, suffix: bytes, expect
         assert outcome is not None
         assert stored is not None
         assert outcome.raw_results[0][2] == stored.mod_index == expected + number
+
+
+def test_the_batch_that_enables_revisions_in_an_old_state_has_an_unused_etag() -> None:
+    machine = StateMachine(DictStore())
+    entry = entry_of(2, Write(b"k", b"new"))
+    suffix = revisions_suffix(at(RESTORED)) + UNIQUE_ETAGS_SUFFIX
+    flagged = Entry(entry.index, 1, entry.kind, entry.payload + suffix)
+    machine.apply([entry_of(1, Write(b"k", b"old")), flagged])
+    stored = machine.get(b"k")
+    assert stored is not None
+    assert stored.mod_index == machine.revision > FALLBACK_BUMP
+
+
+@pytest.mark.parametrize("random_bytes", [bytes(8), b"\xff" * 8])
+def test_a_random_session_number_is_a_lease_id_above_all_derived_ones(random_bytes: bytes) -> None:
+    assert 2**40 << BATCH_POSITION_BITS < random_session_number(random_bytes) < 2**63
 
 
 def test_only_the_leader_asks_for_unique_etags() -> None:
