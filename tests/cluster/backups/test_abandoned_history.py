@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from anchor.client import Client, PreconditionFailed
-from tests.cluster.backups.support import endpoints
+from tests.cluster.backups.support import await_archived, endpoints, run_cli
 from tests.cluster.backups.test_repeated_restore import copy_disk, save_backup
 from tests.cluster.processes import ROOT, running_cluster
 from tests.waiting import READY_SECONDS, eventually
@@ -134,3 +134,69 @@ def test_an_etag_of_an_abandoned_history_never_matches(tmp_path, preserve):
                 with pytest.raises(PreconditionFailed):
                     client.put_if("k", "stale", abandoned[-1])
                 client.put_if("k", "newer", first)
+
+
+def check_new_history(cluster, keep, go_back):
+    """A holder and a waiter are kept. Then the waiter gets the lock, and that is abandoned."""
+    node = cluster.nodes[0]
+    with Client(endpoints(cluster), timeout=READY_SECONDS) as client:
+        holder, waiter = open_session(node), open_session(node)
+        for session in (holder, waiter):
+            client.txn([], [{"put": f"l/{session[:16]}", "value": "", "session": session}])
+        kept = keep(client.put("k", "kept").revision)
+        client.delete(f"l/{holder[:16]}")
+        abandoned = [client.put("k", "abandoned") for _ in range(WRITES)]
+        with client.lock("other") as lock:
+            token = lock.token
+        go_back(kept)
+        assert client.get("k") == b"kept"
+        assert client.put("k", "new") > max(abandoned)
+        assert [each.session for each in queue_of(client)] == [holder[:16]]
+        with client.lock("other") as lock:
+            assert lock.token > token
+
+
+def test_a_recovery_with_several_members_abandons_its_identifiers(tmp_path):
+    with running_cluster(tmp_path, 2) as cluster:
+
+        def keep(_revision):
+            for node in cluster.nodes:
+                node.kill()
+            ignored = shutil.ignore_patterns("ballast")
+            copies = [
+                shutil.copytree(node.directory, tmp_path / f"{node.node_id}-kept", ignore=ignored)
+                for node in cluster.nodes
+            ]
+            cluster.start()
+            return copies
+
+        def go_back(copies):
+            for node, copy in zip(cluster.nodes, copies, strict=True):
+                node.kill()
+                node.directory = copy
+            members = ",".join(f"{node.node_id}={node.address}" for node in cluster.nodes)
+            result = run_cli("recover", "--dir", copies[0], "--members", members, "--yes")
+            assert result.returncode == 0, result.stderr
+            cluster.start()
+
+        check_new_history(cluster, keep, go_back)
+
+
+def test_a_restore_from_an_archive_abandons_its_identifiers(tmp_path):
+    location = tmp_path / "archive"
+    location.mkdir()
+    with running_cluster(tmp_path, 1, f"--backup-to={location}", "--backup-continuous") as cluster:
+        (node,) = cluster.nodes
+        await_archived(node)
+        flags = ("--id", node.node_id, "--port", node.port, "--http-port", node.http_port)
+
+        def go_back(revision):
+            def restore(directory):
+                words = "snapshot", "restore", location, f"--to={revision}", f"--dir={directory}"
+                result = run_cli(*words, *flags)
+                assert result.returncode == 0, result.stderr
+
+            await_archived(node)
+            abandon(node, restore)
+
+        check_new_history(cluster, lambda revision: revision, go_back)
