@@ -260,12 +260,11 @@ _RUN_TRAILER = re.compile(rf"\nAnchor-Run: ([0-9a-f]{{{RUN_ID_DIGITS}}})\Z")
 
 
 def with_run(message: str, run_id: str) -> str:
-    """Append the ID of a command's run to a message, which is shortened if both do not fit.
+    """Append the ID of a command's run to a message.
 
     As a part of the message, the ID is stored by every release that stores messages.
     """
-    trailer = f"\nAnchor-Run: {run_id}"
-    return message.encode()[: MAX_MESSAGE_BYTES - len(trailer)].decode(errors="ignore") + trailer
+    return f"{message}\nAnchor-Run: {run_id}"
 
 
 def split_run(message: str) -> tuple[str, str]:

@@ -214,6 +214,7 @@ def _delete_prefix(client: Client, plan: RunSubcommand) -> int:
                 count += deleted
                 if deleted:
                     run.record(revision)
+                    run.purpose = "restore it" if count == 1 else "restore them"
         result = "1 key is deleted" if count == 1 else f"{count} keys are deleted"
         if run.first != run.last:
             result += f" from revision {run.first} to revision {run.last}"

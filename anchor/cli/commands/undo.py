@@ -32,7 +32,7 @@ from anchor.cli.progress import Progress
 from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
 from anchor.cli.undo.dialog import Wording, carry_out, show_origin, show_revisions
 from anchor.cli.undo.plan import Plan, PlanFileError, differences
-from anchor.cli.undo.runs import RunChanges
+from anchor.cli.undo.runs import RunChanges, run_of
 from anchor.client import Refused
 from anchor.effects import Effect
 from anchor.reports.lines import show_key
@@ -89,7 +89,7 @@ def undo(client: Client, request: RunSubcommand) -> int:
         origin = "" if change is None else show_origin(change)
     elif "deleted" in subject and not run_id:  # the words that del printed mean only its own writes
         change = next(client.log(prefix, since=before, until=first, readable=True), None)
-        run_id = "" if change is None else change.run
+        run_id = "" if change is None else run_of(change)
     # An interrupted run is recognized by its title, which therefore must not depend on the time.
     title = f"Undo {show_revisions(first, end) if end else f'the revisions from {first}'}"
     title += f" of run {run_id}" if run_id else ""

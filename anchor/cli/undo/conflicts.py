@@ -8,7 +8,6 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.undo.plan import State
-from anchor.cli.undo.runs import fit_message
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -95,7 +94,7 @@ class UndoChecker(Checker):
         revisions: Mapping[bytes, int] | None = None,
     ) -> None:
         super().__init__(client, plan, revision)
-        self._message = fit_message(message)
+        self._message = message
         self._revisions = revisions or {}
         self._has_work = False  # whether the first check left anything to write
 

@@ -7,6 +7,7 @@ into the history, and ``undo FIRST-LAST --run=ID`` selects by it.
 
 from __future__ import annotations
 
+import hashlib
 import os
 import pickle
 import signal
@@ -22,7 +23,7 @@ from anchor.cli.undo.plan import MEMORY_BYTES, PlanFileError
 from anchor.client import ClientError, Refused
 from anchor.client.entries import Difference
 from anchor.effects import Effect
-from anchor.settings import RUN_ID_DIGITS, split_run, with_run
+from anchor.settings import MAX_MESSAGE_BYTES, RUN_ID_DIGITS, with_run
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -35,9 +36,16 @@ _GRACE_SECONDS = 3.0
 _LAST_REVISION_SECONDS = 1.0
 
 
-def fit_message(message: str) -> str:
-    """Return the part of a message that fits into the history beside the ID of a run."""
-    return split_run(with_run(message, "0" * RUN_ID_DIGITS))[0]
+def run_of(change: HistoryChange) -> str:
+    """Return the ID of the run that made a change, or ""."""
+    return change.run or _derived_id(change.message)
+
+
+def _derived_id(message: str) -> str:
+    """Return the hash that serves as the ID if a message leaves no room for one, or else ""."""
+    if len(with_run(message, "0" * RUN_ID_DIGITS).encode()) <= MAX_MESSAGE_BYTES:
+        return ""
+    return hashlib.sha256(message.encode()).hexdigest()[:RUN_ID_DIGITS]
 
 
 class Run:
@@ -49,9 +57,12 @@ class Run:
     def __init__(
         self, client: Client, request: RunSubcommand, message: str | None, prefix: bytes = b""
     ) -> None:
-        self.id = os.urandom(RUN_ID_DIGITS // 2).hex()
-        self.message = with_run(message or "", self.id)
+        message = message or ""
+        self._derived_id = _derived_id(message)
+        self.id = self._derived_id or os.urandom(RUN_ID_DIGITS // 2).hex()
+        self.message = message if self._derived_id else with_run(message, self.id)
         self.first = self.last = 0  # of the revisions that responses have reported
+        self.purpose = "take it back"  # introduces the printed command
         self._client = client
         self._request = request
         self._prefix = prefix
@@ -60,8 +71,6 @@ class Run:
         self._has_unreported = False  # whether there may be other revisions than those
         self._is_in_doubt = False  # whether a batch may still be applied
         self._signals = _Signals()
-        if message and fit_message(message) != message:
-            print_error("warning: the message is shortened, to fit into 1 KiB with the run's ID")
 
     def __enter__(self) -> Self:
         self._signals.install()
@@ -83,7 +92,6 @@ class Run:
     def sending(self, *, reports_revision: bool = True) -> Iterator[None]:
         """Send one batch in this context, and :meth:`record` its revision if it reports one."""
         self._is_in_doubt = True
-        self._has_unreported |= not reports_revision
         with self._signals.deferred():
             try:
                 yield
@@ -92,6 +100,7 @@ class Run:
                 if self._count:
                     error.with_effect(Effect.PARTIAL)
                 raise
+            self._has_unreported |= not reports_revision
             self._is_in_doubt = False
 
     def record(self, revision: int) -> None:
@@ -100,11 +109,15 @@ class Run:
 
     def _print_undo(self) -> None:
         if words := self._selection():
+            if self._derived_id and f"--run={self.id}" in words:
+                print_error(
+                    "warning: the message leaves no room for the run's ID, so this undo also takes "
+                    "back other changes in its range that have the same message"
+                )
             words += {"--include-coordination"} & self._request.switches
             token = " with the same ANCHOR_TOKEN" if uses_token_variable(self._request) else ""
-            print_note(
-                f"to take it back{token}, run: {command_line(self._request, 'undo', *words)}"
-            )
+            command = command_line(self._request, "undo", *words)
+            print_note(f"to {self.purpose}{token}, run: {command}")
 
     def _selection(self) -> list[str]:
         """Return the arguments of ``undo`` that select this run's writes, if it may have any."""
@@ -215,7 +228,7 @@ class RunChanges:
 
     def _add(self, change: HistoryChange) -> None:
         key = change.key
-        if change.run != self._id:
+        if run_of(change) != self._id:
             if key in self.revisions:
                 self._overwritten.add(key)
                 self.first_overwrite = self.first_overwrite or change.revision

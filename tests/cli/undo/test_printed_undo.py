@@ -30,6 +30,8 @@ class _Handler(BaseHTTPRequestHandler):
         number = next(self.server.numbers) if is_batch else None
         if is_batch:
             self.server.before_batch(number)
+            if self.server.rejects_batches:
+                self.headers.replace_header("X-Message", "%FF")
         node = HTTPConnection(self.server.node)
         node.request(self.command, self.path, body, dict(self.headers))
         response = node.getresponse()
@@ -54,7 +56,7 @@ def proxy(endpoint):
     """Calls ``before_batch(n)`` while it holds batch n, and drops responses from ``first_lost``."""
     with ThreadingHTTPServer(("127.0.0.1", 0), _Handler) as server:
         server.node, server.numbers, server.first_lost = endpoint, count(), 10**9
-        server.before_batch = lambda _: None
+        server.before_batch, server.rejects_batches = lambda _: None, False
         server.endpoint = f"127.0.0.1:{server.server_port}"
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
         thread.start()
@@ -214,8 +216,30 @@ def test_run_that_is_not_in_the_revisions_is_an_error(anchor, client, app):
     assert (result.code, client.get(app)) == (1, b"1")
 
 
-def test_message_of_the_maximum_size_is_shortened_with_a_warning(anchor, client, app):
-    revision = client.put(app, "1").revision
-    result = anchor("del", "--prefix", app, "--message", "é" * 512)
+@pytest.mark.parametrize("size_bytes", [999, 1000, 1024])
+def test_long_message_is_stored_whole(anchor, client, app, size_bytes):
+    revision, message = client.put(app, "1").revision, "é" + "m" * (size_bytes - 2)
+    result = anchor("del", "--prefix", app, "--message", message)
     (change,) = client.log(app, since=revision)
-    assert (change.message, "shortened" in result.err) == ("é" * 499, True)
+    assert change.message == message
+    assert result.err.startswith("to restore it, run: ")
+
+
+@pytest.mark.parametrize("command", ["import", "revert"], indirect=True)
+def test_run_with_the_longest_message_is_taken_back(anchor, client, app, proxy, command):
+    expected = state(client, app)
+    proxy.before_batch = lambda number: number == 1 and client.put(f"{app}000", "theirs")
+    result = anchor(*command, "--message", "é" * 512, endpoints=proxy.endpoint)
+    assert "the same message" in result.err
+    assert anchor(*printed_undo(result.err), "--yes").code == 0
+    assert state(client, app) == expected | {b"000": b"theirs"}
+
+
+def test_import_that_wrote_nothing_prints_no_undo(anchor, client, app, proxy, tmp_path):
+    proxy.before_batch = lambda _: client.put(f"{app}b", "theirs")
+    file = tmp_path / "f"
+    file.write_text(json.dumps({"key": f"{app}a", "value": "1"}) + "\n")
+    proxy.rejects_batches = True
+    result = anchor("import", file, endpoints=proxy.endpoint)
+    assert (result.code, "undo" in result.err) == (1, False)
+    assert state(client, app) == {b"b": b"theirs"}
