@@ -22,6 +22,7 @@ MESSAGE = re.compile(
     r"|(\w+\.)?detail|reason|(error|failure|problem)\.(reason|text|message)|\w+\['detail'\]"
 )
 METHODS = {"startswith", "endswith", "replace", "find", "search", "match", "fullmatch", "sub"}
+METHODS |= {"partition", "rpartition", "split", "index"}
 SCRIPT_MATCH = re.compile(
     r"(error|failure|problem)\??\.(message|detail|reason)"
     r"(\??\.(includes|startsWith|endsWith|match|replace|indexOf)\(| [=!]== )"
@@ -64,7 +65,10 @@ def _matches(node: ast.expr) -> bool:
             return _is_message(right) or (_is_prose(left) and ast.unparse(right).endswith("body"))
         return _is_message(left) and _is_prose(right)
     if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
-        return node.func.attr in METHODS and any(map(_is_message, (node.func.value, *node.args)))
+        subject = node.func.value
+        while isinstance(subject, ast.Call) and isinstance(subject.func, ast.Attribute):
+            subject = subject.func.value  # the start of a chain of calls
+        return node.func.attr in METHODS and any(map(_is_message, (subject, *node.args)))
     return False
 
 
@@ -108,6 +112,7 @@ def test_the_console_neither_states_an_effect_nor_matches_a_message() -> None:
         "x = TEXT in str(error)",
         'x = detail == "there is no such route"',
         "x = error.detail.startswith(TEXT)",
+        'x = str(problem).removeprefix("line ").partition(TEXT)',
         'x = re.sub("^line", "", error.detail)',
     ],
 )

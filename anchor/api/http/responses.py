@@ -80,6 +80,7 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's own word
         self.reason = detail
         self.extra: Mapping[str, object] = {}
         self.revision = 0
+        self.other_format = ""  # for a line that ``import`` could convert: the reason, no advice
 
     def at(self, position: str) -> Problem:
         """Return this error for one part of the request, such as ``then[0]``."""
@@ -91,6 +92,7 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's own word
         """Return this error for one line of an import."""
         problem = self.at(f"line {number}")
         problem.extra = {**problem.extra, "line": number}
+        problem.other_format = self.other_format
         return problem
 
     def to_response(self, leader_id: str | None, *, is_read: bool = False) -> Response:

@@ -7,6 +7,21 @@ from __future__ import annotations
 
 import json
 import re
+from typing import Self
+
+
+class ImportHint(str):
+    """A hint for a format that ``import`` reads. ``finding`` is the part that names the format."""
+
+    __slots__ = ("finding",)
+    finding: str
+
+    def __new__(cls, finding: str, accepted: str) -> Self:
+        """``accepted`` says which files of the format ``import`` takes."""
+        hint = super().__new__(cls, f"{finding}; `anchor.pyz import` takes {accepted}")
+        hint.finding = finding
+        return hint
+
 
 _NOT_UTF_8 = "it is not UTF-8; save the file as UTF-8"
 _UTF_16 = "it is UTF-16, as Windows writes it; save the file as UTF-8"
@@ -15,14 +30,11 @@ OLD_MAC = "it has old Mac (CR) line endings; save it with Unix or Windows line e
 _ARRAY = "it is a JSON array; convert it to one element per line: jq -c '.[]'"
 _MULTILINE = "it spans several lines; convert it to one object per line: jq -c ."
 # These formats need more than a jq one-liner, because of quoting, BOMs and line endings.
-_ENV = (
-    "it looks like a .env file; `anchor.pyz import` takes those; a value with signs like $, # or "
-    '" in it belongs in single quotes'
+_ENV = ImportHint(
+    "it looks like a .env file",
+    'those; a value with signs like $, # or " in it belongs in single quotes',
 )
-_CSV = (
-    "it looks like a table; `anchor.pyz import` takes those whose header has the columns key "
-    "and value"
-)
+_CSV = ImportHint("it looks like a table", "those whose header has the columns key and value")
 _MAP = "it is an object of many keys; convert it to one key per line: jq -c 'to_entries[]'"
 _TYPES = {int: "a number", float: "a number", bool: "true or false"}
 _END_CHARACTERS = 1000  # Only the two ends of a longer line are examined.
@@ -44,7 +56,7 @@ _HINTS = (
     (r"\{[^{}]*\}\s*\{", "it has several objects; curl keeps their lines only with --data-binary"),
     (
         r'"[A-Z]\w+" : ',
-        "it looks like etcdctl's fields; `anchor.pyz import` takes what -w json prints",
+        ImportHint("it looks like etcdctl's fields", "what -w json prints"),
     ),
     (r'[{}\]],?$|"[^"]*"\s*:', _MULTILINE),  # part of pretty-printed JSON
     (r"\{.*,\s*\}?$", "there is a trailing comma"),
@@ -86,9 +98,9 @@ def is_utf_16(text: bytes) -> bool:
 def hint_for_fields(fields: dict[str, object], known: set[str]) -> str:
     """Return a hint for a JSON object that has the wrong fields."""
     if "kvs" in fields:
-        return "it is what etcdctl prints; `anchor.pyz import` takes the file as it is"
+        return ImportHint("it is what etcdctl prints", "the file as it is")
     if {"key", "flags", "value"} <= fields.keys():
-        return "it is an export of Consul; `anchor.pyz import` takes the file as it is"
+        return ImportHint("it is an export of Consul", "the file as it is")
     if _is_map(fields):
         return _MAP
     if unknown := sorted(fields.keys() - known):

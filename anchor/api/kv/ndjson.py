@@ -26,7 +26,7 @@ from anchor.api.http.body import MAX_JSON_DEPTH, MAX_JSON_VALUES
 from anchor.api.http.key_json import bytes_field
 from anchor.api.http.responses import Problem, bad_request
 from anchor.api.http.target import key_length_error
-from anchor.api.kv.format_hints import hint_for_fields, hint_for_text
+from anchor.api.kv.format_hints import ImportHint, hint_for_fields, hint_for_text
 from anchor.api.kv.single_key import value_too_large
 from anchor.api.kv.ttl import EXPIRY_PARAMETERS as ENDING_NAMES
 from anchor.api.kv.ttl import parse_expiry_fields
@@ -171,16 +171,19 @@ def _parse(line: bytes) -> _Pairs:
         if type(parsed) is tuple:
             return parsed
         reason = _EXPECTED_FORMS
-    raise bad_request(_with_hint(reason, hint_for_text(line)))
+    raise _invalid_line(reason, hint_for_text(line))
 
 
 def _invalid_fields(fields: dict[str, object]) -> Problem:
     known = _DELETE_FIELDS if "delete" in fields else _PUT_FIELDS
-    return bad_request(_with_hint(_EXPECTED_FORMS, hint_for_fields(fields, known)))
+    return _invalid_line(_EXPECTED_FORMS, hint_for_fields(fields, known))
 
 
-def _with_hint(reason: str, hint: str) -> str:
-    return f"{reason}; {hint}" if hint else reason
+def _invalid_line(reason: str, hint: str) -> Problem:
+    problem = bad_request(f"{reason}; {hint}" if hint else reason)
+    if isinstance(hint, ImportHint):
+        problem.other_format = f"{reason}; {hint.finding}"
+    return problem
 
 
 def _encode_utf8(text: str) -> bytes:

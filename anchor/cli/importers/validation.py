@@ -18,8 +18,6 @@ if TYPE_CHECKING:
 LARGE_VALUE_BYTES = 1 << 20
 """No version of the node has a lower default for ``--max-value-bytes``."""
 
-_CLI_HINT = "; `anchor.pyz import` takes"
-
 
 class LargeValue(NamedTuple):
     """A value that a node may reject, depending on its configuration."""
@@ -41,10 +39,11 @@ def validate(blocks: Iterable[bytes], unit: str) -> LargeValue | None:
         try:
             deque(reader.read(block), maxlen=0)
         except Problem as problem:
-            # The node's hints for other formats recommend this very command.
-            reason, hint, _ = str(problem).removeprefix("line ").partition(_CLI_HINT)
-            advice = ", unlike the start of the file; import each format separately" if hint else ""
-            raise ImportFormatError(f"{unit} {reason}{advice}") from None
+            reason = problem.reason
+            if problem.other_format:  # The node's advice would recommend this very command.
+                advice = "import each format separately"
+                reason = f"{problem.other_format}, unlike the start of the file; {advice}"
+            raise ImportFormatError(f"{unit} {problem.extra['line']}: {reason}") from None
         if len(block) > LARGE_VALUE_BYTES:
             largest = sorted([*largest, *_large_values(block, first)])[-1:]
     return largest[0] if largest else None
