@@ -45,8 +45,8 @@ def test_a_user_sees_its_own_sessions_and_cannot_count_unreadable_keys(app):
     app.store.write(encode_command(OpenSession(5000, 7, 100)), None, 1)  # from before --secure
     app.grant("reader", Permissions((ALL_KEYS,)))
     for user, expected in {
-        "admin": [("writer", 0), (None, 0)],
-        "writer": [("writer", 0), (None, None)],
+        "admin": [(None, 0), ("writer", 0)],  # derived numbers are below the random ones
+        "writer": [(None, None), ("writer", 0)],
         "reader": [(None, 0)],
         "monitor": [(None, None)],
     }.items():
@@ -54,7 +54,8 @@ def test_a_user_sees_its_own_sessions_and_cannot_count_unreadable_keys(app):
 
 
 def test_pages_continue_after_a_session_that_was_closed(app):
-    sessions = [open_session(app, user) for _ in range(4) for user in ("writer", "reader")][::2]
+    opened = [open_session(app, user) for _ in range(4) for user in ("writer", "reader")]
+    sessions = sorted(opened[::2])
     first = listed(app, "writer", "?limit=2")
     app.request("writer", "DELETE", f"/sessions/{sessions[1]}")
     second = listed(app, "writer", f"?limit=2&after={first['next']}")

@@ -83,7 +83,8 @@ function findObstacle({ revision, steps, isTooLarge }, filter, user) {
     const option = filter.name && ` --prefix=${shellWord(filter.name)}`;
     const text = `The console undoes up to ${MAX_KEYS} keys and 3 MiB, in one transaction. ` +
       "This revision is larger, so use the command line:";
-    return [notice("info", text), command(`anchor.pyz undo ${revision}${option} ${endpointsFlag()}`)];
+    const line = `anchor.pyz undo ${revision}${option} ${endpointsFlag()}`;
+    return [notice("info", text), command(line)];
   }
   const conflicts = steps.filter((step) => step.state === "conflict");
   if (conflicts.length) {
