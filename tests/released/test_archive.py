@@ -5,6 +5,7 @@ import pytest
 from anchor.backup.continuous.restore_worker import check
 from anchor.backup.locations import open_location
 from anchor.backup.locations.backups import list_full_backups
+from anchor.settings import NEWEST_PROTOCOL
 from tests.backup.locations.keys import new_identity
 from tests.cluster.backups.support import (
     archive_of,
@@ -22,7 +23,14 @@ from tests.witness.pair import Pair
 
 
 @pytest.mark.parametrize("released", SINCE_PROTOCOL_5, ids=str)
-def test_rolling_upgrade_keeps_the_witness_and_leaves_no_gap_in_the_archive(tmp_path, sources):
+def test_rolling_upgrade_keeps_the_witness_and_leaves_no_gap_in_the_archive(
+    tmp_path, released, sources
+):
+    def missing_from_export(version, keys):
+        done = run_subcommand(version, "export", "--archive", location)
+        assert done.returncode == 0, done.stderr.decode()
+        return [key for key in keys if f'"{key}"' not in done.stdout.decode()]
+
     (location := tmp_path / "archive").mkdir()
     flags = f"--backup-to={location}", "--backup-continuous", "--snapshot-entries=40"
     with Pair(tmp_path, *flags) as pair:
@@ -33,24 +41,35 @@ def test_rolling_upgrade_keeps_the_witness_and_leaves_no_gap_in_the_archive(tmp_
         first.write("old")
         await_archived(first)
         old_revision, witness_id = first.status()["revision"], first.witness()["id"]
-        with Writers(pair, 2, "key", pause_seconds=0.05) as writers:
+        with Writers(pair, 2, "pinned", pause_seconds=0.05) as pinned:
             for node in (second, first):
-                restart(node, None)
+                node.stop()
+                node.sources = None
+                node.start(f"--stay-at-protocol={released.protocol}")
                 pair.restore_redundancy()
                 node.write(f"via-{node.node_id}")
                 await_archived(node)
+        await_archived(pair.degrade(first))
+        assert second.status()["protocol_version"] == released.protocol
+        assert missing_from_export(sources, (*pinned.acknowledged, "degraded")) == []
+        with Writers(pair, 2, "key", pause_seconds=0.05) as writers:
+            pair.restore_redundancy()
+            restart(second, None)
+            pair.restore_redundancy()
+            eventually(
+                "the protocol is upgraded",
+                lambda: first.status()["protocol_version"] == NEWEST_PROTOCOL,
+            )
         survivor = pair.degrade(first)
+        survivor.write("upgraded")
         await_archived(survivor)
         eventually("a restore passes", lambda: archive_of(survivor)["restore_check"]["time"])
         assert (archive_of(survivor)["timeline"], survivor.witness()["id"]) == (1, witness_id)
     assert len([*location.glob("gaps/*/*")]) == 1  # the start of the archive
     assert run_cli("snapshot", "info", location).stdout.endswith("All of it was verified.\n")
     assert '"old"' in run_cli("export", "--archive", location, f"--at={old_revision}").stdout
-    for version in (None, sources):
-        content = run_subcommand(version, "export", "--archive", location).stdout.decode()
-        assert [
-            key for key in (*writers.acknowledged, "degraded") if f'"{key}"' not in content
-        ] == []
+    keys = *pinned.acknowledged, "degraded", *writers.acknowledged, "upgraded"
+    assert missing_from_export(None, keys) == []
 
 
 @pytest.mark.parametrize("released", SINCE_PROTOCOL_5[:1], ids=str)
