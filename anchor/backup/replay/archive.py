@@ -201,7 +201,7 @@ class Archive:
         if not catalog.singles or target.revision is not None or target.time_us in times_us:
             return
         headers = {each: header for each in catalog.singles if (header := self._header(each))}
-        if len(choices := branches(catalog, headers, target)) > 1:
+        if len(choices := branches(catalog, headers, target, time.time() * 1000)) > 1:
             problem = (
                 f"{self.location}: {target} may mean {len(choices)} states, because cluster "
                 f"{catalog.cluster} was cloned or rolled back, or its clock was wrong"

@@ -149,6 +149,11 @@ class Catalog:
         return max([0, *lasts, *map(index_of, self.bases[-1:])])
 
     @property
+    def last_dated_segment(self) -> SegmentName | None:
+        """The last segment whose name has a time. One without a change has none."""
+        return next((each for each in reversed(self.segments) if each.latest_ms), None)
+
+    @property
     def first_revision(self) -> int:
         """The revision at which the timeline began, as far as that is known; otherwise 0."""
         revisions = self._start_revisions() or [each.start_revision for each in self.segments[:1]]

@@ -18,7 +18,8 @@ never stands in for it.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from operator import attrgetter
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.backup.locations.backups import short_id
 from anchor.backup.replay.catalog import Catalog, format_ms, index_of, mark_of
@@ -172,34 +173,69 @@ def _had_revision(catalog: Catalog, revision: int) -> bool:
 
 
 # --------------------------------------------------------------------- ordinary backups
-# Without continuous backup there are no timelines. Only a log index that falls, or that repeats
-# with another digest, shows a clone, a rollback or a clock that was set back.
+# Without continuous backup there are no timelines. A clone, a rollback or a wrong clock shows only
+# as a log index, term or revision that falls, an index that repeats with another digest, or a date
+# in the future, which says nothing about the order.
+
+
+class _State(NamedTuple):
+    """A point that ``backup`` leads to. Only ordinary backups show their digest and term."""
+
+    time_ms: int
+    entry_index: int
+    revision: int | None
+    backup: FullBackup
+    digest: str = ""
+    term: int = 0
+    slack: int = 0  # so many of the last entries may be later than ``time_ms``
+
+    def continues(self, last: _State, future_ms: float) -> bool:
+        """Return whether nothing contradicts that this state came after the ``last`` one."""
+        if not (self.digest or last.digest):  # the timeline's marker vouches for both
+            return True
+        are_ordinary = bool(self.digest and last.digest)
+        if self.entry_index == last.entry_index:
+            return not are_ordinary or self.digest == last.digest
+        return not (
+            self.entry_index < last.entry_index - last.slack
+            or (are_ordinary and self.term < last.term)
+            or (self.revision is not None and self.revision < (last.revision or 0))
+            or last.time_ms <= future_ms < self.time_ms
+        )
 
 
 def branches(
-    catalog: Catalog, headers: Mapping[FullBackup, BackupHeader], target: Target
+    catalog: Catalog, headers: Mapping[FullBackup, BackupHeader], target: Target, now_ms: float
 ) -> dict[str, Catalog]:
     """Split the backups up to a time into series that continue each other.
 
     ``headers`` are those of the ordinary backups. Each series is returned by its last point.
     """
-    states = [(each, index_of(each), "") for each in catalog.bases]
-    states += [(each, h.last_included_index, h.digest) for each, h in headers.items()]
-    states.sort(key=lambda state: (mark_of(state[0]).time_ms, state[1]))
-    series: list[list[FullBackup]] = [[]]
-    last_index, last_digest = 0, ""
-    for backup, index, digest in states:
-        if target.time_us is not None and mark_of(backup).time_ms * 1000 > target.time_us:
+    states = [
+        _State(mark_of(each).time_ms, index_of(each), mark_of(each).revision, each)
+        for each in catalog.bases
+    ]
+    if states and target.time_us is None and (end := catalog.last_dated_segment):
+        slack = end.last_index - end.first_index
+        states.append(_State(end.latest_ms, end.last_index, None, catalog.bases[-1], slack=slack))
+    for each, header in headers.items():
+        index, term = header.last_included_index, header.last_included_term
+        states.append(
+            _State(mark_of(each).time_ms, index, header.revision, each, header.digest, term)
+        )
+    series: list[list[_State]] = []
+    for state in sorted(states, key=attrgetter("time_ms", "entry_index")):
+        if target.time_us is not None and state.time_ms * 1000 > target.time_us:
             break
-        differs = index == last_index and digest and last_digest and digest != last_digest
-        if differs or (index < last_index and (digest or last_digest)):
+        if not (series and state.continues(series[-1][-1], now_ms + MAX_SKEW_MS)):
             series.append([])
-        series[-1].append(backup)
-        last_index, last_digest = index, digest
-    if target.time_us is not None and not last_digest:  # segments show what followed
-        return {}
+        series[-1].append(state)
+    if target.time_us is not None and not (series and series[-1][-1].digest):
+        return {}  # segments show what followed
+    revision = max([0, *(each.revision or 0 for each in states if not each.digest)])
+    revision = max([revision, *(each.end_revision for each in catalog.segments)])
     return {
-        str(catalog.last_revision) if each[-1].position else format_ms(mark_of(each[-1]).time_ms):
-        Catalog(catalog.cluster, singles=each)
-        for each in filter(None, series)
+        format_ms(each[-1].time_ms) if each[-1].digest else str(revision):
+        Catalog(catalog.cluster, singles=[state.backup for state in each])
+        for each in series
     }  # fmt: skip

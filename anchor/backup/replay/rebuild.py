@@ -123,11 +123,13 @@ def _singles_for(catalog: Catalog, target: Target, goal: Goal | None) -> list[Fu
     if target.revision is not None or not catalog.singles:
         return []
     time_us = NO_LIMIT if target.time_us is None else target.time_us
+    found = [each for each in reversed(catalog.singles) if each.started_at * 1e6 <= time_us]
+    if found and mark_of(found[0]).time_ms * 1000 == time_us:  # its exact time selects a backup
+        return found
     if target.time_us is not None and goal is not None and any(map(goal.allows, catalog.bases)):
         return []
-    found = [each for each in reversed(catalog.singles) if each.started_at * 1e6 <= time_us]
     times_ms = [mark_of(each).time_ms for each in catalog.bases]
-    times_ms += [each.latest_ms for each in catalog.segments[-1:]]
+    times_ms += [end.latest_ms] if (end := catalog.last_dated_segment) else []
     newest_ms = max([0, *(each for each in times_ms if each * 1000 <= time_us)])
     return found if found and found[0].started_at * 1000 > newest_ms else []
 

@@ -209,6 +209,20 @@ def back_up(cluster, *values):
     cluster.leader.process.take_backup()
 
 
+def offered_points(world):
+    """Return the value that each ``--to`` of the question restores."""
+    with pytest.raises(AmbiguousError, match="may mean 2 states") as caught:
+        value_at(world)
+    points = [re.fullmatch("--to (.*)", row[-1])[1] for row in caught.value.rows]
+    targets = [
+        Target(int(each))
+        if each.isdigit()
+        else Target(time_us=int(datetime.fromisoformat(each).timestamp()) * 10**6)
+        for each in points
+    ]
+    return {value_at(world, each) for each in targets}
+
+
 @pytest.mark.parametrize("skew_seconds", SKEWS_SECONDS)
 def test_ordinary_backups_do_not_show_that_the_parent_has_stopped(world, skew_seconds):
     world.is_continuous = False
@@ -228,8 +242,54 @@ def test_ordinary_backups_that_do_not_continue_each_other_need_a_choice(world, f
     if fault == "clock":
         other, cluster.skew_seconds = cluster, -3600
     back_up(other, b"other")
-    with pytest.raises(AmbiguousError, match="may mean 2 states") as caught:
-        value_at(world)
-    times = [re.fullmatch("--to (.*)", row[-1])[1] for row in caught.value.rows]
-    targets = [Target(time_us=int(datetime.fromisoformat(t).timestamp()) * 10**6) for t in times]
-    assert {value_at(world, each) for each in targets} == {b"one", b"other"}
+    assert offered_points(world) == {b"one", b"other"}
+
+
+@pytest.mark.parametrize("writes", [1, 9], ids=["behind", "ahead"])
+def test_abandoned_backup_with_a_future_date_is_not_the_latest(world, writes):
+    world.is_continuous = False
+    back_up(cluster := world.bootstrap(1), b"common")
+    disks, cluster.skew_seconds = copy_of(cluster), 3600
+    back_up(cluster, *[b"abandoned"] * writes)
+    back_up(replace(cluster, disks), b"a", b"current")
+    assert offered_points(world) == {b"abandoned", b"current"}
+
+
+def test_future_dates_need_no_choice_if_all_backups_have_them(world):
+    world.is_continuous, world.skew_seconds = False, 3600
+    back_up(cluster := world.bootstrap(1), b"old")
+    back_up(cluster, b"new")
+    assert value_at(world) == b"new"
+
+
+def test_clone_with_a_longer_log_is_noticed_by_its_lower_revision(world):
+    world.is_continuous = False
+    back_up(cluster := world.bootstrap(1), b"common")
+    clone = world.add(cluster.id, copy_of(cluster), cluster.family)
+    back_up(cluster, b"a", b"b", b"original")
+    for _ in range(9):
+        clone.elect()
+    back_up(clone, b"clone")
+    assert offered_points(world) == {b"original", b"clone"}
+
+
+def test_segments_do_not_hide_a_later_backup_of_a_slow_clock(world):
+    put(cluster := world.bootstrap(1), b"common", seconds=100)
+    put(cluster, b"archived")
+    world.is_continuous, world.skew_seconds = False, -60
+    back_up(replace(cluster, copy_of(cluster)), b"later")
+    assert offered_points(world) == {b"archived", b"later"}
+
+
+@pytest.mark.parametrize("values", [[], [b"on again"]])
+def test_switching_continuous_backup_off_and_on_needs_no_choice(world, values):
+    put(cluster := world.bootstrap(1), b"on")
+    world.is_continuous = False
+    back_up(cluster := replace(cluster, copy_of(cluster)), b"off")
+    assert value_at(world) == b"off"
+    world.sleep(8)
+    world.is_continuous = True
+    put(cluster := replace(cluster, copy_of(cluster)), *values, seconds=20)
+    cluster.elect()
+    world.sleep(20)
+    assert value_at(world) == [b"off", *values][-1]
