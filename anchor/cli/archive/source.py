@@ -29,6 +29,7 @@ from anchor.cli.preflight import StartError
 from anchor.cli.progress import Progress
 from anchor.client import Entry
 from anchor.client.entries import logged_change_in
+from anchor.client.history.points import CLOCK_SKEW_MS
 from anchor.fsm import KEY_PREFIX, decode_value, export_entries, prefix_end
 from anchor.fsm.encoding.records import expires
 from anchor.node.reads.history import permanent_changes
@@ -64,12 +65,12 @@ class ArchiveSource:
         """Yield the changes, ordered by revision and key."""
         start = query.prefix
         end = start + b"\0" if query.is_exact else prefix_end(KEY_PREFIX + start)[1:] or None
-        since = None if query.since is None else target_of(query.since)
+        since = None if query.since is None else self._target_of(query.since)
         changes = read_log(
             self._archive,
             (start, end),
             since,
-            target_of(query.until),
+            self._target_of(query.until),
             with_values=query.with_values or not query.with_expiring,
         )
         selected: Iterable[LoggedChange] = self._resources.enter_context(closing(changes))
@@ -99,10 +100,22 @@ class ArchiveSource:
         state = self._state_at(at)
         return state.machine.revision, map(_entry_of, state.view().iterate(KEY_PREFIX + prefix))
 
+    def _target_of(self, point: Point | None) -> Target:
+        """Accept a time in the future only if the archive has it, because a clock was wrong."""
+        target = target_of(point)
+        if (time_ms := (target.time_us or 0) // 1000) > time.time() * 1000 + CLOCK_SKEW_MS:
+            catalogs = self._archive.catalogs
+            if all(each.span().last.time_ms < time_ms for each in catalogs):
+                raise StorageError(
+                    f"{target} is in the future, and after the end of {self._archive.location}; "
+                    "check the date and the time zone, or use an age such as 10m"
+                )
+        return target
+
     def _state_at(self, point: Point | None) -> ScratchState:
         with Progress("replaying") as progress:
             self._archive.on_read = progress.add
-            state = self._resources.enter_context(state_at(self._archive, target_of(point)))
+            state = self._resources.enter_context(state_at(self._archive, self._target_of(point)))
         print_warnings(self._archive)
         print_note(f"read from the archive: cluster {state.backup.cluster} as of {state.mark}")
         return state

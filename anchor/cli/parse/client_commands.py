@@ -15,6 +15,7 @@ from anchor.cli.options.options import (
     NODE_OPTIONS,
     SUBCOMMAND_OPTIONS,
 )
+from anchor.cli.options.value_types import restore_point
 from anchor.cli.parse.actions import Plan, RunSubcommand, Show, UsageErrors
 from anchor.cli.parse.sources import Sources, client_sources, credential_variables
 from anchor.cli.parse.subcommands import (
@@ -39,6 +40,11 @@ def parse(name: str, arguments: Sequence[str], environ: Mapping[str, str], progr
     problems: list[str] = []
     arguments, command = _split_command(name, arguments, problems)
     options = (*SUBCOMMAND_OPTIONS, NODE_CONFIG_OPTION, *subcommand.options)
+    if any(each.partition("=")[0] == "--archive" for each in arguments):  # it has its own clock
+        options = tuple(
+            replace(each, parse=restore_point) if each.metavar == "POINT" else each
+            for each in options
+        )
     switches = (JSON_SWITCH, *subcommand.switches)
     flags = read_flags(arguments, options, switches, problems, node_flag_errors(name))
     if flags.has_help:

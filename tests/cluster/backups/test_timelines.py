@@ -1,5 +1,6 @@
 """A real node whose disk is rolled back or lost, with its archive in S3 or on a FUSE mount."""
 
+import re
 import shutil
 import subprocess
 from datetime import UTC, datetime
@@ -139,3 +140,22 @@ def test_archive_on_an_rclone_mount(tmp_path, request, cache):
         eventually("a restore passes", lambda: archive_of(node)["restore_check"]["time"])
         assert '"warning"' not in node.log_path.read_text()
     eventually("it is uploaded", lambda: "value 4" in run_cli("export", "--archive", remote).stdout)
+
+
+def test_backup_with_a_future_date_is_offered_and_can_be_selected(tmp_path):
+    (location := tmp_path / "backups").mkdir()
+    with running_cluster(tmp_path, 1, f"--backup-to={location}") as cluster:
+        (node,) = cluster.nodes
+        (first,) = eventually("there is a backup", lambda: [*location.glob("*.backup")])
+        assert node.request("PUT", "/kv/later", b"value")[0] == 200
+        node.stop()
+        first.rename(location / re.sub(r"\d{8}T\d{6}Z", "29990101T000000Z", first.name))
+        node.start()
+        eventually("there is another", lambda: len([*location.glob("*.backup")]) == 2)
+    asked = run_cli("export", "--archive", location)
+    assert (asked.returncode, asked.stdout) == (1, ""), asked
+    points = re.findall(r"--at (\S+)\n", asked.stderr)
+    exports = [run_cli("export", "--archive", location, "--at", each) for each in points]
+    assert [(e.returncode, "later" in e.stdout) for e in exports] == [(0, True), (0, False)]
+    mistyped = run_cli("export", f"--archive={location}", "--at=3000-01-01")
+    assert (mistyped.returncode, "is in the future" in mistyped.stderr) == (1, True), mistyped
