@@ -76,6 +76,8 @@ class Lineage:
             return fitting
         relatives = [each for each in found if timelines and self._are_related(each, timelines[0])]
         is_past = all(self._is_past_of(timelines[0], each, target) for each in relatives)
+        if relatives and len(found) == 1 and target.time_us is not None:
+            is_past |= self._was_restored_after(timelines[0], found[0], target.time_us / 1000)
         return relatives if is_past else []
 
     def successors(self, catalog: Catalog) -> list[Catalog]:
@@ -119,6 +121,11 @@ class Lineage:
             return self.follows(own, other)
         is_earlier = self._descends(own, other) or self.follows(own, other)
         return is_earlier and target.revision < own.first_revision
+
+    def _was_restored_after(self, own: Catalog, other: Catalog, time_ms: float) -> bool:
+        """Return whether ``own`` began after a time, from a cluster with only ordinary backups."""
+        is_parent = cluster_of(other.cluster) in self._ancestry(own)[1:] and not other.bases
+        return is_parent and time_ms < own.started_ms <= self._now_ms + MAX_SKEW_MS
 
     def _may_have_run(self, catalog: Catalog, target: Target, found: Sequence[Catalog]) -> bool:
         """Return whether a cluster that lacks a point may have had it before retention."""

@@ -293,3 +293,19 @@ def test_switching_continuous_backup_off_and_on_needs_no_choice(world, values):
     cluster.elect()
     world.sleep(20)
     assert value_at(world) == [b"off", *values][-1]
+
+
+@pytest.mark.parametrize("has_stranger", [False, True])
+def test_restored_cluster_reverts_to_an_ordinary_backup_from_before_its_start(world, has_stranger):
+    world.is_continuous = False
+    back_up(parent := world.bootstrap(1), b"parent")
+    if has_stranger:
+        back_up(world.bootstrap(1), b"stranger")
+    world.sleep(60)
+    before = ago(world, 30)
+    Run(world).restore(parent, is_beside=False)
+    back_up(child := world.clusters[-1], b"child")
+    if has_stranger:
+        assert b"parent" in offered(world, before, own_cluster=child.id)
+    else:
+        assert value_at(world, before, own_cluster=child.id) == b"parent"
