@@ -154,7 +154,7 @@ class Status(IntEnum):
     SEQUENCE_TOO_OLD = 4  # applied earlier, but its result is no longer cached
     REUSED = 5  # another request used this sequence number, idempotency key or session number
     TOO_MANY_KEYS = 6  # the limit on idempotency keys is reached
-    ABORTED = 7  # ``version`` holds an AbortReason
+    ABORTED = 7  # see ``Result.abort_reason``
 
 
 class AbortReason(IntEnum):
@@ -189,6 +189,11 @@ class Result(NamedTuple):
     replayed: bool = False
     revision: int = 0
     counts: bytes = b""
+
+    @property
+    def abort_reason(self) -> AbortReason | None:
+        """Why the command was aborted, or None if it was not. It is stored in ``version``."""
+        return AbortReason(self.version) if self.status is Status.ABORTED else None
 
 
 ResultFields: TypeAlias = tuple[int, int, int, int, int, bytes]

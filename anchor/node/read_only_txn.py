@@ -44,7 +44,7 @@ def evaluate_read_only(
             continue  # A compaction overtook it while it waited. Any later revision is as good.
         finally:
             context.close()
-        if result.version == AbortReason.FUTURE_REVISION and consistency is Consistency.STALE:
+        if consistency is Consistency.STALE and result.abort_reason is AbortReason.FUTURE_REVISION:
             # This node may only be behind.
             return evaluate_read_only(store, transaction, Consistency.LINEARIZABLE, timeout_seconds)
         return result

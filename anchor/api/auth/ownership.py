@@ -249,7 +249,7 @@ def uses_sessions(transaction: Transaction) -> bool:
 def failed_on_missing_session(result: object) -> bool:
     """Return whether a write failed because a session that it names does not exist."""
     if isinstance(result, Result):
-        return result.status is Status.ABORTED and result.version == AbortReason.NO_SESSION
+        return result.abort_reason is AbortReason.NO_SESSION
     return isinstance(result, SessionResult) and result.status is Status.NO_SESSION
 
 

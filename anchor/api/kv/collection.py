@@ -17,7 +17,7 @@ from anchor.api.kv.transactions import delete_prefix
 from anchor.api.kv.ttl import attach_error
 from anchor.api.net.accounting import record_import
 from anchor.effects import Effect
-from anchor.fsm import lifetime_of_write
+from anchor.fsm import AbortReason, lifetime_of_write
 from anchor.replica.errors import PartialBatchError
 from anchor.system.request_trace import spawn_with_context
 from anchor.system.yielding import FairLock, Yielder, yield_to_loop
@@ -278,10 +278,8 @@ class BulkImport:
                 self._revision = self._store.write_all(commands, self._timeout)
         except PartialBatchError as error:
             self._rejected_line = number = line_numbers[error.index]
-            problem = attach_error(
-                error.reason, lifetime_of_write(commands[error.index]), self._store
-            )
-            return problem.at_line(number)
+            lifetime = lifetime_of_write(commands[error.index])
+            return attach_error(AbortReason(error.reason), lifetime, self._store).at_line(number)
         except Exception as error:  # noqa: BLE001 - every error becomes a response
             return to_problem(error)
         return None

@@ -179,9 +179,9 @@ class SingleKeyHandler:
     ) -> Response:
         if isinstance(outcome, Exception):
             return self.error_response(outcome)
-        existed, _, mod_index, version, status, replayed, revision, _ = outcome
+        existed, _, mod_index, _, status, replayed, revision, _ = outcome
         if is_put and status is _ABORTED:
-            return self.error_response(attach_error(version, expiry, self._store))
+            return self.error_response(attach_error(outcome.abort_reason, expiry, self._store))
         if conditions is not None and status is not _DONE:
             return self.error_response(result_to_problem(conditions, outcome, self._store))
         more_lines = b'ETag: "%d"\r\n' % mod_index if is_put else b"" if existed else _NOT_DELETED

@@ -154,7 +154,7 @@ def transact(
 
 
 def _error_for(transaction: Transaction, result: Result, store: ApiStore) -> Exception:
-    reason = AbortReason(result.version)
+    reason = result.abort_reason
     if reason in {AbortReason.NO_SESSION, AbortReason.SESSION_FULL}:
         # The result does not identify the session. Usually there is only one.
         operations = *transaction.success, *transaction.failure

@@ -62,13 +62,13 @@ def parse_expiry_fields(fields: Mapping[str, object]) -> Lifetime | None:
     return parse_expiry(parameters) if parameters else None
 
 
-def attach_error(reason: int, expiry: Lifetime | None, store: Store) -> Problem:
+def attach_error(reason: AbortReason | None, expiry: Lifetime | None, store: Store) -> Problem:
     """Return the error for a key that could not be attached to its session.
 
-    ``reason`` is an ``AbortReason`` value. The code starts with ``key_`` because the write itself
-    may belong to another session that is still alive, and the client must distinguish the two.
+    The code starts with ``key_`` because the write itself may belong to another session that is
+    still alive, and the client must distinguish the two.
     """
-    if expiry is None or reason != AbortReason.NO_SESSION:
+    if expiry is None or reason is not AbortReason.NO_SESSION:
         return Problem(409, "session_full", _SESSION_FULL)
     problem = missing_session_error(parse_session_id(hexlify(expiry.session)), store)
     detail = f"the key cannot be attached to that session: {problem}"

@@ -77,7 +77,7 @@ _PART_KEYS, _PART_BYTES = 1000, 2 << 20
 
 _M = TypeVar("_M", bound="Message")
 
-_IMPOSSIBLE = {
+_IMPOSSIBLE: dict[AbortReason | None, tuple[Code, str]] = {
     AbortReason.NO_VALUE: (Code.INVALID_ARGUMENT, "key not found"),
     AbortReason.TOO_LARGE: (Code.INVALID_ARGUMENT, "request is too large"),
     AbortReason.FUTURE_REVISION: (
@@ -320,7 +320,7 @@ class KvService:
         """Apply a transaction. With ``in_parts``, "too large" is returned instead of raised."""
         command, keys = encode_command(transaction), written_keys(transaction)
         result = self._store.transact(command, keys, self._timeout)
-        if in_parts and isinstance(result, Result) and result.version == AbortReason.TOO_LARGE:
+        if in_parts and isinstance(result, Result) and result.abort_reason is AbortReason.TOO_LARGE:
             return result
         return _checked_result(result)
 
@@ -384,4 +384,4 @@ def _checked_result(result: Result | SessionResult) -> Result:
 
 def abort_error(result: Result) -> EtcdError:
     """Return the error for a write whose status is ABORTED."""
-    return server_error(*_IMPOSSIBLE[AbortReason(result.version)])
+    return server_error(*_IMPOSSIBLE[result.abort_reason])

@@ -196,7 +196,7 @@ def test_a_put_attached_to_an_unknown_session_is_aborted(dedup_kind: str) -> Non
         assert driver.write_by_key(b"x", lifetime=write.lifetime) == result._replace(replayed=True)
     else:
         result = driver.apply_write(write)
-    assert (result.status, result.version) == (Status.ABORTED, AbortReason.NO_SESSION)
+    assert result.abort_reason is AbortReason.NO_SESSION
     assert driver.machine.get(b"k") is None
 
 
@@ -256,7 +256,7 @@ def test_a_sessions_keys_are_limited_in_count_and_bytes(monkeypatch: pytest.Monk
     result = apply_transaction(
         driver, both._replace(success=(Put(b"d", b"", attached_to(session)),))
     )
-    assert (result.status, result.version) == (Status.ABORTED, AbortReason.SESSION_FULL)
+    assert result.abort_reason is AbortReason.SESSION_FULL
     check_expiry_index(driver.store.records)
 
 
@@ -292,7 +292,7 @@ def test_a_put_in_a_transaction_keeps_or_replaces_the_lifetime() -> None:
     missing = apply_transaction(
         driver, Transaction((), (Put(b"nobody", b"v", keeps_lifetime=True),))
     )
-    assert (missing.status, missing.version) == (Status.ABORTED, AbortReason.NO_VALUE)
+    assert missing.abort_reason is AbortReason.NO_VALUE
 
 
 def test_expiry_is_spread_over_several_entries(monkeypatch: pytest.MonkeyPatch) -> None:

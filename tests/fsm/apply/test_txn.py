@@ -94,7 +94,14 @@ def test_a_range_at_a_compacted_revision_aborts_the_transaction(member: Member) 
         (result,) = member.execute(transaction)
         assert isinstance(result, Result)
         assert result.status is status
-        assert result.version == (AbortReason.COMPACTED if status is Status.ABORTED else 0)
+        assert result.abort_reason is (AbortReason.COMPACTED if status is Status.ABORTED else None)
+
+
+def test_the_version_of_a_key_is_no_abort_reason(member: Member) -> None:
+    for version in AbortReason:
+        (result,) = member.execute(Write(b"new", b"x"))
+        assert isinstance(result, Result)
+        assert (result.version, result.abort_reason) == (version, None)
 
 
 @pytest.mark.parametrize(

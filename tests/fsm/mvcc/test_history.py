@@ -247,7 +247,7 @@ def test_a_transaction_that_scans_too_much_is_aborted_unless_it_has_a_limit(
     all_of_them = DeleteRange(b"", FROM_KEY)
     (result,) = member.execute(Transaction((), (Put(b"a", b""), all_of_them._replace(key=b"0"))))
     assert isinstance(result, Result)
-    assert (result.status, result.version) == (Status.ABORTED, AbortReason.TOO_LARGE)
+    assert result.abort_reason is AbortReason.TOO_LARGE
     assert member.machine.get(b"a") is None
     (result,) = member.execute(Transaction((), (all_of_them._replace(limit=MAX_SCANNED_KEYS),)))
     assert isinstance(result, Result)
