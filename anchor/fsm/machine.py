@@ -244,9 +244,9 @@ class StateMachine(KeyReader):
         return self._sessions.count > 0 or self._ttl_queue.earliest_expiry_ms < NEVER_MS
 
     @property
-    def limits_grace(self) -> bool:
-        """Whether elections give only a limited grace period (``apply/context.py``)."""
-        return self._applied.elected_ms > 0
+    def has_protocol_5(self) -> bool:
+        """Whether the state has entered protocol 5, through a batch with ``limits_grace``."""
+        return self._grace.has_protocol_5
 
     def expires_at_ms(self, expiry: Expiry) -> int | None:
         """Return when a key expires unless it is renewed, or None if its session is gone."""

@@ -105,7 +105,7 @@ class LeaderClock:
             return b""
         if now_ms != self._suffix[0]:
             self._suffix = (now_ms, clock_suffix(now_ms))
-        if not self._machine.limits_grace and self._raft.cluster_supports(LIMITED_GRACE_PROTOCOL):
+        if not self._machine.has_protocol_5 and self._raft.cluster_supports(LIMITED_GRACE_PROTOCOL):
             return self._suffix[1] + LIMITS_GRACE_SUFFIX
         return self._suffix[1]
 
@@ -119,7 +119,7 @@ class LeaderClock:
         now_ms, machine = self.now_ms(), self._machine
         if now_ms is None:
             return False
-        is_outdated = machine.revision > 0 and not machine.limits_grace
+        is_outdated = machine.revision > 0 and not machine.has_protocol_5
         if is_outdated and self._raft.cluster_supports(LIMITED_GRACE_PROTOCOL):
             return True
         second_ms = now_ms - now_ms % EXPIRY_INTERVAL_MS

@@ -136,7 +136,7 @@ def leader_with(**overrides: object) -> Leader:
         "has_ttls": False,
         "applied_index": 7,
         "last_log_index": 7,
-        "limits_grace": True,
+        "has_protocol_5": True,
         "revision": 1,
         "leader_id": "n1",
     }
@@ -200,8 +200,8 @@ def test_state_enters_protocol_5_even_if_its_first_write_had_no_time() -> None:
     leader.raft.propose([first_write])
     world.run()
     world.tick(10)
-    assert (leader.machine.revision, leader.machine.limits_grace) == (1, False)
+    assert (leader.machine.revision, leader.machine.has_protocol_5) == (1, False)
     leader.propose_expiry()
     world.run()
     world.tick(10)
-    assert all(replica.machine.limits_grace for replica in world.replicas.values())
+    assert all(replica.machine.has_protocol_5 for replica in world.replicas.values())

@@ -221,7 +221,7 @@ class Archiver:
     @property
     def _can_archive(self) -> bool:
         """Whether the state has protocol 5. Earlier entries cannot be replayed exactly."""
-        return self._host.machine.limits_grace and not self._host.raft.is_removed
+        return self._host.machine.has_protocol_5 and not self._host.raft.is_removed
 
     @property
     def _can_continue(self) -> bool:

@@ -115,7 +115,7 @@ class BackupScheduler:
     @property
     def _is_base(self) -> bool:
         """Whether segments continue a backup. Entries before protocol 5 do not replay exactly."""
-        return self.archive is not None and self._host.machine.limits_grace
+        return self.archive is not None and self._host.machine.has_protocol_5
 
     @property
     def _timeline(self) -> str:

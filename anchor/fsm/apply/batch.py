@@ -404,8 +404,7 @@ class StagedEntries:
         """Extend the digest's hash chain with the entry and its effects."""
         head = b"%d %d %d %d " % (entry.index, entry.term, entry.kind, len(entry.payload))
         parts = head, entry.payload, b"".join(trace)
-        # A limited grace period is how the state records that protocol 5 is enabled.
-        extend = extend_digest if self._grace.is_limited else extend_digest_before_protocol_5
+        extend = extend_digest if self._grace.has_protocol_5 else extend_digest_before_protocol_5
         self.digest = extend(self.digest, parts)
         self.digests.append((entry.index, self.digest))
         self.applied_index, self.applied_term = entry.index, entry.term

@@ -55,6 +55,11 @@ class Grace(NamedTuple):
         """Whether a leader has limited the grace period, which it does from protocol 5 on."""
         return self.elected_ms > 0
 
+    @property
+    def has_protocol_5(self) -> bool:
+        """Whether the rules of protocol 5 apply. The state records that only as a limited grace."""
+        return self.is_limited
+
     def after_election(self, clock_ms: int) -> Grace:
         """Return the state after a new term has begun."""
         if self.elected_ms:

@@ -179,8 +179,8 @@ class ExpiringKeys:
 
 
 def _allows_large_sessions(context: EntryContext) -> bool:
-    """Return whether protocol 5 applies, which leaders announce by limiting the grace period."""
-    return context.grace.is_limited
+    """Return whether the keys of a session may exceed what one entry can delete."""
+    return context.grace.has_protocol_5
 
 
 def _exceeds(attached: AttachedKeys, limit: AttachedKeys) -> bool:

@@ -241,7 +241,7 @@ class StagedHistory:
         items = kv.iterate(HISTORY_PREFIX, history_key(self.trimmed + 1))
         now = kv.revision, context.clock_ms, self.written_bytes
         for last, key, record in _removable(items, self.compacted, command, now):
-            if last > self.compacted and context.grace.is_limited:
+            if last > self.compacted and context.grace.has_protocol_5:
                 break
             self.work_bytes += len(record)
             self._remove(key, record)

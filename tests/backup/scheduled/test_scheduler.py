@@ -38,7 +38,7 @@ class Harness:
             raft=member.raft,
             events=member.events,
             directory=member.directory,
-            machine=SimpleNamespace(limits_grace=True),
+            machine=SimpleNamespace(has_protocol_5=True),
             transport=None,
             backups=options,
             version="1.2.3",
@@ -146,7 +146,7 @@ def test_outage_that_continuous_backup_has_logged_is_not_logged_again(make_harne
 def test_backup_during_a_rolling_upgrade_does_not_start_the_archive(make_harness) -> None:
     harness = make_harness(continuous=True)
     harness.node.raft.cluster_supports = lambda _protocol: False
-    harness._deps.machine.limits_grace = False
+    harness._deps.machine.has_protocol_5 = False
     harness.run_until(lambda: harness.backups.newest is not None)
     assert harness.backups.newest.position is None
 

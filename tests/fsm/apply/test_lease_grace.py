@@ -71,7 +71,7 @@ class Log:
 def test_an_election_long_before_the_deadline_changes_nothing() -> None:
     """Time under the previous leader counts."""
     log = Log(8000)
-    assert log.machine.limits_grace
+    assert log.machine.has_protocol_5
     log.elect(START_MS + 4000)
     log.assert_expires_at(START_MS + 8000)
 
@@ -102,7 +102,7 @@ def test_a_ttl_that_was_restarted_before_protocol_5_is_not_shortened() -> None:
     """Clients may have received that expiry time."""
     log = Log(8000, limits_grace=False)
     log.elect(START_MS + 7000)
-    assert not log.machine.limits_grace
+    assert not log.machine.has_protocol_5
     log.apply(START_MS + 9000, limits_grace=True)
     log.elect(START_MS + 10_000)
     log.assert_expires_at(START_MS + 7000 + 8000)

@@ -9,7 +9,7 @@ REPLAY = (
         "limits-decide-the-compaction",
         "the compaction revision depends on history that a backup omits",
         "fsm/apply/history.py",
-        "if last > self.compacted and context.grace.is_limited:",
+        "if last > self.compacted and context.grace.has_protocol_5:",
         "if False:",
         Tested(
             "tests/fsm/test_replay.py::test_backup_and_replay_give_the_original_state_and_digest"
