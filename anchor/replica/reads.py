@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.replica.batch_policy import IMMEDIATE
 from anchor.replica.errors import NodeError, NoLeader, RequestTimeout
+from anchor.replica.writes import earliest_deadline
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable
@@ -130,7 +131,7 @@ class ReadQueue:
         if not self.has_waiters:
             return
         for waiters in self._all_waiters():
-            if waiters and waiters[0].deadline <= now:
+            if earliest_deadline(waiters) <= now:
                 for waiter in waiters:
                     if waiter.deadline <= now:
                         waiter.resolve(self._timeout_error(leader_known))

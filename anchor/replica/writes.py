@@ -35,6 +35,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import TYPE_CHECKING, Protocol
 
 from anchor.fsm import CloseSession, encode_authors, encode_batch, encode_command
@@ -55,6 +56,11 @@ class Pending(Protocol):
 
     def resolve(self, outcome: object) -> None:
         """Complete the request, exactly once. A NodeError as ``outcome`` means failure."""
+
+
+def earliest_deadline(waiters: Iterable[Pending]) -> float:
+    """Return when the first waiter times out. Timeouts differ, so it need not be the oldest."""
+    return min(map(attrgetter("deadline"), waiters), default=math.inf)
 
 
 class _Expired:
@@ -456,11 +462,12 @@ class WriteQueue:
             if batch.since is None:
                 batch.since = now
         for batch in self._queued:
-            due = now + self._margin_seconds(batch)
-            if batch.waiters[0].deadline <= due:
+            deadline = earliest_deadline(batch.waiters)
+            due = now + self._margin_seconds(batch, deadline)
+            if deadline <= due:
                 self._queued_bytes -= self._expire_in(batch, due, leader_known)
         self._drop_empty_batches()
-        late = [b for b in self._in_flight.values() if b.waiters[0].deadline <= now]
+        late = [b for b in self._in_flight.values() if earliest_deadline(b.waiters) <= now]
         for batch in late:
             # A batch in flight is applied as a whole, so it stays while any waiter remains.
             if max(waiter.deadline for waiter in batch.waiters) <= now:
@@ -471,7 +478,7 @@ class WriteQueue:
                     waiter.resolve(self._timeout_error(batch, leader_known))
                     batch.waiters[index] = _EXPIRED
 
-    def _margin_seconds(self, batch: Batch) -> float:
+    def _margin_seconds(self, batch: Batch, deadline: float) -> float:
         """Return how long before their deadline the writes of a queued batch fail.
 
         A bulk write that left with less time than a round takes would load the slow disk, and its
@@ -479,7 +486,7 @@ class WriteQueue:
         """
         if batch.since is None:
             return 0.0
-        return min(self._bulk_round_seconds, max(0.0, batch.waiters[0].deadline - batch.since) / 2)
+        return min(self._bulk_round_seconds, max(0.0, deadline - batch.since) / 2)
 
     def _drop_empty_batches(self) -> None:
         for lane in (self._small, self._bulk):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from anchor.replica.errors import NoLeader, RequestTimeout, Stopping
 from anchor.replica.reads import ReadQueue
 from tests.replica.replicas import Client
@@ -27,6 +29,20 @@ def test_read_waits_until_its_index_is_applied() -> None:
     assert client.outcomes == []
     queue.applied(6)
     assert client.outcomes == [None]
+
+
+@pytest.mark.parametrize("stage", ["queued", "in flight", "confirmed"])
+def test_read_times_out_behind_one_with_a_later_deadline(stage: str) -> None:
+    queue, patient, hurried = ReadQueue(), Client(deadline=5.0), Client(deadline=1.0)
+    queue.add(patient)
+    queue.add(hurried)
+    if stage != "queued":
+        (request,) = queue.take_due("leader")
+        if stage == "confirmed":
+            queue.confirmed(request.number, index=5, applied_index=4)
+    queue.expire(1.0, lambda: True)
+    assert isinstance(hurried.error, RequestTimeout)
+    assert patient.outcomes == []
 
 
 def test_read_never_joins_a_request_in_flight() -> None:

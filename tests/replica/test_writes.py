@@ -314,6 +314,18 @@ def test_batch_stays_in_flight_while_any_waiter_remains() -> None:
     assert long_timeout.outcomes == [RESULT]
 
 
+@pytest.mark.parametrize(("is_sent", "error"), [(False, Overloaded), (True, CommitUnknown)])
+def test_write_times_out_behind_one_with_a_later_deadline(*, is_sent: bool, error: type) -> None:
+    queue = WriteQueue(7)
+    patient, hurried = put(queue, b"a", deadline=5.0), put(queue, b"b", deadline=1.0)
+    sent = queue.take_due("leader") if is_sent else []
+    queue.expire(1.0, lambda: True)
+    assert isinstance(hurried.error, error)
+    (batch,) = sent or queue.take_due("leader")
+    queue.applied(done(batch))
+    assert (patient.outcomes, len(hurried.outcomes)) == ([RESULT], 1)
+
+
 def test_expired_command_is_removed_from_a_queued_batch() -> None:
     queue = WriteQueue(7)
     put(queue, b"a", deadline=1.0)
