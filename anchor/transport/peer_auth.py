@@ -22,6 +22,9 @@ _LOGGER = logging.getLogger("anchor.transport")
 _LOG_INTERVAL_SECONDS = 10.0
 _MAX_TRACKED_CALLERS = 256
 
+CertifiedNodes = frozenset[str] | None
+"""The nodes that the certificate of a connection names, or None without TLS."""
+
 NO_CLUSTER = "not in a cluster yet"
 JOIN_SECONDS = 5.0  # a joining node may normally report NO_CLUSTER for this long
 
@@ -35,17 +38,6 @@ class Rejection(Exception):  # noqa: N818 - reads as a result
         self.reason = reason
         self.detail = detail
         self.sender = ""  # the claimed sender, if that is a member's ID
-
-
-def check_certificate(nodes: frozenset[str] | None, sender: str) -> None:
-    """Raise Rejection if the connection has a certificate that does not cover the sender."""
-    if nodes is not None and not covers_node(nodes, sender):
-        names = ", ".join(sorted(nodes))[:200]
-        raise Rejection(
-            Status.PERMISSION_DENIED,
-            "certificate",
-            f"the certificate is for {names}, but the sender claims to be {sender[:64]!r}",
-        )
 
 
 class Claim(NamedTuple):
@@ -64,6 +56,7 @@ class Claim(NamedTuple):
 class PeerAuthenticator:
     """Checks message headers against this node's identity and the list of members.
 
+    Every check starts with the connection's certificate, which must cover the sender.
     ``generation`` increases with every change, so that streams can cache a successful check.
     ``claim`` is the most recent :class:`Claim`, if any.
     """
@@ -97,15 +90,19 @@ class PeerAuthenticator:
         """Encode this node's Identify request."""
         return codec.encode_identify(self.cluster_id, self.member_id, self.incarnation)
 
-    def check(self, header: codec.Header, *, is_leader: bool = False) -> None:
+    def check(
+        self, header: codec.Header, nodes: CertifiedNodes, *, is_leader: bool = False
+    ) -> None:
         """Raise Rejection unless the message is acceptable.
 
         ``is_leader`` means that the sender is a leader or candidate. Its configuration may be newer
         than this node's and give its ID a new incarnation, which this node cannot learn in any
         other way.
         """
+        self.check_certificate(header, nodes)  # first: an impostor must not be recorded
         try:
-            self.check_own_cluster(header)
+            self._check_protocol(header)
+            self._check_cluster_id(header)
             self._check_recipient(header)
             self._check_sender(header, is_leader=is_leader)
         except Rejection as rejection:
@@ -121,8 +118,29 @@ class PeerAuthenticator:
                 cluster_id, header.sender, header.recipient_incarnation, self._clock()
             )
 
-    def check_protocol(self, header: codec.Header) -> None:
+    @staticmethod
+    def check_certificate(header: codec.Header, nodes: CertifiedNodes) -> None:
+        """Raise Rejection if the connection has a certificate that does not cover the sender."""
+        sender = header.sender
+        if nodes is not None and not covers_node(nodes, sender):
+            names = ", ".join(sorted(nodes))[:200]
+            raise Rejection(
+                Status.PERMISSION_DENIED,
+                "certificate",
+                f"the certificate is for {names}, but the sender claims to be {sender[:64]!r}",
+            )
+
+    def check_protocol(self, header: codec.Header, nodes: CertifiedNodes) -> None:
         """Raise Rejection for an unsupported protocol or another cluster. Allow non-members."""
+        self.check_certificate(header, nodes)
+        self._check_protocol(header)
+
+    def check_own_cluster(self, header: codec.Header, nodes: CertifiedNodes) -> None:
+        """Raise Rejection unless the message has this cluster's ID. Allow non-members."""
+        self.check_protocol(header, nodes)
+        self._check_cluster_id(header)
+
+    def _check_protocol(self, header: codec.Header) -> None:
         if not OLDEST_PROTOCOL <= header.protocol_version <= NEWEST_PROTOCOL:
             raise Rejection(
                 Status.FAILED_PRECONDITION,
@@ -137,9 +155,7 @@ class PeerAuthenticator:
                 f"cluster {header.cluster_id[:64]!r}, but this node is in {self.cluster_id!r}",
             )
 
-    def check_own_cluster(self, header: codec.Header) -> None:
-        """Raise Rejection unless the message has this cluster's ID. Allow non-members."""
-        self.check_protocol(header)
+    def _check_cluster_id(self, header: codec.Header) -> None:
         if not self.cluster_id:
             raise Rejection(Status.FAILED_PRECONDITION, "no_cluster", NO_CLUSTER)
         if header.cluster_id != self.cluster_id:

@@ -16,7 +16,6 @@ from anchor.transport.peer_auth import (
     PeerAuthenticator,
     Rejection,
     RejectionLog,
-    check_certificate,
 )
 
 LOCAL_INCARNATION = 11
@@ -48,8 +47,8 @@ def make_authenticator(
 
 def test_member_with_matching_header_is_accepted() -> None:
     """A known sender may omit the recipient's incarnation."""
-    make_authenticator().check(make_header())
-    make_authenticator().check(make_header(recipient_incarnation=0))
+    make_authenticator().check(make_header(), None)
+    make_authenticator().check(make_header(recipient_incarnation=0), None)
 
 
 @pytest.mark.parametrize(
@@ -71,33 +70,33 @@ def test_member_with_matching_header_is_accepted() -> None:
 )
 def test_header_with_one_wrong_field_is_rejected(reason: str, header: Header) -> None:
     with pytest.raises(Rejection) as rejected:
-        make_authenticator().check(header)
+        make_authenticator().check(header, None)
     assert rejected.value.reason == reason
 
 
 def test_leader_with_new_incarnation_is_accepted_if_it_knows_ours() -> None:
     """This node can learn of the replacement only from that leader."""
     other = make_header(sender_incarnation=23)
-    make_authenticator().check(other, is_leader=True)
+    make_authenticator().check(other, None, is_leader=True)
     with pytest.raises(Rejection, match="recreated"):
-        make_authenticator().check(other)
+        make_authenticator().check(other, None)
     with pytest.raises(Rejection, match="recreated"):
         make_authenticator().check(
-            make_header(sender_incarnation=23, recipient_incarnation=0), is_leader=True
+            make_header(sender_incarnation=23, recipient_incarnation=0), None, is_leader=True
         )
 
 
 def test_unknown_sender_is_accepted_if_it_knows_our_incarnation() -> None:
     """This node's configuration may be outdated, or empty while it joins."""
-    make_authenticator().check(make_header(sender="newcomer"))
-    make_authenticator(members=()).check(make_header())
+    make_authenticator().check(make_header(sender="newcomer"), None)
+    make_authenticator(members=()).check(make_header(), None)
     with pytest.raises(Rejection):
-        make_authenticator(members=()).check(make_header(recipient_incarnation=0))
+        make_authenticator(members=()).check(make_header(recipient_incarnation=0), None)
 
 
 def test_node_without_cluster_id_rejects_all_messages() -> None:
     with pytest.raises(Rejection) as rejected:
-        make_authenticator(cluster_id="").check(make_header())
+        make_authenticator(cluster_id="").check(make_header(), None)
     assert rejected.value.reason == "no_cluster"
 
 
@@ -111,27 +110,27 @@ def test_newest_claim_of_another_cluster_is_recorded() -> None:
     ]
     for header in others:
         with pytest.raises(Rejection):
-            authenticator.check(header)
+            authenticator.check(header, None)
         assert authenticator.claim is None
     for sender in ("a", "z"):
         with pytest.raises(Rejection):
             authenticator.check(
-                make_header(cluster_id="d", sender=sender, recipient_incarnation=12)
+                make_header(cluster_id="d", sender=sender, recipient_incarnation=12), None
             )
         assert authenticator.claim == Claim("d", sender, 12, 7.0)
     newcomer = make_authenticator(cluster_id="")
     with pytest.raises(Rejection):
-        newcomer.check(make_header())
+        newcomer.check(make_header(), None)
     assert newcomer.claim is not None
     assert newcomer.claim[:3] == ("c", "a", LOCAL_INCARNATION)
 
 
 def test_protocol_check_allows_non_members_unless_they_name_another_cluster() -> None:
     """A joining node does not know the cluster ID yet."""
-    make_authenticator().check_protocol(make_header(cluster_id="", sender="z"))
-    make_authenticator(cluster_id="").check_protocol(make_header())
+    make_authenticator().check_protocol(make_header(cluster_id="", sender="z"), None)
+    make_authenticator(cluster_id="").check_protocol(make_header(), None)
     with pytest.raises(Rejection):
-        make_authenticator().check_protocol(make_header(cluster_id="d"))
+        make_authenticator().check_protocol(make_header(cluster_id="d"), None)
 
 
 def test_generation_increases_with_each_change() -> None:
@@ -193,10 +192,22 @@ def test_joining_node_warns_once_after_five_seconds(
 
 
 def test_certificate_must_cover_the_sender() -> None:
-    """A plaintext connection has no certificate to check."""
-    for nodes in (None, frozenset("a"), frozenset("ab"), frozenset("*")):
-        check_certificate(nodes, "a")
-    for nodes in (frozenset("b"), frozenset(["a1", "A"])):
-        with pytest.raises(Rejection, match="'a'") as rejected:
-            check_certificate(nodes, "a")
-        assert rejected.value.status is Status.PERMISSION_DENIED
+    """That holds for every kind of check. A plaintext connection has no certificate."""
+    authenticator = make_authenticator()
+    names = [name for name in dir(authenticator) if name.startswith("check")]
+    assert len(names) >= 4
+    for check in (getattr(authenticator, name) for name in names):
+        for nodes in (None, frozenset("a"), frozenset("ab"), frozenset("*")):
+            check(make_header(), nodes)
+        for nodes in (frozenset("b"), frozenset(["a1", "A"])):
+            with pytest.raises(Rejection, match="'a'") as rejected:
+                check(make_header(), nodes)
+            assert rejected.value.status is Status.PERMISSION_DENIED
+
+
+def test_sender_with_a_wrong_certificate_is_not_recorded() -> None:
+    authenticator = make_authenticator()
+    with pytest.raises(Rejection) as rejected:
+        authenticator.check(make_header(cluster_id="d"), frozenset("z"))
+    assert (rejected.value.reason, rejected.value.sender) == ("certificate", "")
+    assert authenticator.claim is None

@@ -26,7 +26,7 @@ from anchor.transport.incoming.streams import (
     too_many,
 )
 from anchor.transport.outgoing import channel as channels
-from anchor.transport.peer_auth import Rejection, RejectionLog, check_certificate
+from anchor.transport.peer_auth import Rejection, RejectionLog
 from anchor.transport.requests import AdminRequest
 from anchor.transport.rpc.server import Method, RpcServer, ServerCall
 
@@ -217,8 +217,7 @@ class PeerServer:
     def _heartbeat(self, wire: bytes, call: ServerCall) -> bytes:
         """Handle an out-of-band heartbeat. Its Raft response returns on the leader's stream."""
         header, message = codec.decode_append(wire)
-        check_certificate(call.nodes, header.sender)
-        self._authenticator.check(header, is_leader=True)
+        self._authenticator.check(header, call.nodes, is_leader=True)
         if message.entries:
             raise Malformed("a heartbeat with entries")
         self._on_contact(header.sender, header.sender_incarnation, call.host)
@@ -227,8 +226,7 @@ class PeerServer:
 
     def _request_vote(self, wire: bytes, call: ServerCall) -> bytes:
         header, message = codec.decode_vote(wire)
-        check_certificate(call.nodes, header.sender)
-        self._authenticator.check(header, is_leader=True)
+        self._authenticator.check(header, call.nodes, is_leader=True)
         self._on_contact(header.sender, header.sender_incarnation, call.host)
         timeout = min(_time_left(call), self._options.vote_timeout_ms / 1000)
         response = self._votes.request_vote(message, timeout)
@@ -239,29 +237,26 @@ class PeerServer:
 
     def _timeout_now(self, wire: bytes, call: ServerCall) -> bytes:
         header, message = codec.decode_timeout_now(wire)
-        check_certificate(call.nodes, header.sender)
-        self._authenticator.check(header)
+        self._authenticator.check(header, call.nodes)
         self._handler.on_message(message)
         return b""
 
     def _identify(self, wire: bytes, call: ServerCall) -> bytes:
         header = codec.decode_identify(wire)
-        check_certificate(call.nodes, header.sender)
+        self._authenticator.check_certificate(header, call.nodes)
         if self._authenticator.is_member(header.sender, header.sender_incarnation):
             self._on_contact(header.sender, header.sender_incarnation, call.host)
         return codec.encode_identification(self._handler.on_identify(header.sender_incarnation))
 
     def _compare_digest(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_compare_digest(wire)
-        check_certificate(call.nodes, header.sender)
-        self._authenticator.check(header)
+        self._authenticator.check(header, call.nodes)
         response_header = self._authenticator.header_to(header.sender, header.sender_incarnation)
         return codec.encode_digest(response_header, self._handler.on_compare_digest(request))
 
     def _inspect(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_inspect(wire)
-        check_certificate(call.nodes, header.sender)
-        self._authenticator.check(header)
+        self._authenticator.check(header, call.nodes)
         # Raft tolerates unknown senders, but a removed member must not read key names any more.
         if header.sender not in self._authenticator.members:
             raise Rejection(Status.PERMISSION_DENIED, "", "the sender is not a member")
@@ -269,8 +264,7 @@ class PeerServer:
 
     def _join(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_join(wire)
-        check_certificate(call.nodes, header.sender)
-        self._authenticator.check_protocol(header)
+        self._authenticator.check_protocol(header, call.nodes)
         if isinstance(request, AdminRequest):  # from an older version
             return self._execute_admin_request(request, call)
         with self._membership_slot():
@@ -282,16 +276,14 @@ class PeerServer:
 
     def _remove(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_remove(wire)
-        check_certificate(call.nodes, header.sender)
-        self._authenticator.check_own_cluster(header)
+        self._authenticator.check_own_cluster(header, call.nodes)
         with self._membership_slot():
             response = self._handler.on_remove(request, _time_left(call))
         return codec.encode_response(response)
 
     def _admin(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_admin_request(wire)
-        check_certificate(call.nodes, header.sender)
-        self._authenticator.check_protocol(header)
+        self._authenticator.check_protocol(header, call.nodes)
         return self._execute_admin_request(request, call)
 
     def _execute_admin_request(self, request: AdminRequest, call: ServerCall) -> bytes:

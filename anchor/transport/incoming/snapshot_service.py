@@ -18,7 +18,7 @@ from anchor.transport import codec
 from anchor.transport.codec import Malformed, SnapshotResult
 from anchor.transport.errors import SnapshotRejected
 from anchor.transport.incoming.streams import malformed, too_many
-from anchor.transport.peer_auth import Rejection, check_certificate
+from anchor.transport.peer_auth import Rejection
 from anchor.transport.snapshots import SnapshotPosition
 
 if TYPE_CHECKING:
@@ -67,8 +67,7 @@ class SnapshotService:
         """Serve one call; raises Rejection, Malformed, or whatever ``on_message`` raises."""
         requests = call.messages()
         header, message, manifest = codec.decode_snapshot_manifest(_first_message(requests))
-        check_certificate(call.nodes, header.sender)
-        self._authenticator.check(header, is_leader=True)
+        self._authenticator.check(header, call.nodes, is_leader=True)
         transfer = _Transfer(call)
         self._take_over(transfer)
         try:

@@ -14,7 +14,7 @@ from anchor.raft.messages import AppendEntriesResponse, RequestVote, RequestVote
 from anchor.transport import codec
 from anchor.transport.codec import Malformed
 from anchor.transport.outbox import Outbox
-from anchor.transport.peer_auth import PeerAuthenticator, Rejection, check_certificate
+from anchor.transport.peer_auth import PeerAuthenticator, Rejection
 from anchor.transport.requests import ForwardResponse
 from anchor.transport.rpc.call import OutboxSender
 
@@ -106,8 +106,7 @@ class InboundStream(Generic[R]):
             and self._generation == self._authenticator.generation
         ):
             return False
-        check_certificate(self._call.nodes, header.sender)
-        self._authenticator.check(header, is_leader=self.is_from_leader)
+        self._authenticator.check(header, self._call.nodes, is_leader=self.is_from_leader)
         is_first = not self.sender
         if not is_first and header.sender != self.sender:
             raise malformed(ValueError("the sender changed within a stream"))
