@@ -42,7 +42,7 @@ The files
 ``console.py``       ``/ui/``, the files of the web console
 ``etcd_gateway.py``  ``/v3``, etcd's JSON gateway
 ``sessions.py``      ``/sessions``
-``store.py``         the node's store, with or without authorization
+``store.py``         the node's store, wrapped in authorization
 ``limits.py``        the limits on what a client may use
 ``admin/``           membership, users, health, metrics, events, backups and the diagnostics
 ``auth/``            authentication, authorization and the audit log

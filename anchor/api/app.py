@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, TypeAlias, cast
 
 import falcon
 
-from anchor.api.auth.audit import AuditLog
 from anchor.api.console import BrowserRedirect, rejection_page
 from anchor.api.etcd_gateway import GatewayError, auth_error_for
 from anchor.api.http.origin_policy import FOREIGN_PAGE, OriginPolicy
@@ -44,6 +43,7 @@ if TYPE_CHECKING:
 
     from falcon.routing import CompiledRouter
 
+    from anchor.api.auth.audit import AuditLog
     from anchor.api.auth.authorizer import Authorizer
     from anchor.api.router import Endpoint
     from anchor.api.store import ApiStore
@@ -62,21 +62,17 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     *,
     has_console: bool = True,
 ) -> App:
-    """Create the application. It authorizes requests if the store does."""
+    """Create the application."""
     limits = limits or Limits()
     accounting = accounting or accounting_for(store, limits)
     key_values = key_values or SingleKeyHandler(store, limits)
-    authorizer = store.authorizer
-    audit = AuditLog(store.admin.events) if authorizer is None else authorizer.audit
     etcd = etcd or etcd_service(store, limits)
-    routes = create_routes(
-        store, limits, key_values, accounting, etcd, audit, has_console=has_console
-    )
+    routes = create_routes(store, limits, key_values, accounting, etcd, has_console=has_console)
     app: App = falcon.App(
         # Falcon calls only ``find``, but its annotations say CompiledRouter.
         router=cast("CompiledRouter", RawRouter(routes)),
         middleware=[
-            *([] if authorizer is None else [AuthMiddleware(authorizer)]),
+            AuthMiddleware(store.authorizer),
             HostRequired(),
             origin_policy or OriginPolicy(),
             MessageHeader(),
@@ -85,7 +81,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
             *([BrowserRedirect()] if has_console else []),
         ],
     )
-    app.add_error_handler(Exception, ErrorHandler(key_values, audit))
+    app.add_error_handler(Exception, ErrorHandler(key_values, store.authorizer.audit))
     return app
 
 
@@ -97,13 +93,13 @@ def accounting_for(store: ApiStore, limits: Limits) -> HttpAccounting:
 
 
 def etcd_service(store: ApiStore, limits: Limits) -> EtcdService:
-    """Create the etcd service, with users and roles if the store authorizes requests."""
+    """Create the etcd service."""
     return EtcdService(
         store,
         limits.request_timeout,
         limits.max_sessions,
         limits.max_value_bytes,
-        store.user_admin,
+        user_admin=store.user_admin,
         progress_seconds=limits.watch_progress_interval,
     )
 

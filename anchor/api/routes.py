@@ -17,7 +17,7 @@ ignored, because keys have no date (RFC 9110 §13.1.3, §13.1.4).
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from anchor.api.admin.backup import confirm_location, download_backup
 from anchor.api.admin.bench import BenchHandler
@@ -72,8 +72,6 @@ from anchor.api.sessions import Sessions
 from anchor.security.access_policy import Requirement
 
 if TYPE_CHECKING:
-    from anchor.api.auth.audit import AuditLog
-    from anchor.api.auth.user_admin import UserAdmin
     from anchor.api.kv.single_key import SingleKeyHandler
     from anchor.api.limits import Limits
     from anchor.api.net.accounting import HttpAccounting
@@ -84,24 +82,23 @@ _ANYONE, _USER, _STATE = Requirement.NONE, Requirement.AUTHENTICATED, Requiremen
 _ADMIN, _ACCOUNTS = Requirement.ADMINISTRATION, Requirement.ACCOUNTS
 
 
-def create_routes(  # noqa: PLR0913, PLR0917 - components that the worker shares with the fast path
+def create_routes(  # noqa: PLR0913 - components that the worker shares with the fast path
     store: ApiStore,
     limits: Limits,
     key_values: SingleKeyHandler,
     accounting: HttpAccounting,
     etcd: Service,
-    audit: AuditLog,
     *,
     has_console: bool,
 ) -> list[Route]:
-    """Return the routes that this node serves. Those for users exist only with authorization."""
-    users = cast("UserAdmin", store.user_admin)  # unused without an authorizer
+    """Return the routes that this node serves."""
+    users = store.user_admin
     watch_limit = accounting.watch_limit = WatchLimit(limits.max_watches)
     key = KeyHandler(key_values, KeyQueries(store, limits, key_values, watch_limit), limits)
     sessions = Sessions(store, limits)
     readiness = partial(report_checks, store.admin.health)
     subscribers = Subscribers(store.admin.events)
-    metrics = MetricsHandler(store, accounting, subscribers, audit.denials)
+    metrics = MetricsHandler(store, accounting, subscribers, store.authorizer.audit.denials)
     unary_gateway = UnaryGateway(etcd, key_values.error_response, store.admin.load_meter)
     gateway = GatewayHandler(etcd, unary_gateway, watch_limit)
     routes = [
@@ -177,8 +174,5 @@ def create_routes(  # noqa: PLR0913, PLR0917 - components that the worker shares
             Route("GET", "/ui/", _ANYONE, get_file),
             Route("GET", "/ui/{path:path}", _ANYONE, get_file),
         ]
-    # The document is the same on every node, so it also describes the routes for users.
     routes.append(Route("GET", "/openapi.json", _ANYONE, DocumentHandler(routes).serve))
-    if store.authorizer is None:
-        return [each for each in routes if each.requirement is not _ACCOUNTS]
     return routes

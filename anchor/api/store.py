@@ -17,7 +17,7 @@ from anchor.api.auth.ownership import SessionOwnership
 from anchor.api.auth.user_admin import UserAdmin, member_ids
 from anchor.node.store import Store
 from anchor.security.access_policy import AccessPolicy
-from anchor.security.permissions import ALL_PERMISSIONS, NO_PERMISSIONS
+from anchor.security.permissions import NO_PERMISSIONS
 
 if TYPE_CHECKING:
     from anchor.api.auth.certificate_monitor import CertificateMonitor
@@ -28,11 +28,11 @@ if TYPE_CHECKING:
 
 @dataclass(eq=False)
 class ApiStore(Store):
-    """A store with the components of authorization, which only tests leave out."""
+    """A store with the components of authorization that wrap it."""
 
-    authorizer: Authorizer | None = None
-    user_admin: UserAdmin | None = None
-    submit_as: SubmitAs | None = None
+    authorizer: Authorizer
+    user_admin: UserAdmin
+    submit_as: SubmitAs
 
 
 def with_authorization(
@@ -66,6 +66,4 @@ def with_authorization(
 
 def caller_permissions(store: ApiStore) -> Permissions:
     """Return the current caller's permissions according to local state."""
-    if store.authorizer is None:
-        return ALL_PERMISSIONS
     return store.authorizer.permissions() or NO_PERMISSIONS

@@ -212,7 +212,6 @@ def _with_authorization(
         monitor = CertificateMonitor(credentials, node_store.admin.events)
         gevent.spawn(monitor.run)
     store = with_authorization(node_store, policy, settings.request_timeout_ms / 1000, monitor)
-    assert store.authorizer is not None and store.user_admin is not None  # noqa: S101, PT018 - narrows the types
     reconciler = AccessReconciler(node_store, store.user_admin, lambda: _read_admin_hash(settings))
     store.authorizer.on_unknown_token = reconciler.register_if_admin
     gevent.spawn(reconciler.run)

@@ -6,7 +6,7 @@ import os
 from typing import TYPE_CHECKING
 
 from anchor.etcd.context import ServiceContext
-from anchor.etcd.methods import AUTH_METHODS, METHODS
+from anchor.etcd.methods import AUTH_METHODS
 from anchor.etcd.services.auth import AuthService
 from anchor.etcd.services.cluster import ClusterService, HealthService
 from anchor.etcd.services.kv import KvService
@@ -24,13 +24,10 @@ if TYPE_CHECKING:
     from anchor.node.store import Store
 
 
-_LOGIN_METHODS = [METHODS[f"/etcdserverpb.Auth/{name}"] for name in ("Authenticate", "AuthStatus")]
-
-
 class EtcdService:
     """Has a function for each method of :mod:`anchor.etcd.methods`.
 
-    ``user_admin`` adds the methods for logins, users and roles, and the activation of alarms.
+    ``user_admin`` stores users, roles and activated alarms.
     ``timeout_seconds`` applies to unary requests. Beyond ``max_sessions`` leases and sessions, the
     least recently used is evicted. ``max_value_bytes`` limits values, in addition to etcd's request
     size limit. ``progress_seconds`` is the interval of progress notifications for idle watches.
@@ -43,8 +40,8 @@ class EtcdService:
         timeout_seconds: float = 5.0,
         max_sessions: int = 10_000,
         max_value_bytes: int = MAX_VALUE_BYTES,
-        user_admin: UserAdmin | None = None,
         *,
+        user_admin: UserAdmin,
         progress_seconds: float = WATCH_PROGRESS_MS / 1000,
         random_bytes: Callable[[int], bytes] = os.urandom,
     ) -> None:
@@ -67,8 +64,7 @@ class EtcdService:
         maintenance = MaintenanceService(context)
         self.snapshot, self.defragment = maintenance.snapshot, maintenance.defragment
         self.hash, self.hash_kv = maintenance.hash, maintenance.hash_kv
-        uses_tls = user_admin is not None and user_admin.requires_tls
-        members = MemberService(context, "https" if uses_tls else "http")
+        members = MemberService(context, "https" if user_admin.requires_tls else "http")
         self.member_list, self.move_leader = members.member_list, members.move_leader
         self.member_add, self.member_remove = members.member_add, members.member_remove
         self.member_update, self.member_promote = members.member_update, members.member_promote
@@ -76,8 +72,7 @@ class EtcdService:
         self.health_check, self.health_watch = health.check, health.watch
         cluster = ClusterService(context, user_admin)
         self.status, self.alarm = cluster.status, cluster.alarm
-        self.authenticate, self.auth_status = cluster.authenticate, cluster.auth_status
-        if user_admin is not None:
-            auth = AuthService(context, user_admin)
-            for method in (*AUTH_METHODS.values(), *_LOGIN_METHODS):
-                setattr(self, method.name, getattr(auth, method.name))
+        auth = AuthService(context, user_admin)
+        self.authenticate, self.auth_status = auth.authenticate, auth.auth_status
+        for method in AUTH_METHODS.values():
+            setattr(self, method.name, getattr(auth, method.name))

@@ -20,12 +20,12 @@ from unittest import mock
 
 import gevent
 
-from anchor.api.store import ApiStore
 from anchor.diagnostics.topics import register_topics
 from anchor.fsm import KEY_PREFIX, encode_batch
 from anchor.node import open_node
 from anchor.node.membership import bootstrap_expect
 from anchor.node.requests.request import Read, Txn, Write, execute
+from anchor.node.store import Store
 from anchor.settings import VERSION, Settings
 from anchor.storage.log import raft_database
 from anchor.storage.state import database
@@ -74,7 +74,7 @@ def _has_timeout(function: Callable[..., object]) -> bool:
     return "timeout_seconds" in inspect.signature(function).parameters
 
 
-class NodeStore(ApiStore):
+class NodeStore(Store):
     """The store of a node, with switches for failures.
 
     Each request, and each call that has a timeout, takes these steps:

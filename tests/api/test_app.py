@@ -16,6 +16,7 @@ from anchor.node.consistency import Consistency
 from anchor.replica import errors
 from anchor.transport import TargetMember
 from tests.api.problems import problem
+from tests.api.users import as_plain_node
 
 if TYPE_CHECKING:
     from tests.api.stores import NodeStore
@@ -24,7 +25,9 @@ if TYPE_CHECKING:
 @pytest.fixture
 def client(store: NodeStore) -> TestClient:
     """Return a client of an application on that store."""
-    return TestClient(create_app(store, Limits(request_timeout=1.5, membership_timeout=2.5)))
+    return TestClient(
+        create_app(as_plain_node(store), Limits(request_timeout=1.5, membership_timeout=2.5))
+    )
 
 
 # --------------------------------------------------------------------------- keys

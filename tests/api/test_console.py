@@ -13,6 +13,7 @@ from anchor.api.app import create_app
 from anchor.security.access_policy import NO_CALLER, current_caller
 from tests.api.auth.secured_app import SecuredApp
 from tests.api.http.samples import LOCAL, PLAIN_HTTP, TYPED
+from tests.api.users import as_plain_node
 
 STATIC = Path(console.__file__).parent / "static"
 FILES = sorted(STATIC.glob("**/*.*"))
@@ -21,7 +22,7 @@ BROWSER = TYPED | {"Host": LOCAL}
 
 @pytest.fixture
 def node(store):
-    return TestClient(create_app(store))
+    return TestClient(create_app(as_plain_node(store)))
 
 
 def test_every_file_is_served_with_a_strict_policy(node):

@@ -18,6 +18,7 @@ from anchor.node.requests.request import Txn, WriteAll
 from anchor.replica import errors
 from anchor.security.permissions import NO_PERMISSIONS
 from tests.api.auth.secured_app import IN_BOTH_MODES, SecuredApp
+from tests.api.users import as_plain_node
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -53,7 +54,7 @@ def after_each(store: NodeStore, kind: type, action: Callable[[], object]) -> No
 
 def import_lines(store: NodeStore, count: int, tail: str = "") -> Any:
     body = "".join(f'{{"key":"{number}","value":""}}\n' for number in range(count)) + tail
-    client = TestClient(create_app(store, Limits(request_timeout=5)))
+    client = TestClient(create_app(as_plain_node(store), Limits(request_timeout=5)))
     return client.simulate_post("/kv", body=body, headers={"Content-Type": NDJSON}).json
 
 

@@ -16,15 +16,15 @@ from anchor.node.consistency import Consistency
 from anchor.replica import errors
 from anchor.settings import Settings
 from tests.api.problems import problem
+from tests.api.users import as_plain_node
 
 if TYPE_CHECKING:
-    from anchor.fsm import KeyValue
     from tests.api.stores import NodeStore
 
 
 @pytest.fixture
 def client(store: NodeStore) -> TestClient:
-    return TestClient(create_app(store, Limits(request_timeout=1.5, max_sessions=3)))
+    return TestClient(create_app(as_plain_node(store), Limits(request_timeout=1.5, max_sessions=3)))
 
 
 def open_session(client: TestClient, body: str = "") -> str:
@@ -282,16 +282,14 @@ def test_sessions_are_rejected_until_all_members_are_upgraded(
 
 
 def test_a_restarted_node_reads_to_learn_whether_sessions_are_supported(
-    client: TestClient, store: NodeStore, monkeypatch: pytest.MonkeyPatch
+    client: TestClient, store: NodeStore
 ) -> None:
     store.state.supports_sessions = False
-    read = store.read
 
-    def catch_up(key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
-        store.state.supports_sessions = consistency is Consistency.LINEARIZABLE
-        return read(key, consistency, timeout_seconds)
+    def catch_up(_key: bytes) -> None:
+        store.state.supports_sessions |= Consistency.LINEARIZABLE in store.calls[-1]
 
-    monkeypatch.setattr(store, "read", catch_up)
+    store.before = catch_up
     assert client.simulate_post("/sessions").status_code == 201
 
 

@@ -6,6 +6,7 @@ import os
 from typing import TYPE_CHECKING
 
 from anchor.api.store import with_authorization
+from anchor.etcd.service import EtcdService
 from anchor.fsm import SetAccess, encode_command
 from anchor.security.access_policy import Policy
 from anchor.security.permissions import Permissions, prefix_range
@@ -13,6 +14,7 @@ from anchor.security.users import USER, Token, User, hash_token, token_record_na
 
 if TYPE_CHECKING:
     from anchor.api.store import ApiStore
+    from anchor.node.store import Store
     from tests.api.stores import NodeStore
 
 
@@ -38,9 +40,15 @@ def delete_user(store: NodeStore, key: bytes) -> None:
     set_access(store, (USER + key.removeprefix(b"expel-"), b""))
 
 
-def as_plain_node(store: NodeStore) -> ApiStore:
+def as_plain_node(store: Store) -> ApiStore:
     """Wrap the store as a node without ``--secure`` does."""
     return with_authorization(store, Policy(is_secure=False), 1.0)
+
+
+def plain_service(store: Store, timeout_seconds: float = 5.0, **limits: int) -> EtcdService:
+    """Return the etcd service of a node without ``--secure``."""
+    wrapped = with_authorization(store, Policy(is_secure=False), timeout_seconds)
+    return EtcdService(wrapped, timeout_seconds, user_admin=wrapped.user_admin, **limits)
 
 
 def with_test_users(store: NodeStore) -> ApiStore:

@@ -6,12 +6,13 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.etcd.service import EtcdService
+from tests.api.users import plain_service
 from tests.etcd.nodes import TIMEOUT_SECONDS, running_node
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from anchor.etcd.service import EtcdService
     from anchor.node.node import Node
 
 
@@ -25,4 +26,4 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
 @pytest.fixture(scope="module")
 def service(node: Node) -> EtcdService:
     """Return the etcd service of that node."""
-    return EtcdService(node.store, TIMEOUT_SECONDS)
+    return plain_service(node.store, TIMEOUT_SECONDS)

@@ -5,20 +5,25 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+import gevent
+
+from anchor.api.store import with_authorization
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.responses.large import LargeResponse, serialize
 from anchor.etcd.service import EtcdService
 from anchor.node import open_node
 from anchor.replica.errors import NodeError
+from anchor.security.access_policy import Policy
 from anchor.settings import VERSION, Settings
 from tests.ports import free_ports
 from tests.waiting import run_until
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
     from anchor.node.node import Node
+    from anchor.node.requests.request import OnDone, Request
 
 TIMEOUT_SECONDS = 60.0  # generous: the machine may be busy with other tests
 
@@ -48,11 +53,21 @@ def _is_leader(node: Node) -> bool:
     return bool(node.state.cluster_id)
 
 
+def failing_submit(error_for: Callable[[], Exception]) -> Callable[[Request, OnDone], None]:
+    """Return a ``submit`` for the node's store that fails every request with a new error."""
+
+    def submit(_request: Request, on_done: OnDone) -> None:
+        gevent.get_hub().loop.run_callback(on_done, error_for())
+
+    return submit
+
+
 class BufferingService(EtcdService):
     """Returns KV responses as whole messages. The ``streamed_`` variants do not."""
 
     def __init__(self, node: Node) -> None:
-        super().__init__(node.store, TIMEOUT_SECONDS)
+        store = with_authorization(node.store, Policy(is_secure=False), TIMEOUT_SECONDS)
+        super().__init__(store, TIMEOUT_SECONDS, user_admin=store.user_admin)
         self.streamed_range, self.streamed_txn, delete = self.range, self.txn, self.delete_range
         self.range = lambda request: materialize(pb.RangeResponse, self.streamed_range(request))
         self.txn = lambda request: materialize(pb.TxnResponse, self.streamed_txn(request))

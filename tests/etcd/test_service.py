@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from anchor.etcd import election_pb2, etcd_pb2, health_pb2, lock_pb2
 from anchor.etcd.methods import METHODS
-from anchor.etcd.service import EtcdService
+from tests.api.users import plain_service
 
 if TYPE_CHECKING:
     from anchor.etcd.methods import Service
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def test_service_implements_every_method(node: Node) -> None:
-    service: Service = EtcdService(node.store)
+    service: Service = plain_service(node.store)
     assert all(callable(getattr(service, call.name)) for call in METHODS.values())
 
 

@@ -100,8 +100,6 @@ class BenchHandler:
         Without ``parent``, it is below a prefix that the caller may write and, if possible, read.
         """
         authorizer = self._store.authorizer
-        if authorizer is None:
-            return plans.unused_prefix(parent or b""), True
         authorizer.catch_up()  # a permission may have just been granted
         permissions = authorizer.permissions()
         parents = [parent or b""]

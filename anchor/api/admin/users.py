@@ -19,7 +19,6 @@ from anchor.api.http.responses import Problem, bad_request, json_response, not_f
 from anchor.api.kv.ndjson import text_to_bytes
 from anchor.security.access_policy import current_caller
 from anchor.security.permissions import (
-    ALL_PERMISSIONS,
     NO_PERMISSIONS,
     Permissions,
     prefix_range,
@@ -273,14 +272,12 @@ def _parse_key_range(parsed: object) -> KeyRange:
 # ``GET /whoami``: the caller's name and permissions, and whether it has to log in.
 
 
-def describe_caller(
-    authorizer: Authorizer | None, _req: falcon.Request, resp: falcon.Response
-) -> None:
+def describe_caller(authorizer: Authorizer, _req: falcon.Request, resp: falcon.Response) -> None:
     """Describe the caller. Invalid credentials get 401, but missing ones do not."""
-    name, grants = ("", ALL_PERMISSIONS) if authorizer is None else _identify(authorizer)
+    name, grants = _identify(authorizer)
     content = {
-        "secure": authorizer is not None and authorizer.access.policy.is_secure,
-        "login_required": authorizer is not None and not authorizer.access.is_permissive_cluster,
+        "secure": authorizer.access.policy.is_secure,
+        "login_required": not authorizer.access.is_permissive_cluster,
         "user": name or None,
         "permissions": None if grants is None else describe_permissions(grants),
     }

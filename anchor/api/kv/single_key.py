@@ -203,7 +203,7 @@ class SingleKeyHandler:
         """Convert an exception to a response that reveals no internal details."""
         store = self._store
         problem = to_problem(error)
-        if self._authorizer is not None and self._authorizer.permissions() is None:
+        if self._authorizer.permissions() is None:
             # an unauthenticated client learns nothing about the cluster
             return problem.to_response(None, is_read=is_read)
         response = problem.to_response(store.state.leader_id, is_read=is_read)

@@ -211,7 +211,7 @@ def _results_lost(cause: str) -> Problem:
 def _write_result(store: ApiStore, operation: Operation, count: int) -> dict[str, object]:
     if isinstance(operation, Put):
         fields = bytes_field("put", "key_encoding", operation.key)
-        if store.authorizer is not None and not store.authorizer.may_read(operation.key):
+        if not store.authorizer.may_read(operation.key):
             return {**fields}  # the version would reveal whether the key existed
         return {**fields, "version": count}
     assert isinstance(operation, DeleteRange)  # noqa: S101 - the parser creates no other kind

@@ -59,7 +59,6 @@ if TYPE_CHECKING:
     import socket
     from collections.abc import Callable
 
-    from anchor.api.auth.authorizer import Authorizer
     from anchor.api.etcd_gateway import UnaryGateway
     from anchor.api.kv.single_key import Encoder, SingleKeyHandler
     from anchor.api.net.accounting import HttpAccounting
@@ -95,7 +94,6 @@ class Dispatcher:
     ) -> None:
         self._worker = worker
         self.fallback = GunicornFallback(worker)
-        self._store = context.store
         self._tls_acceptor = context.tls_acceptor
         self._key_values = context.key_values
         self._authorizer = context.store.authorizer
@@ -127,9 +125,6 @@ class Dispatcher:
         )
         connection.submitted_at = self.connections.batch_started_at
         on_done = partial(self._respond_from_loop, connection, data, method, encode)
-        if self._submit_as is None:
-            self._store.submit(request, on_done)
-            return True
         return self._submit_as(token, connection.user, connection.host, request, on_done, message)
 
     def _respond_from_loop(
@@ -287,14 +282,13 @@ class Dispatcher:
         is_gateway = target.startswith(GATEWAY_PREFIX)
         is_session = target.startswith(SESSIONS_PREFIX)
         authorizer, rejection = self._authorizer, None
-        if authorizer is not None:
-            caller = authorizer.get_caller()
-            if (  # usually the caller of this connection's previous request
-                caller.token is not token
-                or caller.version != authorizer.records.access_version
-                or caller.permissions is None
-            ):
-                rejection = self._authenticate(authorizer, connection, method, target, token)
+        caller = authorizer.get_caller()
+        if (  # usually the caller of this connection's previous request
+            caller.token is not token
+            or caller.version != authorizer.records.access_version
+            or caller.permissions is None
+        ):
+            rejection = self._authenticate(connection, method, target, token)
         response: Response | StreamedResponse
         if rejection is not None:
             response, connection.large_response = rejection, None
@@ -342,19 +336,14 @@ class Dispatcher:
             return self._key_values.error_response(error)
 
     def _authenticate(
-        self,
-        authorizer: Authorizer,
-        connection: Connection,
-        method: bytes,
-        target: bytes,
-        token: bytes | None,
+        self, connection: Connection, method: bytes, target: bytes, token: bytes | None
     ) -> Response | None:
         """Authenticate the caller. Return the error response if that fails."""
         # A session's id is a secret, so it must not appear in the log.
         path = KEEP_ALIVE_ROUTE if target.startswith(SESSIONS_PREFIX) else unquote(target.decode())
         action = f"{method.decode()} {path}"
         try:
-            authorizer.authorize(token, connection.user, action=action)
+            self._authorizer.authorize(token, connection.user, action=action)
         except Exception as error:  # noqa: BLE001 - every error becomes a response
             if target.startswith(GATEWAY_PREFIX):
                 path = target[len(GATEWAY_PREFIX) :].decode()
@@ -421,8 +410,7 @@ class Dispatcher:
 
     def _reject(self, connection: Connection, problem: Problem) -> None:
         """Send the final error response for a request that could not be parsed."""
-        if self._authorizer is not None:
-            self._authorizer.clear_caller()  # the current caller is that of the previous request
+        self._authorizer.clear_caller()  # the current caller is that of the previous request
         response = self._key_values.error_response(problem)
         self._accounting.count_status(response.status)
         connection.send(

@@ -81,7 +81,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         context, limits = self.app.context, self.app.limits
         accounting, authorizer = context.accounting, context.store.authorizer
         connections = accounting.connections = Connections(limits)
-        admit = None if authorizer is None else partial(authorize_grpc_call, authorizer)
+        admit = partial(authorize_grpc_call, authorizer)
         fast_path = FastPathService(
             context.store,
             limits.request_timeout,

@@ -99,7 +99,7 @@ class GrpcServer:
         service: Service,
         store: LeaderSource,
         accounting: Accounting,
-        authenticate: Authenticate | None = None,
+        authenticate: Authenticate,
         fast_path: FastPathService | None = None,
         watch_limit: WatchLimit | None = None,
     ) -> None:
@@ -128,7 +128,7 @@ class GrpcServer:
         self._handlers = {
             path.encode(): _handler_for(call, getattr(service, call.name))
             for path, call in {**METHODS, **AUTH_METHODS}.items()
-            if hasattr(service, call.name)  # without auth, the service has no user and role methods
+            if hasattr(service, call.name)  # a method that the service lacks is UNIMPLEMENTED
         }
 
     # --- Connections ---
@@ -311,8 +311,6 @@ class GrpcServer:
         """Make the call's client that of the current greenlet. Raises EtcdError."""
         client_address.set(connection.client.host)
         current_message.set(call.history_message)
-        if self._authenticate is None:
-            return
         try:
             self._authenticate(call.token, connection.client, call.handler.name)
         except EtcdError:

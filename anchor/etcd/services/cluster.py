@@ -40,9 +40,9 @@ MAX_ALARMS = 100
 
 
 class ClusterService:
-    """Status, Alarm, and the logins of a store without authorization."""
+    """Status and Alarm."""
 
-    def __init__(self, context: ServiceContext, user_admin: UserAdmin | None = None) -> None:
+    def __init__(self, context: ServiceContext, user_admin: UserAdmin) -> None:
         self._context = context
         self._user_admin = user_admin
 
@@ -105,7 +105,7 @@ class ClusterService:
                 store.read(b"", Consistency.LINEARIZABLE, CATCH_UP_SECONDS)
 
     def _store_alarm(self, alarm: pb.AlarmMember, record: bytes) -> list[pb.AlarmMember]:
-        if self._user_admin is None or not self._context.store.state.supports_auth_and_alarms:
+        if not self._context.store.state.supports_auth_and_alarms:
             raise UpgradeInProgress
         name = Alarm(pb.AlarmType.Name(alarm.alarm), alarm.memberID).record_name
         if record and len(self._activated()) >= MAX_ALARMS and alarm not in self._activated():
@@ -136,14 +136,6 @@ class ClusterService:
                 )
             gevent.sleep(POLL_SECONDS)
         return [alarm]
-
-    def authenticate(self, _request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
-        """Fail with the error after which etcd clients continue without a token."""
-        raise server_error(Code.FAILED_PRECONDITION, "authentication is not enabled")
-
-    def auth_status(self, _request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
-        """Report that auth is disabled."""
-        return pb.AuthStatusResponse(header=self._context.header())
 
 
 # --------------------------------------------------------------------- health

@@ -82,7 +82,7 @@ class UnaryCall(Protocol):
 class FastPathService:
     """Each public method returns False for a call that it leaves to the ordinary handler.
 
-    With authorization, ``submit_as`` submits a request with the credentials of its call.
+    ``submit_as`` submits a request with the credentials of its call.
     """
 
     def __init__(
@@ -90,7 +90,7 @@ class FastPathService:
         store: Store,
         timeout_seconds: float,
         max_value_bytes: int,
-        submit_as: SubmitAs | None = None,
+        submit_as: SubmitAs,
     ) -> None:
         self._store = store
         self._member = ServiceContext(store, timeout_seconds)
@@ -166,9 +166,6 @@ class FastPathService:
     def _submit(self, request: Read | Write | Txn, call: UnaryCall, on_done: OnDone) -> bool:
         if not self._store.state.revision:  # enabling revisions blocks
             return False
-        if self._submit_as is None:
-            self._store.submit(request, on_done)
-            return True
         token, cert_user, host, message = call.origin()
         return self._submit_as(token, cert_user, host, request, on_done, message)
 
@@ -204,17 +201,15 @@ class FastPathService:
         elif (encoded := encode_without_records(request, outcome)) is not None:
             call.respond(self._member.encode_header(outcome.revision) + encoded)
         else:
-            caller = None if self._submit_as is None else copy_context()
-            call.run_on_greenlet(message, partial(self._read_results, caller, outcome))
+            call.run_on_greenlet(message, partial(self._read_results, copy_context(), outcome))
 
     def _read_results(
-        self, caller: Context | None, result: Result, request: pb.TxnRequest
+        self, caller: Context, result: Result, request: pb.TxnRequest
     ) -> pb.TxnResponse | LargeResponse:
         """Build the response to an applied transaction, on a greenlet and as its caller."""
-        if caller is not None:
-            for variable, value in caller.items():
-                if variable is not current_trace:
-                    variable.set(value)
+        for variable, value in caller.items():
+            if variable is not current_trace:
+                variable.set(value)
         try:
             return TxnResponseBuilder(self._member, request, result).build()
         except NodeError as error:

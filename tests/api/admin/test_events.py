@@ -19,6 +19,7 @@ from anchor.api.net import subscribers
 from anchor.api.net.subscribers import Subscriber, Subscribers
 from anchor.node.events import Events
 from tests.api.stores import NodeStore
+from tests.api.users import as_plain_node
 
 if TYPE_CHECKING:
     from falcon.testing import Result
@@ -38,7 +39,7 @@ def store(shared_node: Node) -> NodeStore:
 
 @pytest.fixture
 def client(store: NodeStore) -> TestClient:
-    return TestClient(create_app(store))
+    return TestClient(create_app(as_plain_node(store)))
 
 
 def get_events(client: TestClient, **query: object) -> dict[str, Any]:
@@ -140,7 +141,7 @@ def test_a_disconnect_frees_the_slot(
     store: NodeStore, monkeypatch: pytest.MonkeyPatch, accept: str
 ) -> None:
     monkeypatch.setattr(subscribers, "DISCONNECT_POLL_SECONDS", 0.01)
-    app, waiting = create_app(store), subscribers.Subscribers(store.admin.events)
+    app, waiting = create_app(as_plain_node(store)), subscribers.Subscribers(store.admin.events)
     app._router.endpoints["/events"]["GET"] = partial(serve_events, waiting)
     ours, theirs = socket.socketpair()
     with ours, theirs:

@@ -11,6 +11,7 @@ from anchor.api.app import create_app
 from anchor.node.monitoring.health import Check
 from anchor.replica.errors import RequestTimeout
 from anchor.settings import VERSION
+from tests.api.users import as_plain_node
 
 if TYPE_CHECKING:
     from tests.api.stores import NodeStore
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 def client(store: NodeStore) -> TestClient:
     """Return a client whose node reports ``store.checks``, once a test has set them."""
     store.admin.health = lambda: getattr(store, "checks", None) or store.node.health()
-    return TestClient(create_app(store), headers={"Host": "h"})
+    return TestClient(create_app(as_plain_node(store)), headers={"Host": "h"})
 
 
 def test_a_healthy_node_returns_ok_and_lists_checks_only_if_verbose(client: TestClient) -> None:

@@ -9,6 +9,7 @@ from anchor.security.access_policy import Policy
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import ROLE, USER, User, encode_role
 from tests.api.auth.secured_app import SecuredApp
+from tests.api.users import as_plain_node
 
 EVERYTHING = {"read": [{"prefix": ""}], "write": [{"prefix": ""}]}
 EVERYTHING |= {"state": True, "compact": True, "admin": True}
@@ -20,7 +21,7 @@ def whoami(app, user):
 
 def test_an_open_or_permissive_node_needs_no_login(store):
     expected = {"secure": False, "login_required": False, "user": None, "permissions": EVERYTHING}
-    assert TestClient(create_app(store)).simulate_get("/whoami").json == expected
+    assert TestClient(create_app(as_plain_node(store))).simulate_get("/whoami").json == expected
     assert whoami(SecuredApp(store, Policy(is_permissive=True)), None) == expected | {
         "secure": True
     }

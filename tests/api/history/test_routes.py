@@ -20,6 +20,7 @@ from anchor.fsm import (
 )
 from anchor.fsm.attribution import encode_author, encode_authors
 from anchor.node.reads.history import Cursor
+from tests.api.users import as_plain_node
 from tests.fsm.queries.histories import START_SECONDS
 
 
@@ -34,7 +35,7 @@ class Served:
         self.store, self.has_times = store, True
         self._seconds = START_SECONDS
         store.node.replica.wall_clock.suffix = self._wall_suffix
-        self._client = TestClient(create_app(store))
+        self._client = TestClient(create_app(as_plain_node(store)))
 
     def _wall_suffix(self):
         return wall_suffix(self._seconds) if self.has_times else b""

@@ -12,6 +12,7 @@ from anchor.api.http.origin_policy import OriginPolicy
 from tests.api.http.samples import ADDRESS, LOCAL, PLAIN_HTTP, TYPED
 from tests.api.problems import problem
 from tests.api.stores import NodeStore
+from tests.api.users import as_plain_node
 
 if TYPE_CHECKING:
     from anchor.node.node import Node
@@ -56,7 +57,7 @@ NODE_JS = {"accept": "*/*", "accept-language": "*", "sec-fetch-mode": "cors", "u
 def store(shared_node: Node) -> NodeStore:
     """Return a store with one key."""
     store = NodeStore(shared_node)
-    TestClient(create_app(store)).simulate_put("/kv/k", body=b"1")
+    TestClient(create_app(as_plain_node(store))).simulate_put("/kv/k", body=b"1")
     return store
 
 
@@ -67,7 +68,7 @@ def node(store: NodeStore) -> TestClient:
         [TOOLS],
         lambda: {"a.example", "*.svc.local"},
     )
-    return TestClient(create_app(store, origin_policy=origin_policy))
+    return TestClient(create_app(as_plain_node(store), origin_policy=origin_policy))
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from anchor.api.limits import Limits
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import CommitUnknown, NodeError, NoLeader
 from tests.api.problems import problem
+from tests.api.users import as_plain_node
 
 if TYPE_CHECKING:
     from falcon.testing import Result
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def client(store: NodeStore) -> TestClient:
-    return TestClient(create_app(store))
+    return TestClient(create_app(as_plain_node(store)))
 
 
 def put_all(client: TestClient, *keys: str) -> None:
@@ -249,7 +250,7 @@ def test_lines_are_batched_into_entries_of_bounded_size(
 def test_an_import_stops_at_the_first_invalid_line_and_names_it(
     store: NodeStore, bad: str, code: str, detail: str
 ) -> None:
-    client = TestClient(create_app(store, Limits(max_value_bytes=1000)))
+    client = TestClient(create_app(as_plain_node(store), Limits(max_value_bytes=1000)))
     response = import_lines(client, line("1"), line("2"), bad, *(line("3") for _ in range(3000)))
     error = response.json
     assert (error["code"], error["lines_done"]) == (code, 2)

@@ -11,6 +11,7 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
+from tests.api.users import as_plain_node
 
 if TYPE_CHECKING:
     from tests.api.stores import NodeStore
@@ -23,7 +24,9 @@ GOOD = '{"key": "a", "value": "ä"}\n'
 def import_body(store: NodeStore, body: bytes) -> tuple[int, str]:
     """Import a body and return the status and the error detail."""
     headers = {"Content-Type": "application/x-ndjson"}
-    response = TestClient(create_app(store)).simulate_post("/kv", body=body, headers=headers)
+    response = TestClient(create_app(as_plain_node(store))).simulate_post(
+        "/kv", body=body, headers=headers
+    )
     return response.status_code, response.json.get("detail", "")
 
 

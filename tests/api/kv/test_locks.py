@@ -12,6 +12,7 @@ from anchor.api.app import create_app
 from anchor.fsm.listing import MAX_VALUE_BYTES
 from anchor.node.consistency import Consistency
 from tests.api.kv.support import open_session, put
+from tests.api.users import as_plain_node
 
 if TYPE_CHECKING:
     from typing import Any
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def client(store: NodeStore) -> TestClient:
-    return TestClient(create_app(store))
+    return TestClient(create_app(as_plain_node(store)))
 
 
 def join_queue(client: TestClient, name: str, value: str = "v") -> str:
@@ -93,7 +94,7 @@ def test_long_values_are_omitted(client: TestClient) -> None:
 
 
 def test_locks_honour_the_consistency_header(store: NodeStore) -> None:
-    client = TestClient(create_app(store))
+    client = TestClient(create_app(as_plain_node(store)))
     response = client.simulate_get("/locks", headers={"X-Consistency": "stale"})
     assert Consistency.STALE in store.calls[-1]
     assert response.headers["x-consistency"] == "stale"

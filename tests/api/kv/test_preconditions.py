@@ -14,6 +14,7 @@ from anchor.fsm import IDEMPOTENCY_TTL_MS, MAX_CACHED_RESULTS
 from anchor.fsm.apply import idempotency
 from anchor.replica import errors
 from tests.api.problems import problem
+from tests.api.users import as_plain_node
 
 if TYPE_CHECKING:
     from falcon.testing import Result
@@ -25,7 +26,7 @@ WRITES = ["PUT", "POST", "DELETE"]
 
 @pytest.fixture
 def client(store: NodeStore) -> TestClient:
-    return TestClient(create_app(store, Limits()))
+    return TestClient(create_app(as_plain_node(store), Limits()))
 
 
 @pytest.fixture

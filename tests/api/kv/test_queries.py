@@ -17,6 +17,7 @@ from anchor.fsm import encode_delete, encode_put
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Stopping
 from tests.api.server.both_parsers import fast_request
+from tests.api.users import as_plain_node
 
 if TYPE_CHECKING:
     from falcon.testing import Result as Response
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def client(store: NodeStore) -> TestClient:
-    return TestClient(create_app(store))
+    return TestClient(create_app(as_plain_node(store)))
 
 
 def request(client: TestClient, method: str, target: str) -> Response:

@@ -10,6 +10,7 @@ from falcon.testing import TestClient
 
 from anchor.api.app import create_app
 from anchor.fsm import MAX_SCANNED_KEYS
+from tests.api.users import as_plain_node
 
 if TYPE_CHECKING:
     from falcon.testing import Result as Response
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def client(store: NodeStore) -> TestClient:
-    return TestClient(create_app(store))
+    return TestClient(create_app(as_plain_node(store)))
 
 
 def transact(client: TestClient, **fields: object) -> Response:

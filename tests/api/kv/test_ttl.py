@@ -16,6 +16,7 @@ from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.api.kv.support import open_session, put
 from tests.api.server.both_parsers import fast_request
 from tests.api.stores import running_store
+from tests.api.users import as_plain_node
 
 if TYPE_CHECKING:
     from falcon.testing import Result as Response
@@ -30,7 +31,7 @@ UNKNOWN = "f" * 16
 @pytest.fixture
 def client(store: NodeStore) -> TestClient:
     """Return a client of an application that allows two sessions."""
-    return TestClient(create_app(store, Limits(max_sessions=2)))
+    return TestClient(create_app(as_plain_node(store), Limits(max_sessions=2)))
 
 
 def expiry_of(client: TestClient) -> Any:
@@ -199,7 +200,7 @@ def test_a_full_session_rejects_more_keys_before_protocol_5(
 ) -> None:
     monkeypatch.setattr(expiry, "MAX_ATTACHED", AttachedKeys(0, 0))
     with running_store(stay_at_protocol=4) as store:
-        client = TestClient(create_app(store))
+        client = TestClient(create_app(as_plain_node(store)))
         session = open_session(client)
         response = put(client, f"session={session}")
         assert (response.status_code, response.json["code"]) == (409, "session_full")

@@ -27,6 +27,7 @@ from anchor.node.watch.fan_out import WatchScope
 from anchor.replica.errors import Compacted, NoLeader
 from tests.api.server.both_parsers import fast_request
 from tests.api.serving import serving
+from tests.api.users import as_plain_node
 from tests.waiting import eventually
 
 if TYPE_CHECKING:
@@ -281,7 +282,7 @@ def test_a_stopping_node_ends_watches_with_a_retryable_error() -> None:
 def test_a_browser_gets_200_with_a_retry_delay_if_there_is_no_leader(store: NodeStore) -> None:
     """It would not reconnect after any other status."""
     store.watches.cancel_all(NoLeader("no leader is known here"))
-    client = TestClient(create_app(store))
+    client = TestClient(create_app(as_plain_node(store)))
     response = client.simulate_get("/watch", headers={"Accept": "text/event-stream"})
     assert response.status_code == 200
     assert response.text.startswith("retry: 1000\nevent: end\ndata: {")

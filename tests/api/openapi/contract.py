@@ -8,13 +8,14 @@ from falcon.testing import TestClient
 
 from anchor.api.app import create_app
 from tests.api.stores import running_store
+from tests.api.users import as_plain_node
 
 
 @cache
 def served_document():
     """Return the document of a node without ``--secure``. It must not be modified."""
     with running_store() as store:
-        client = TestClient(create_app(store))
+        client = TestClient(create_app(as_plain_node(store)))
         return client.simulate_get("/openapi.json", headers={"Host": "h"}).json
 
 

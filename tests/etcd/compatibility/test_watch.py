@@ -9,8 +9,8 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
-from anchor.etcd.service import EtcdService
 from anchor.etcd.services.watch import WatchService
+from tests.api.users import plain_service
 from tests.etcd.compatibility.clients import EtcdClient
 from tests.etcd.nodes import running_node
 from tests.etcd.servers import running_etcd
@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from google.protobuf.message import Message
+
+    from anchor.etcd.service import EtcdService
 
 pytestmark = pytest.mark.system
 
@@ -175,7 +177,7 @@ def test_watch_responses_match_etcd(tmp_path: Path) -> None:
                 script(transcript := Transcript(client, stubs.call))
             theirs += transcript.steps
     with running_node(tmp_path / "node") as node:
-        service = EtcdService(node.store)
+        service = plain_service(node.store)
         for script in scripts:
             with open_watch_stream(WatchService(ServiceContext(node.store, 5.0))) as stream:
                 script(transcript := Transcript(stream, lambda request: _call(service, request)))

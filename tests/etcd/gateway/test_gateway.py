@@ -18,6 +18,7 @@ from anchor.etcd.methods import METHODS
 from tests.api.server.both_parsers import REWRITES, comparable, is_fast_path
 from tests.api.serving import serving
 from tests.api.stores import NodeStore, running_store
+from tests.api.users import as_plain_node
 from tests.etcd.gateway.fake_server import FakeGatewayServer
 from tests.etcd.gateway.scripted_service import WATCH_ENDED
 from tests.etcd.grpc.fake_server import FakeGrpcServer
@@ -81,7 +82,7 @@ def store() -> Iterator[NodeStore]:
 @pytest.fixture
 def client(store: NodeStore, service: RecordingService) -> TestClient:
     """Return a client of a gateway to the fake service."""
-    return TestClient(create_app(store, etcd=service))
+    return TestClient(create_app(as_plain_node(store), etcd=service))
 
 
 def post(client: TestClient, path: str, body: object = None) -> Result:

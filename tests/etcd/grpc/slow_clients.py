@@ -14,7 +14,7 @@ from hpack import Decoder, Encoder
 from anchor.etcd.errors import Code, server_error
 from anchor.etcd.grpc import GrpcServer
 from anchor.etcd.responses.chunked import ChunkedMessage
-from tests.etcd.grpc.accounting import discarding
+from tests.etcd.grpc.accounting import admit_all, discarding
 from tests.etcd.grpc.raw_client import DATA, PING, PREFACE, SETTINGS, WINDOW, RawClient, frame
 
 if TYPE_CHECKING:
@@ -85,7 +85,7 @@ class Server:
     def __init__(self) -> None:
         self.service = Service()
         service: Any = self.service
-        self.grpc = GrpcServer(service, Mock(), discarding())
+        self.grpc = GrpcServer(service, Mock(), discarding(), admit_all)
 
     @contextmanager
     def client(self, window: int) -> Iterator[Client]:

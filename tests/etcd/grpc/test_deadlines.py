@@ -14,7 +14,7 @@ from hpack import Encoder
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.grpc import GrpcServer
 from anchor.http2.frames import PREFACE
-from tests.etcd.grpc.accounting import discarding
+from tests.etcd.grpc.accounting import admit_all, discarding
 from tests.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
@@ -43,7 +43,7 @@ def test_complete_request_is_exempt_from_the_arrival_timeout(*, separate_end_str
     request += frame(DATA, 0 if separate_end_stream else END_STREAM, 1, message(b"k"))
     request += frame(DATA, END_STREAM, 1) if separate_end_stream else b""
 
-    server = GrpcServer(Mock(spec=["range"], range=slow_range), Mock(), discarding())
+    server = GrpcServer(Mock(spec=["range"], range=slow_range), Mock(), discarding(), admit_all)
     ours, theirs = socket.socketpair()
     gevent_socket: Any = ours  # its inner socket does not block
     client_socket = Mock(socket=gevent_socket._sock, flush_soon=lambda writer: writer.flush())

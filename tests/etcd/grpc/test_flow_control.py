@@ -19,7 +19,7 @@ from anchor.etcd.grpc import GrpcServer, flow_control
 from anchor.etcd.grpc import resources as grpc_resources
 from anchor.http2.frames import CANCEL, rst_stream
 from anchor.system.budget import Budget
-from tests.etcd.grpc.accounting import discarding
+from tests.etcd.grpc.accounting import admit_all, discarding
 from tests.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
@@ -49,7 +49,7 @@ class Server:
         self.started: list[bytes] = []
         self.outcomes: Queue[EtcdError | None] = Queue()
         self.bodies = Budget(2 * MIB, lambda: 0.0)
-        self.grpc = GrpcServer(Mock(spec=["put"], put=self._put), Mock(), discarding())
+        self.grpc = GrpcServer(Mock(spec=["put"], put=self._put), Mock(), discarding(), admit_all)
         self._stack = stack
 
     def _put(self, request: pb.PutRequest) -> pb.PutResponse:
@@ -295,7 +295,9 @@ def test_a_cancelled_write_holds_its_memory_until_its_outcome(server, error):
     """This concerns the writes that run without a greenlet."""
     calls = []
     fast_path = Mock(put=lambda _, call: calls.append(call) or True)
-    server.grpc = GrpcServer(Mock(spec=["put"]), Mock(), discarding(), fast_path=fast_path)
+    server.grpc = GrpcServer(
+        Mock(spec=["put"]), Mock(), discarding(), admit_all, fast_path=fast_path
+    )
     resources = server.grpc.resources
     client = connect_and_put(server)
     client.send(rst_stream(1, CANCEL))

@@ -25,7 +25,7 @@ class Users:
     def __init__(self, node):
         self._node = node
         self._store = with_authorization(node.store, Policy(), TIMEOUT_SECONDS)
-        self._service = EtcdService(self._store, TIMEOUT_SECONDS)
+        self._service = EtcdService(self._store, TIMEOUT_SECONDS, user_admin=self._store.user_admin)
 
     def grant(self, name, permissions):
         records = (

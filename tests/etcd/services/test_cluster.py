@@ -9,6 +9,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.services import cluster
+from tests.api.users import plain_service
 
 if TYPE_CHECKING:
     from anchor.etcd.service import EtcdService
@@ -42,16 +43,17 @@ def test_alarms_are_empty_and_auth_is_disabled(service: EtcdService) -> None:
     assert raised.value.text == "etcdserver: authentication is not enabled"
 
 
-def test_disarming_fails_while_the_node_is_out_of_space(service, node, monkeypatch):
+def test_disarming_fails_while_the_node_is_out_of_space(node, monkeypatch):
     monkeypatch.setattr(cluster, "DISARM_SECONDS", 0)
     monkeypatch.setattr(node.store.admin, "members_out_of_space", lambda: ["n1"])
+    service = plain_service(node.store)
     (alarm,) = service.alarm(pb.AlarmRequest()).alarms
     disarm = pb.AlarmRequest(action="DEACTIVATE", memberID=alarm.memberID, alarm="NOSPACE")
     with pytest.raises(EtcdError, match=f"member {alarm.memberID:x} is still out of space"):
         service.alarm(disarm)
     states = iter([["n1"], []])
     monkeypatch.setattr(node.store.admin, "members_out_of_space", lambda: next(states))
-    assert list(service.alarm(disarm).alarms) == [alarm]
+    assert list(plain_service(node.store).alarm(disarm).alarms) == [alarm]
 
 
 def test_status_has_the_fields_of_etcd_3_6_and_never_a_size_of_0(node, service, monkeypatch):

@@ -4,9 +4,9 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
-from anchor.etcd.service import EtcdService
 from anchor.fsm import Compact
 from anchor.fsm.apply import history
+from tests.api.users import plain_service
 from tests.etcd.watch.memory_node import running_memory_node
 
 
@@ -17,7 +17,7 @@ def store():
 
 
 def test_a_new_store_can_be_compacted_at_0_and_1_until_it_is_compacted_later(store):
-    service = EtcdService(store)
+    service = plain_service(store)
     for revision in (0, 1, 2):
         assert service.compact(pb.CompactionRequest(revision=revision)).header.revision == 2
     for revision in (0, 1, 2):
@@ -32,7 +32,7 @@ def test_only_a_physical_compaction_waits_until_the_records_are_removed(
     monkeypatch.setattr(history, "MAX_TRIMMED_RECORDS", 2)
     for _ in range(9):
         store.put(b"a")
-    EtcdService(store).compact(
+    plain_service(store).compact(
         pb.CompactionRequest(revision=store.state.revision, physical=physical)
     )
     assert store.state.compacted == store.state.revision

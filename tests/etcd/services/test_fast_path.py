@@ -12,6 +12,7 @@ from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.services.fast_path import FastPathService
 from anchor.replica.errors import NoLeader, Overloaded
 from anchor.settings import MAX_KEY_BYTES
+from tests.api.users import as_plain_node
 from tests.etcd.nodes import TIMEOUT_SECONDS
 from tests.waiting import run_until
 
@@ -56,7 +57,8 @@ def fast_path(node: Node, service: EtcdService) -> FastPathService:
     run_until(lambda: node.state.supports_history, TIMEOUT_SECONDS)
     for key, value in KEYS.items():
         service.put(pb.PutRequest(key=key, value=value))
-    return FastPathService(node.store, TIMEOUT_SECONDS, 1 << 20)
+    store = as_plain_node(node.store)
+    return FastPathService(store, TIMEOUT_SECONDS, 1 << 20, store.submit_as)
 
 
 def test_reads_have_the_same_bytes_as_the_ordinary_handler(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any
 
 import gevent
 import pytest
@@ -17,7 +17,7 @@ from anchor.replica.errors import CommitUnknown
 from anchor.settings import MAX_KEY_BYTES
 from anchor.storage.state import separation
 from anchor.system import yielding
-from tests.etcd.nodes import BufferingService
+from tests.etcd.nodes import BufferingService, failing_submit
 
 if TYPE_CHECKING:
     from anchor.node.node import Node
@@ -42,11 +42,8 @@ def test_put_with_unknown_outcome_is_unavailable(
     service: BufferingService, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The Go client repeats any write that fails with DEADLINE_EXCEEDED or CANCELLED."""
-
-    def lose(*_: object) -> NoReturn:
-        raise CommitUnknown("it may happen yet")
-
-    monkeypatch.setattr(node.store, "write", lose)
+    lose = failing_submit(lambda: CommitUnknown("it may happen yet"))
+    monkeypatch.setattr(node.store, "submit", lose)
     with pytest.raises(EtcdError) as raised:
         service.put(pb.PutRequest(key=b"a"))
     assert raised.value.code is Code.UNAVAILABLE

@@ -14,14 +14,16 @@ from anchor.api.limits import Limits
 from anchor.api.sessions import Sessions
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.service import EtcdService
 from anchor.etcd.services.lease import lease_expiry, lease_id
 from anchor.fsm import Expiry
 from anchor.replica.errors import CommitUnknown
 from tests.api.stores import NodeStore, running_store
+from tests.api.users import plain_service
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from anchor.etcd.service import EtcdService
 
 
 @pytest.mark.parametrize("lease", [1, 0x694D8257F6E1B80A, 2**63 - 1, -1, -(2**63)])
@@ -45,7 +47,7 @@ def store():
 @pytest.fixture
 def leases_api(store: NodeStore) -> EtcdService:
     """Return a service on that store with a limit of two leases."""
-    return EtcdService(store, max_sessions=2)
+    return plain_service(store, max_sessions=2)
 
 
 def grant(leases_api: EtcdService, lease: int = 0, ttl_seconds: int = 10) -> int:
@@ -141,7 +143,7 @@ def test_ttl_is_raised_above_the_election_timeout(
     for ttl_seconds in (-1, 0, 1):
         assert leases_api.lease_grant(pb.LeaseGrantRequest(TTL=ttl_seconds)).TTL == 2
     store.state.election_timeout_seconds = 3.0
-    assert EtcdService(store).lease_grant(pb.LeaseGrantRequest(TTL=1)).TTL == 5
+    assert plain_service(store).lease_grant(pb.LeaseGrantRequest(TTL=1)).TTL == 5
     grant(leases_api, ttl_seconds=9_000_000_000)
 
 

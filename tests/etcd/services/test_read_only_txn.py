@@ -17,7 +17,7 @@ from anchor.node.read_only_txn import evaluate_read_only
 from anchor.replica.errors import Compacted
 from anchor.security.access_policy import NO_CALLER, current_caller
 from tests.api.auth.secured_app import SecuredApp
-from tests.api.users import as_plain_node
+from tests.api.users import as_plain_node, plain_service
 from tests.etcd.compatibility.random_requests import KEYS, VALUES, RequestGenerator
 from tests.etcd.watch.memory_node import running_memory_node
 
@@ -79,20 +79,18 @@ def test_a_transaction_with_an_idempotency_key_is_still_replayed(node, service):
 )
 def test_only_a_transaction_of_serializable_ranges_skips_the_read_index(store, fields, consistency):
     store.calls.clear()
-    EtcdService(store).txn(pb.TxnRequest(**fields))
+    plain_service(store).txn(pb.TxnRequest(**fields))
     assert [call[:3] for call in store.calls] == [("read", b"", consistency)]
 
 
-def test_a_serializable_transaction_catches_up_before_it_reports_a_future_revision(
-    store, monkeypatch
-):
-    def read(_key, consistency, _timeout_seconds):
-        if consistency is LINEARIZABLE:
+def test_a_serializable_transaction_catches_up_before_it_reports_a_future_revision(store):
+    def catch_up(_key):
+        if LINEARIZABLE in store.calls[-1]:
             store.put(b"a")
 
-    monkeypatch.setattr(store, "read", read)
+    store.before = catch_up
     request = pb.TxnRequest(success=[get(serializable=True, revision=store.state.revision + 1)])
-    assert EtcdService(store).txn(request).responses[0].response_range.count == 1
+    assert plain_service(store).txn(request).responses[0].response_range.count == 1
 
 
 def test_the_result_is_that_of_the_state_machine(store):
@@ -124,7 +122,7 @@ def test_comparisons_see_one_revision_and_restart_if_it_is_compacted(store, monk
 
     monkeypatch.setattr(store.reads, "scan", write_between_comparisons)
     request = pb.TxnRequest(compare=[pb.Compare(key=key, version=2) for key in (b"a", b"b")])
-    response = EtcdService(store).txn(request)
+    response = plain_service(store).txn(request)
     assert (response.succeeded, response.header.revision) == (True, calls[0])
 
 
@@ -148,7 +146,7 @@ def test_the_branch_that_is_not_taken_needs_read_permission_too(store):
         app.authorizer.authorize(b"reader", "")
         request = pb.TxnRequest(success=[get(b"app/k")], failure=[get(b"other/k")])
         with pytest.raises(EtcdError) as raised:
-            EtcdService(app.authorized_store).txn(request)
+            EtcdService(app.authorized_store, user_admin=app.user_admin).txn(request)
         assert raised.value.code is Code.PERMISSION_DENIED
     finally:
         current_caller.set(NO_CALLER)

@@ -65,13 +65,14 @@ class Client(RawClient):
 
 
 @contextmanager
-def connected(store, authorizer=None):
+def connected(node_store, *, is_secure=False):
+    store = with_authorization(node_store, Policy(is_secure=is_secure), TIMEOUT_SECONDS)
     server = GrpcServer(
-        EtcdService(store, TIMEOUT_SECONDS),
+        EtcdService(store, TIMEOUT_SECONDS, user_admin=store.user_admin),
         store,
         discarding(),
-        authorizer and partial(authorize_grpc_call, authorizer),
-        FastPathService(store, TIMEOUT_SECONDS, 1 << 20, authorizer and store.submit_as),
+        partial(authorize_grpc_call, store.authorizer),
+        FastPathService(store, TIMEOUT_SECONDS, 1 << 20, store.submit_as),
     )
     with socket.create_server(("127.0.0.1", 0)) as listener:
         client = Client(server, listener.getsockname()[1])
@@ -115,8 +116,7 @@ def secured(node, service):
     for name, permissions in users.items():
         token = token_record_name(hash_token(name.encode())), Token(name).encode()
         set_access(node, (USER + name.encode(), User(permissions).encode()), token)
-    store = with_authorization(node.store, Policy(), TIMEOUT_SECONDS)
-    with connected(store, store.authorizer) as client:
+    with connected(node.store, is_secure=True) as client:
         yield client
 
 

@@ -28,7 +28,7 @@ from anchor.replica.auto_compaction import AutoCompactor
 from anchor.replica.errors import NoLeader, Removed, RequestTimeout, Stalled
 from anchor.security.permissions import Permissions, prefix_range, single_key_range
 from anchor.security.users import Accounts, User
-from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, running_node
+from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, failing_submit, running_node
 from tests.waiting import run_until
 
 EVERYTHING = pb.RangeRequest(key=b"\0", range_end=b"\0")
@@ -161,11 +161,7 @@ def test_failure_of_the_temporary_file_fails_only_the_snapshot(node, service, mo
 @pytest.mark.parametrize("error", [RequestTimeout, Stalled, Removed])
 def test_member_that_cannot_catch_up_with_its_leader_refuses(node, service, monkeypatch, error):
     """The code matters: etcdctl repeats the call forever after UNAVAILABLE."""
-
-    def fail(*_):
-        raise error("the reason")
-
-    monkeypatch.setattr(node.store, "read", fail)
+    monkeypatch.setattr(node.store, "submit", failing_submit(lambda: error("the reason")))
     with pytest.raises(EtcdError, match=r"the reason; .* another member") as raised:
         save(service)
     assert raised.value.code is Code.FAILED_PRECONDITION
@@ -179,11 +175,11 @@ def test_cluster_without_revisions_refuses(service, monkeypatch):
 
 
 def test_member_that_loses_its_leader_sends_what_it_has(node, service, monkeypatch, caplog):
-    def lose_leader(*_):
+    def lose_leader():
         monkeypatch.setattr(type(node.state), "leader_id", None)
-        raise NoLeader("no leader")
+        return NoLeader("no leader")
 
-    monkeypatch.setattr(node.store, "read", lose_leader)
+    monkeypatch.setattr(node.store, "submit", failing_submit(lose_leader))
     assert save(service)
     assert "it may lack recent writes" in caplog.text
 

@@ -16,7 +16,7 @@ from anchor.etcd.grpc import GrpcServer
 from anchor.etcd.services.watch import WatchService
 from anchor.node.watch import fan_out
 from tests.etcd.grpc import slow_clients
-from tests.etcd.grpc.accounting import discarding
+from tests.etcd.grpc.accounting import admit_all, discarding
 from tests.etcd.grpc.raw_client import DATA, END_HEADERS, HEADERS, WATCH, frame
 from tests.etcd.watch.client import TIMEOUT_SECONDS, events_of
 from tests.etcd.watch.memory_node import MemoryNode, running_memory_node
@@ -76,7 +76,9 @@ class Watches:
 def watching(node: MemoryNode, window: int, streams: int, per_stream: int):
     server = slow_clients.Server()
     service = WatchService(ServiceContext(node, TIMEOUT_SECONDS))
-    server.grpc = GrpcServer(Mock(spec=["watch"], watch=service.watch), node, discarding())
+    server.grpc = GrpcServer(
+        Mock(spec=["watch"], watch=service.watch), node, discarding(), admit_all
+    )
     with gevent.Timeout(TIMEOUT_SECONDS), server.client(window) as client:
         yield Watches(client, window, streams, per_stream)
 

@@ -25,6 +25,7 @@ from anchor.api.limits import Limits
 from anchor.security.access_policy import NO_CALLER, current_caller
 from tests.api.auth.secured_app import TABLE, SecuredApp
 from tests.api.stores import running_store
+from tests.api.users import as_plain_node
 from tests.fuzzing.support.http_responses import Response
 from tests.fuzzing.target import Target, require
 from tests.fuzzing.targets.calls import TracebackCollector, collecting_tracebacks
@@ -104,7 +105,7 @@ class AppClient:
         if self._tried % INPUTS_PER_APP == 1:
             self.close()
             self._secured = SecuredApp(self._node.enter_context(running_store()))
-            app = create_app(self._secured.store, Limits(request_timeout=1.0))
+            app = create_app(as_plain_node(self._secured.store), Limits(request_timeout=1.0))
             self._apps = {True: self._secured.client.app, False: app}
         before = self._secured.store.content()
         current_caller.set(NO_CALLER)

@@ -155,7 +155,7 @@ AUTHORIZATION = (
         "version-without-read-permission",
         "a write-only user learns a key's version",
         "api/kv/transactions.py",
-        "if store.authorizer is not None and not store.authorizer.may_read(operation.key):",
+        "if not store.authorizer.may_read(operation.key):",
         "if False:",
         Tested(
             "tests/api/auth/test_routes.py"
@@ -166,7 +166,7 @@ AUTHORIZATION = (
         "error-leaks-cluster-state",
         "an invalid, unauthenticated request reveals the leader and the applied index",
         "api/kv/single_key.py",
-        "if self._authorizer is not None and self._authorizer.permissions() is None:",
+        "if self._authorizer.permissions() is None:",
         "if problem.status == 401:",
         Tested(
             "tests/api/auth/test_routes.py"

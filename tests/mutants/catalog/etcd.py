@@ -70,7 +70,7 @@ ETCD = (
         "member-urls-without-tls",
         "the member list has http URLs under TLS, so Patroni cannot connect",
         "etcd/service.py",
-        '"https" if uses_tls else "http"',
+        '"https" if user_admin.requires_tls else "http"',
         '"http"',
         Tested("tests/etcd/gateway/test_clients.py::test_patroni_with_tls_and_auth"),
     ),

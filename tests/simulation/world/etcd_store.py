@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.api.store import ApiStore
+    from anchor.etcd.services.auth import UserAdmin
     from anchor.fsm import Expiry, KeyRange, KeyValue, StateMachine
     from anchor.node.reads.context import ReadContext
     from anchor.node.requests.request import Read
@@ -47,7 +48,10 @@ def call_service(
 
     def run() -> None:
         store = cast("Store", NodeStore(node, on_outcome))
-        service = EtcdService(store, REQUEST_TIMEOUT_MS / 1000, random_bytes=node.random_bytes)
+        users = cast("UserAdmin", SimpleNamespace(requires_tls=False))  # no workload logs in
+        service = EtcdService(
+            store, REQUEST_TIMEOUT_MS / 1000, user_admin=users, random_bytes=node.random_bytes
+        )
         try:
             outcome = invoke(service)
         except EtcdError as error:
@@ -107,8 +111,9 @@ class StoredView:
 
 
 def machine_store(machine: StateMachine) -> ApiStore:
-    """Return a store without authorization whose local reads are those of a state machine."""
-    return cast("ApiStore", SimpleNamespace(reads=machine, state=machine, authorizer=None))
+    """Return an open store whose local reads are those of a state machine."""
+    authorizer = SimpleNamespace(may_read=lambda _key: True)
+    return cast("ApiStore", SimpleNamespace(reads=machine, state=machine, authorizer=authorizer))
 
 
 class NodeStore:

@@ -9,8 +9,8 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
-from anchor.etcd.service import EtcdService
 from tests.api.stores import NodeStore, running_store
+from tests.api.users import plain_service
 from tests.etcd.nodes import materialize
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import check
@@ -51,7 +51,7 @@ class MemoryApi:
 
     def __init__(self, store: NodeStore) -> None:
         self.store = store
-        self._service = EtcdService(self.store)
+        self._service = plain_service(self.store)
 
     def connect(self, _node: NodeProcess, _timeout_seconds: float) -> MemoryApi:
         """Return the only connection."""

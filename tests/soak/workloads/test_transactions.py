@@ -10,6 +10,7 @@ from falcon.testing import TestClient
 
 from anchor.api.app import create_app
 from tests.api.stores import NodeStore, running_store
+from tests.api.users import as_plain_node
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.revisions import check_revisions
 from tests.soak.workloads.connection import Certainty, Reply, parse_number
@@ -45,7 +46,7 @@ def draw_transaction(number: int, known: dict[str, KeyState], rng: random.Random
 
 
 def test_transaction_history_is_linearizable_for_every_form_of_condition(store: NodeStore) -> None:
-    client, rng = TestClient(create_app(store)), random.Random(1)
+    client, rng = TestClient(create_app(as_plain_node(store))), random.Random(1)
     known: dict[str, KeyState] = {}
     history: list[Operation] = []
     for number in range(300):
@@ -73,7 +74,7 @@ def test_transaction_history_is_linearizable_for_every_form_of_condition(store: 
 def test_self_contradicting_response_is_invalid(store: NodeStore, field: str) -> None:
     """The transaction reads back what it puts."""
     transaction = Transaction((Request(Kind.PUT, "a", "1"),), ())
-    reply = send(TestClient(create_app(store)), transaction)
+    reply = send(TestClient(create_app(as_plain_node(store))), transaction)
     assert transaction.completed_operations(reply) is not None
     response = json.loads(reply.body)
     response["results"][1][field] = "other"
