@@ -11,6 +11,7 @@ import falcon
 
 from anchor.api.console import BrowserRedirect, rejection_page
 from anchor.api.etcd_gateway import GatewayError, auth_error_for
+from anchor.api.http.fast_parser import GATEWAY_CALLS, KEEP_ALIVE_ROUTE
 from anchor.api.http.origin_policy import FOREIGN_PAGE, OriginPolicy
 from anchor.api.http.request_headers import CERT_USER, JSON_BODY
 from anchor.api.http.responses import Problem, bad_request, method_not_allowed, send
@@ -45,7 +46,7 @@ if TYPE_CHECKING:
 
     from anchor.api.auth.audit import AuditLog
     from anchor.api.auth.authorizer import Authorizer
-    from anchor.api.router import Endpoint
+    from anchor.api.router import Endpoint, Route
     from anchor.api.store import ApiStore
     from anchor.etcd.methods import Service
 
@@ -68,6 +69,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     key_values = key_values or SingleKeyHandler(store, limits)
     etcd = etcd or etcd_service(store, limits)
     routes = create_routes(store, limits, key_values, accounting, etcd, has_console=has_console)
+    _check_fast_path(routes)
     app: App = falcon.App(
         # Falcon calls only ``find``, but its annotations say CompiledRouter.
         router=cast("CompiledRouter", RawRouter(routes)),
@@ -83,6 +85,23 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     )
     app.add_error_handler(Exception, ErrorHandler(key_values, store.authorizer.audit))
     return app
+
+
+def _check_fast_path(routes: Iterable[Route]) -> None:
+    """Raise ValueError unless the fast parser's requests require exactly what the dispatcher does.
+
+    The dispatcher only authenticates their callers, and consults no table, which would cost time.
+    """
+    requirements = [
+        *((f"/v3/{call}", CALL_REQUIREMENTS.get(PATHS[call].name)) for call in GATEWAY_CALLS),
+        *((r.path, r.requirement) for r in routes if r.path in {KEY_ROUTE, KEEP_ALIVE_ROUTE}),
+    ]
+    for path, requirement in requirements:
+        if requirement is not Requirement.AUTHENTICATED:
+            raise ValueError(
+                f"{path} has the requirement {requirement}, but the fast path only authenticates "
+                "its callers; remove it from the fast parser"
+            )
 
 
 def accounting_for(store: ApiStore, limits: Limits) -> HttpAccounting:

@@ -33,6 +33,7 @@ _MAX_CACHED = 1024
 
 GATEWAY_PREFIX = b"/v3/"  # etcd's JSON gateway
 GATEWAY_ROUTE = "/v3/{call:path}"
+GATEWAY_CALLS = "kv/range", "kv/put", "kv/txn", "kv/deleterange"  # those that this parser accepts
 SESSIONS_PREFIX = b"/sessions/"
 KEEP_ALIVE_ROUTE = "/sessions/{session}/keepalive"
 
@@ -45,8 +46,8 @@ _LINE = re.compile(
 _KEY_QUERY_LINE = re.compile(rb"((P)UT|GET|DELETE) (/kv/\?key=[A-Za-z0-9/%._~-]++) HTTP/1\.1\r\n")
 # The frequent calls of etcd's JSON gateway, and the keep-alives of a lock's waiters.
 _CALL_LINE = re.compile(
-    rb"((P)OST) (/v3/kv/(?:range|put|txn|deleterange)|/sessions/[0-9a-f]{32}/keepalive)"
-    rb" HTTP/1\.1\r\n"
+    rb"((P)OST) (/v3/(?:%b)|/sessions/[0-9a-f]{32}/keepalive) HTTP/1\.1\r\n"
+    % "|".join(GATEWAY_CALLS).encode()
 )
 # RFC 9110 §5.6.2 and §5.5: a token, then visible, blank or non-ASCII characters. No line starts
 # with a blank, so there is no line folding.

@@ -33,6 +33,7 @@ from anchor.etcd.require_leader import check_leader, require_leader
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import serialize
 from anchor.http2.frames import NO_ERROR, rst_stream
+from anchor.security.access_policy import CALL_REQUIREMENTS, Requirement
 from anchor.system import aligned_timers
 from anchor.system.request_trace import (
     Trace,
@@ -120,11 +121,12 @@ class GrpcServer:
         self._streams: dict[Call, gevent.Greenlet[..., None]] = {}
         self._is_stopping = False
         self._unknown_calls = 0  # calls of unknown methods
-        self._callback_handlers = (
-            {"range": fast_path.range, "put": fast_path.put, "txn": fast_path.txn}
-            if fast_path is not None
-            else {}
-        )
+        # The fast path only authenticates a caller, so it must not serve a call that requires more.
+        self._callback_handlers: dict[str, Callable[[bytes, _CallbackCall], bool]] = {
+            name: getattr(fast_path, name)
+            for name in ("range", "put", "txn")
+            if fast_path is not None and CALL_REQUIREMENTS.get(name) is Requirement.AUTHENTICATED
+        }
         self._handlers = {
             path.encode(): _handler_for(call, getattr(service, call.name))
             for path, call in {**METHODS, **AUTH_METHODS}.items()

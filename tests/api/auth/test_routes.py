@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, get_args
 
 import pytest
 
-from anchor.api.app import AuthorizedStream
+from anchor.api.app import AuthorizedStream, create_app
 from anchor.api.http.fast_parser import parse_head
 from anchor.etcd.gateway.decoding import PATHS
 from anchor.fsm import (
@@ -83,6 +83,15 @@ def test_fast_path_routes_require_only_authentication(app: SecuredApp) -> None:
             fast.append(call.name)
     assert len(fast) == 4
     assert {CALL_REQUIREMENTS[name] for name in fast} == {Requirement.AUTHENTICATED}
+
+
+def test_no_app_starts_whose_fast_path_would_skip_a_requirement(app, monkeypatch) -> None:
+    monkeypatch.setattr("anchor.api.routes._USER", Requirement.STATE)
+    with pytest.raises(ValueError, match=r"/kv/\{key\} has the requirement Requirement.STATE"):
+        create_app(app.authorized_store)
+    monkeypatch.setitem(CALL_REQUIREMENTS, "delete_range", Requirement.ADMINISTRATION)
+    with pytest.raises(ValueError, match="/v3/kv/deleterange has the requirement"):
+        create_app(app.authorized_store)
 
 
 def test_other_commands_require_an_administrator(app: SecuredApp) -> None:

@@ -23,7 +23,7 @@ from anchor.etcd.methods import METHODS
 from anchor.etcd.service import EtcdService
 from anchor.etcd.services.fast_path import FastPathService
 from anchor.fsm import SetAccess, encode_command
-from anchor.security.access_policy import Policy
+from anchor.security.access_policy import CALL_REQUIREMENTS, Policy, Requirement
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import USER, Token, User, hash_token, token_record_name
 from tests.etcd.compatibility.random_requests import RequestGenerator
@@ -118,6 +118,14 @@ def secured(node, service):
         set_access(node, (USER + name.encode(), User(permissions).encode()), token)
     with connected(node.store, is_secure=True) as client:
         yield client
+
+
+def test_a_stricter_requirement_also_holds_on_the_fast_path(request, monkeypatch):
+    monkeypatch.setitem(CALL_REQUIREMENTS, "txn", Requirement.ADMINISTRATION)
+    client = request.getfixturevalue("secured")
+    with pytest.raises(EtcdError) as raised:
+        client.call(update(b"app/stricter", 0), token="a")
+    assert raised.value.code is Code.PERMISSION_DENIED
 
 
 def outcome_of(call, request):
