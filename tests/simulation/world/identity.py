@@ -79,7 +79,7 @@ class Identity:
             )
         leads = not isinstance(message, TimeoutNow)
         try:
-            self._admission.check(header, is_leader=leads)
+            self._admission.check(header, None, is_leader=leads)
         except Rejection:
             return False
         return True
