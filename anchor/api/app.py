@@ -70,6 +70,8 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     etcd = etcd or etcd_service(store, limits)
     routes = create_routes(store, limits, key_values, accounting, etcd, has_console=has_console)
     _check_fast_path(routes)
+    for route in routes:
+        accounting.track(route.path, route.tracking)
     app: App = falcon.App(
         # Falcon calls only ``find``, but its annotations say CompiledRouter.
         router=cast("CompiledRouter", RawRouter(routes)),

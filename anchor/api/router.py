@@ -9,6 +9,7 @@ from urllib.parse import unquote_to_bytes
 
 from anchor.api.http.responses import method_not_allowed, not_found
 from anchor.api.http.target import KEY_PREFIX, KEY_ROUTE, origin_form, path_form
+from anchor.api.net.accounting import Tracking
 from anchor.api.net.body_limits import within_budget
 
 if TYPE_CHECKING:
@@ -28,13 +29,15 @@ class Route(NamedTuple):
     """A path with its methods, which are separated by spaces. GET implies HEAD.
 
     In the path, ``{name}`` matches a segment, which is percent-decoded, and ``{name:path}`` matches
-    the rest. Only a caller that meets the requirement reaches the handler.
+    the rest. Only a caller that meets the requirement reaches the handler. ``tracking`` says what
+    ``top`` and ``slow`` record of the path's requests.
     """
 
     methods: str
     path: str
     requirement: Requirement
     handler: Handler
+    tracking: Tracking = Tracking.NONE
 
 
 class Endpoint(dict[str, Handler]):

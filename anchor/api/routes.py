@@ -65,6 +65,7 @@ from anchor.api.kv.locks import get_holders, list_locks, wait_for_lock
 from anchor.api.kv.queries import KeyHandler, KeyQueries
 from anchor.api.kv.transactions import apply_transaction
 from anchor.api.kv.watch import WatchHandler
+from anchor.api.net.accounting import Tracking
 from anchor.api.net.subscribers import Subscribers, WatchLimit
 from anchor.api.openapi.route import DocumentHandler, describe_api
 from anchor.api.router import Route
@@ -80,6 +81,9 @@ if TYPE_CHECKING:
 
 _ANYONE, _USER, _STATE = Requirement.NONE, Requirement.AUTHENTICATED, Requirement.STATE
 _ADMIN, _ACCOUNTS = Requirement.ADMINISTRATION, Requirement.ACCOUNTS
+_TIMED, _PROMPT = Tracking.TIMED, Tracking.COUNTED | Tracking.TIMED
+_LONG = Tracking.COUNTED | Tracking.KEYS_IN_QUERY  # It waits or scans for as long as it takes.
+_KEYS = _PROMPT | Tracking.KEYS_IN_QUERY
 
 
 def create_routes(  # noqa: PLR0913 - components that the worker shares with the fast path
@@ -101,28 +105,30 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
     metrics = MetricsHandler(store, accounting, subscribers, store.authorizer.audit.denials)
     unary_gateway = UnaryGateway(etcd, key_values.error_response, store.admin.load_meter)
     gateway = GatewayHandler(etcd, unary_gateway, watch_limit)
+    importer = BulkImporter(store, limits)
+    wait = partial(wait_for_lock, store, limits, watch_limit)
     routes = [
         Route("GET", "/", _USER, partial(describe_api, store)),
         # Keys
-        Route("GET PUT POST DELETE", "/kv/{key}", _USER, key.serve),
-        Route("GET", "/kv", _USER, partial(get_keys, store, limits)),
-        Route("POST", "/kv", _USER, partial(import_keys, store, BulkImporter(store, limits))),
-        Route("DELETE", "/kv", _USER, partial(delete_keys, store, limits)),
-        Route("POST", "/txn", _USER, partial(apply_transaction, store, limits)),
+        Route("GET PUT POST DELETE", "/kv/{key}", _USER, key.serve, _PROMPT),
+        Route("GET", "/kv", _USER, partial(get_keys, store, limits), _KEYS),
+        Route("POST", "/kv", _USER, partial(import_keys, store, importer), _KEYS),
+        Route("DELETE", "/kv", _USER, partial(delete_keys, store, limits), _KEYS),
+        Route("POST", "/txn", _USER, partial(apply_transaction, store, limits), _PROMPT),
         # History
-        Route("GET", "/watch", _USER, WatchHandler(store, limits, watch_limit).start),
-        Route("GET", "/history", _USER, partial(list_changes, store, limits)),
-        Route("GET", "/diff", _USER, partial(list_differences, store, limits)),
-        Route("GET", "/revision", _USER, partial(resolve_point, store, limits)),
-        Route("POST", "/compact", Requirement.COMPACTION, partial(compact, store, limits)),
+        Route("GET", "/watch", _USER, WatchHandler(store, limits, watch_limit).start, _LONG),
+        Route("GET", "/history", _USER, partial(list_changes, store, limits), _KEYS),
+        Route("GET", "/diff", _USER, partial(list_differences, store, limits), _KEYS),
+        Route("GET", "/revision", _USER, partial(resolve_point, store, limits), _TIMED),
+        Route("POST", "/compact", Requirement.COMPACTION, partial(compact, store, limits), _TIMED),
         # Sessions and locks
-        Route("GET", "/sessions", _USER, partial(list_sessions, store, limits)),
-        Route("POST", "/sessions", _USER, sessions.serve_open),
-        Route("DELETE", "/sessions/{session}", _USER, sessions.serve_close),
-        Route("POST", "/sessions/{session}/keepalive", _USER, sessions.serve_keep_alive),
-        Route("GET", "/locks", _USER, partial(list_locks, store, limits)),
-        Route("GET", "/locks/holders", _USER, partial(get_holders, store, limits)),
-        Route("GET", "/locks/wait", _USER, partial(wait_for_lock, store, limits, watch_limit)),
+        Route("GET", "/sessions", _USER, partial(list_sessions, store, limits), _PROMPT),
+        Route("POST", "/sessions", _USER, sessions.serve_open, _PROMPT),
+        Route("DELETE", "/sessions/{session}", _USER, sessions.serve_close, _PROMPT),
+        Route("POST", "/sessions/{session}/keepalive", _USER, sessions.serve_keep_alive, _PROMPT),
+        Route("GET", "/locks", _USER, partial(list_locks, store, limits), _KEYS),
+        Route("GET", "/locks/holders", _USER, partial(get_holders, store, limits), _KEYS),
+        Route("GET", "/locks/wait", _USER, wait, _LONG),
         # Membership. Clients use the first two for discovery.
         Route("GET", "/members", _USER, partial(list_members, store)),
         Route("GET", "/leader", _USER, partial(get_leader, store)),
@@ -153,7 +159,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("GET", "/doctor", _STATE, partial(get_findings, store)),
         Route("GET", "/slow", _STATE, partial(list_slow_requests, store)),
         Route("GET", "/top", _USER, partial(get_top, store)),
-        Route("GET", "/du", _USER, partial(get_usage, store, limits)),
+        Route("GET", "/du", _USER, partial(get_usage, store, limits), _LONG),
         Route("POST", "/bench", _USER, BenchHandler(store, limits).run),
         # Users. The first tells a client whether it has to log in.
         Route("GET", "/whoami", _ANYONE, partial(describe_caller, store.authorizer)),

@@ -4,14 +4,15 @@ A request that the event loop serves takes one call, ``finish_callback``. One th
 counted when its response is built, so that nothing holds its bodies while a slow client reads, and
 timed by ``finish`` once that is sent. etcd's calls have :mod:`anchor.etcd.accounting`.
 
-Only the routes that are expected to respond promptly are timed. An operation is named after its
-route, never after its target, which may contain a session id.
+Each route declares what is recorded of it (``Tracking``). An operation is named after its route,
+never after its target, which may contain a session id.
 """
 
 from __future__ import annotations
 
 import re
 from collections import Counter
+from enum import Flag, auto
 from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING
@@ -56,31 +57,19 @@ TRANSACTION = "anchor.transaction"
 """Environ key for the parsed body of ``POST /txn``."""
 
 _READS = frozenset(("GET", "HEAD"))
-_QUERY_ROUTES = frozenset(("/kv", "/watch", "/history", "/diff", "/locks", "/du"))
-# These count for their client, and a transaction for its keys. Monitoring does not count.
-_OTHER_ROUTES = frozenset(
-    ("/txn", "/sessions", "/sessions/{session}", "/sessions/{session}/keepalive")
-)
-_ROUTES = _QUERY_ROUTES | _OTHER_ROUTES | {KEY_ROUTE}
 _MALFORMED_OR_ANONYMOUS = 400, 401  # Such a request counts for its client only.
 
 _LINE = re.compile(rb"(GET|HEAD|PUT|POST|DELETE) (\S+) ")
-_TIMED_ROUTES = {
-    re.compile(re.sub(r"\{\w+\}", "[^/]+", route).encode()): route
-    for route in (
-        "/kv",
-        "/txn",
-        "/locks",
-        "/history",
-        "/diff",
-        "/revision",
-        "/compact",
-        "/sessions",
-        "/sessions/{session}",
-        "/sessions/{session}/keepalive",
-    )
-}
 _GATEWAY = re.compile(rb"/v3(?:beta)?/(.+)")
+
+
+class Tracking(Flag):
+    """What ``top`` and ``slow`` record of a route. etcd's gateway records its own calls."""
+
+    NONE = 0  # such as monitoring
+    COUNTED = auto()  # ``top`` counts it for its client, and a transaction for its keys
+    KEYS_IN_QUERY = auto()  # and for the key, prefix or lock in its query, or else for all keys
+    TIMED = auto()  # it is expected to respond promptly, so ``slow`` times it
 
 
 class HttpAccounting:
@@ -94,6 +83,18 @@ class HttpAccounting:
         self.watch_limit: WatchLimit | None = None  # counts the watch streams of all APIs
         self._by_status = [0] * 600  # the requests for single keys, which most are
         self._by_route: Counter[tuple[str, int]] = Counter()
+        self._counted_routes: set[str] = set()
+        self._query_routes: set[str] = set()
+        self._timed_routes: dict[str, re.Pattern[bytes]] = {}
+
+    def track(self, route: str, tracking: Tracking) -> None:
+        """Record the requests for the path of a route from now on, whatever their method."""
+        if Tracking.COUNTED in tracking:
+            self._counted_routes.add(route)
+        if Tracking.KEYS_IN_QUERY in tracking:
+            self._query_routes.add(route)
+        if Tracking.TIMED in tracking:
+            self._timed_routes[route] = re.compile(re.sub(r"\{\w+\}", "[^/]+", route).encode())
 
     def finish_callback(self, connection: Connection, request: bytes, response: Response) -> None:
         """Account for a request for one key that had no greenlet. Call it in the callback."""
@@ -149,8 +150,10 @@ class HttpAccounting:
             if not self.slow.admits(seconds):
                 return
             trace = Trace.of_callback(connection.submitted_at)
-            described = _describe(trace, line)
-        elif (described := _describe(trace, line)) and not self.slow.admits(seconds):
+            described = _describe(trace, line, self._timed_routes)
+        elif (described := _describe(trace, line, self._timed_routes)) and not self.slow.admits(
+            seconds
+        ):
             return
         if described is not None:
             # A missing key or a condition that does not hold is an ordinary outcome.
@@ -164,9 +167,15 @@ class HttpAccounting:
         """Count a request now, or once its streamed response has been sent."""
         route, status = req.uri_template, resp.status_code
         self.count_status(status, route or NO_ROUTE)
-        if route not in _ROUTES or (route == "/kv" and req.method == "POST" and status == 200):
+        if route not in self._counted_routes:
+            return
+        if route == "/kv" and req.method == "POST" and status == 200:
             return  # An import records its own lines.
-        key, is_prefix = (None, False) if status in _MALFORMED_OR_ANONYMOUS else _subject(req)
+        key, is_prefix = (
+            (None, False)
+            if status in _MALFORMED_OR_ANONYMOUS
+            else _subject(req, self._query_routes)
+        )
         access = Access(key, is_prefix, req.method not in _READS, req.env.get(BODY_BYTES, 0))
         record = partial(self._record, current_client(HTTP), access, req.env.get(TRANSACTION))
         if status != 200 or req.method == "HEAD" or isinstance(resp.stream, StreamHandoff):
@@ -221,20 +230,30 @@ def _key_in(target: bytes) -> bytes | None:
     return unquote_to_bytes(path_form(target)[len(KEY_PREFIX) :].partition(b"?")[0]) or None
 
 
-def _subject(req: falcon.Request) -> tuple[bytes | None, bool]:
+def _subject(req: falcon.Request, query_routes: set[str]) -> tuple[bytes | None, bool]:
     """Return the key or the prefix that a request names, and whether it is a prefix."""
     if req.uri_template == KEY_ROUTE:
         return _key_in(origin_form(req.env["RAW_URI"].encode("latin-1"))), False
-    if req.uri_template not in _QUERY_ROUTES or req.method == "POST":
+    if req.uri_template not in query_routes or req.method == "POST":
         return None, False
-    for field in req.env["QUERY_STRING"].encode("latin-1").split(b"&"):
+    return _subject_in(req.env["QUERY_STRING"].encode("latin-1"))
+
+
+def _subject_in(query: bytes) -> tuple[bytes, bool]:
+    """Return the key or the prefix that a query names, and whether it is a prefix."""
+    for field in query.split(b"&"):
         name, _, value = field.partition(b"=")
-        if name in {b"key", b"prefix"}:
-            return unquote_to_bytes(value.replace(b"+", b" ")), name == b"prefix"
+        if name in {b"key", b"prefix", b"name"}:
+            subject = unquote_to_bytes(value.replace(b"+", b" "))
+            if name == b"name":  # of a lock, which stands for the keys of its queue
+                return subject + b"/", True
+            return subject, name == b"prefix"
     return b"", True
 
 
-def _describe(trace: Trace, line: bytes) -> tuple[str, str] | None:
+def _describe(
+    trace: Trace, line: bytes, timed_routes: dict[str, re.Pattern[bytes]]
+) -> tuple[str, str] | None:
     """Return the API and the operation, and put the keys into the trace. None: it is not timed."""
     if (parts := _LINE.match(line)) is None:
         return None
@@ -246,14 +265,14 @@ def _describe(trace: Trace, line: bytes) -> tuple[str, str] | None:
     if path.startswith(KEY_PREFIX):
         trace.key = unquote_to_bytes(path[len(KEY_PREFIX) :])
         return None if b"wait" in parameters else (HTTP, f"{method.decode()} {KEY_ROUTE}")
-    route = next((name for pattern, name in _TIMED_ROUTES.items() if pattern.fullmatch(path)), None)
+    route = next((name for name, pattern in timed_routes.items() if pattern.fullmatch(path)), None)
     if route is None:
         return None
-    if prefix := parameters.get(b"prefix"):
-        trace.key = unquote_to_bytes(prefix.replace(b"+", b" "))
-        trace.range_end = prefix_end(trace.key)
-    elif key := parameters.get(b"key"):
-        trace.key = unquote_to_bytes(key.replace(b"+", b" "))
+    key, is_prefix = _subject_in(query)
+    if key:
+        trace.key = key
+        if is_prefix:
+            trace.range_end = prefix_end(key)
     return HTTP, f"{method.decode()} {route}"
 
 

@@ -120,6 +120,13 @@ def b64(text):
     return base64.b64encode(text.encode()).decode()
 
 
+def test_requests_for_a_lock_count_for_its_keys(plain):
+    (node,) = plain.nodes
+    holders = send(node, "GET", "/locks/holders?name=l%2Fjob")
+    send(node, "GET", "/locks/wait?key=l/job/1")
+    await_keys(node, "l/", {"l/job/*": (1, 0, len(holders), 0), "l/job/1": (1, 0, 0, 0)})
+
+
 def test_native_requests_of_all_members_are_counted_exactly(nodes):
     first, last = nodes[0], nodes[-1]
     send(first, "PUT", "/kv/h/a%20b", b"12345")
