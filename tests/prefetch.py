@@ -15,6 +15,7 @@ from tests import minio, seaweedfs
 from tests.backup.locations.keys import age_program
 from tests.console import chromium
 from tests.etcd import servers
+from tests.etcd.clients.programs import go_program
 from tests.etcd.control_plane import kubeadm
 
 STEPS = {
@@ -25,6 +26,7 @@ STEPS = {
     "MinIO": minio.program,
     "age": age_program,
     "Chromium": chromium.unpack,
+    "etcd's Go client": go_program,
 }
 
 

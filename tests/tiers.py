@@ -39,6 +39,7 @@ PATHS = {  # the longest path that matches decides
     "tests/etcd/control_plane/test_faults.py": SYSTEM,
     "tests/etcd/patroni": EXTENDED,
     "tests/fuzzing": EXTENDED,
+    "tests/fuzzing/test_fuzzing.py": SYSTEM,
     "tests/kubernetes": EXTENDED,
     "tests/mutants/test_mutants.py": EXTENDED,
     "tests/packaging": EXTENDED,
@@ -48,7 +49,6 @@ PATHS = {  # the longest path that matches decides
     "tests/soak/heavy": EXTENDED,
     "tests/soak/witness": EXTENDED,
     "tests/tla": EXTENDED,
-    "tests/transport/test_under_gevent.py": EXTENDED,
 }
 UNSUPPORTED = "unsupported on this machine: "
 

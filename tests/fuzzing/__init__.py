@@ -6,7 +6,7 @@ Running
 ``python -m tests.fuzzing files member --minutes 60`` tries mutated inputs until the time is up, and
 ``--help`` lists the targets. A failing input is shrunk, saved in ``.cache/fuzzing``, and printed
 with the command that replays it. After the fix, it becomes a regression test next to the faulty
-code. In the extended tier, Hypothesis runs each target for a few seconds (``test_fuzzing.py``).
+code. CI runs each target for a few seconds (``test_fuzzing.py``).
 
 Layout
 ======

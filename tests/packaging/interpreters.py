@@ -27,3 +27,7 @@ def find_python(version: str) -> Path:
         if done.returncode == 0:
             return Path(done.stdout.strip())
     return require_package(f"python={version}") / name
+
+
+if __name__ == "__main__":  # for .ci/run
+    print(find_python(SUPPORTED[-1]))

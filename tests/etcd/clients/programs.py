@@ -31,10 +31,15 @@ def read_line(process: subprocess.Popen[str]) -> str:
     return process.stdout.readline().strip()
 
 
+def go_program() -> Path:
+    """Return the program with the scenarios, compiling it if necessary."""
+    return build_program(Path(__file__).parents[1] / "go")
+
+
 @contextmanager
 def go_scenario(*arguments: str) -> Iterator[subprocess.Popen[str]]:
     """Run a scenario of the Go program. It must exit with 0 once its stdin is closed."""
-    command = [str(build_program(Path(__file__).parents[1] / "go")), *arguments]
+    command = [str(go_program()), *arguments]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
         try:

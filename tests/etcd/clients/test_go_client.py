@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import Cluster, NodeProcess
 
-pytestmark = [pytest.mark.extended, pytest.mark.system]
+pytestmark = pytest.mark.system
 
 SCENARIOS = ("keys", "watch", "lease", "session", "elect", "transfer")
 

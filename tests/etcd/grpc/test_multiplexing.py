@@ -33,7 +33,6 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
         yield cluster.nodes[0]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     "sizes", ["100x40000", "1500x10 1200x17000 30x300000 12x1500000"], ids=["equal", "mixed"]
 )
@@ -43,7 +42,6 @@ def test_all_calls_of_a_burst_from_the_go_client_succeed(node: NodeProcess, size
         pass
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(("streams", "size"), [(100, 1_000_000), (1500, 10)])
 def test_all_watch_streams_of_a_connection_receive_a_put(
     node: NodeProcess, streams: int, size: int
