@@ -31,13 +31,14 @@ VERSION = "0.4.0"
 # 6. Directory format 3. Nodes without --secure obey ``auth enable`` (anchor.security.users), and
 #    all nodes obey activated alarms (anchor.node.diskspace.alarms).
 # 7. Directory format 4. ETags and session numbers are not reused after a restore
-#    (anchor.backup.new_history).
+#    (anchor.backup.new_history). Leases are never evicted (anchor.fsm.apply.session_limit).
 OLDEST_PROTOCOL = 1
 HISTORY_PROTOCOL = 4
 COMPACTION_PERMISSION_PROTOCOL = 5
 ARCHIVE_PROTOCOL = 5
 AUTH_AND_ALARMS_PROTOCOL = 6
 UNIQUE_IDS_PROTOCOL = 7
+PROTECTED_LEASES_PROTOCOL = 7
 NEWEST_PROTOCOL = 7
 
 S3_SCHEME = "s3://"

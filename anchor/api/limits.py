@@ -21,7 +21,7 @@ class Limits:
     max_json_bytes: int = 1 << 20
     max_head_bytes: int = 64 << 10
     max_connections: int = 20_000
-    # Per cluster. Above it, the least recently used session is evicted.
+    # Per cluster. See anchor.fsm.apply.session_limit.
     max_sessions: int = 10_000
     # Totals for all large request bodies in progress, and for all large unread responses.
     max_bodies_bytes: int = 32 << 20

@@ -33,6 +33,7 @@ from anchor.fsm import (
 from anchor.fsm.commands import RANDOM_NUMBER_BIT, random_session_number
 from anchor.fsm.mvcc.revision_bump import may_be_restored
 from anchor.node.consistency import Consistency
+from anchor.node.store import session_client
 from anchor.replica.errors import NoLeader, UpgradeInProgress
 
 if TYPE_CHECKING:
@@ -82,13 +83,20 @@ class Sessions:
         random_part = int.from_bytes(os.urandom(_RANDOM_BYTES), "big") or 1  # a token is never 0
         token = cluster_digest(self._store.state.cluster_id) << _RANDOM_BITS | random_part
         max_sessions = self._limits.max_sessions
+        client = session_client(self._store, self._limits.request_timeout)
         while True:
-            result = self._apply(OpenSession(ttl_ms, token, max_sessions, self._new_number()))
+            number = self._new_number()
+            result = self._apply(OpenSession(ttl_ms, token, max_sessions, number, client=client))
             if result.status is not Status.REUSED:
                 break
         if result.status is Status.ABORTED:
-            detail = f"all sessions hold keys (--max-sessions is {self._limits.max_sessions})"
-            raise Problem(503, "overloaded", detail, retryable=True)
+            detail = (
+                f"the limit on sessions and leases is reached (--max-sessions is {max_sessions}); "
+                "close unused ones, or raise the limit"
+            )
+            problem = Problem(503, "overloaded", detail, retryable=True)
+            problem.extra = {"limit": "sessions"}
+            raise problem
         content = _describe_session(SessionId(result.number, token), result.ttl_ms)
         return json_response(content)._replace(status=201)
 

@@ -108,6 +108,7 @@ and an unknown format is an error.
                        ``03``, like 02 with long results
                        ``04``, like 03 with count and bytes of attached keys before the results
                        ``05``, like 04 with the owner's length (4 bytes) and name after those
+                       ``06``, like 05 plus is_lease (1 byte), the client's length (2) and name
 ``i`` + key digest     ``01``, expires_ms, cached result; ``02``, the same with a long result
 ``j`` + expires_ms     + key digest: ``01``; the expiry queue of idempotency keys
 ``mapplied``           ``01``, applied index, applied term, digest (16 bytes)

@@ -23,7 +23,7 @@ RANDOM_NUMBER_BIT = 1 << 62
 MAX_BATCH_COMMANDS = 1 << BATCH_POSITION_BITS
 
 MAX_SESSIONS = 100_000
-"""The limit on sessions, which are all kept in memory."""
+"""The highest limit on sessions, which are all kept in memory. Its reserve comes on top."""
 
 MAX_LEGACY_SESSION_TTL_MS = 86_400_000
 """The maximum session TTL while the cluster protocol predates revisions."""
@@ -31,6 +31,7 @@ MAX_TTL_MS = 9_000_000_000_000
 """The maximum TTL of a key or session otherwise. It equals etcd's maximum lease TTL."""
 
 MAX_OWNER_BYTES = 255
+MAX_CLIENT_BYTES = 512
 
 SESSION_ID_BYTES = 16
 NUMBER_BYTES = 8  # the session number, at the start of the ID
@@ -69,9 +70,9 @@ def write_from_fields(fields: WriteFields) -> Write:
 
 
 class OpenSession(NamedTuple):
-    """Creates a session. At ``max_sessions``, the least recently used one is evicted.
+    """Creates a session, or gives ABORTED if ``max_sessions`` leaves no room for it.
 
-    Sessions with attached keys are never evicted; if all have keys, the status is ABORTED. A
+    The session is counted for ``client``, which needs protocol 7 (``apply/session_limit.py``). A
     ``number`` that is in use gives REUSED, and 0 derives the number from the log position.
     ``owner`` is only stored, for the API layer to authorize requests with.
     """
@@ -81,6 +82,7 @@ class OpenSession(NamedTuple):
     max_sessions: int
     number: int = 0
     owner: bytes = b""  # a user name, or empty
+    client: str = ""  # see ``client_limits.client_name``
 
 
 def random_session_number(random_bytes: bytes) -> int:

@@ -78,18 +78,20 @@ class Delete(_message.Message):
     def __init__(self, key: _Optional[bytes] = ...) -> None: ...
 
 class OpenSession(_message.Message):
-    __slots__ = ("ttl_ms", "token", "max_sessions", "number", "owner")
+    __slots__ = ("ttl_ms", "token", "max_sessions", "number", "owner", "client")
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     MAX_SESSIONS_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_FIELD_NUMBER: _ClassVar[int]
     ttl_ms: int
     token: int
     max_sessions: int
     number: int
     owner: bytes
-    def __init__(self, ttl_ms: _Optional[int] = ..., token: _Optional[int] = ..., max_sessions: _Optional[int] = ..., number: _Optional[int] = ..., owner: _Optional[bytes] = ...) -> None: ...
+    client: str
+    def __init__(self, ttl_ms: _Optional[int] = ..., token: _Optional[int] = ..., max_sessions: _Optional[int] = ..., number: _Optional[int] = ..., owner: _Optional[bytes] = ..., client: _Optional[str] = ...) -> None: ...
 
 class KeepAlive(_message.Message):
     __slots__ = ("session", "token")

@@ -47,6 +47,7 @@ from anchor.fsm.write_buffer import WriteBuffer
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
+    from anchor.client_limits import LimitUse
     from anchor.fsm.commands import Compact
     from anchor.fsm.encoding.records import Expiry
     from anchor.fsm.encoding.session_records import SessionInfo
@@ -188,6 +189,10 @@ class StateMachine(KeyReader):
     def session_count(self) -> int:
         """The number of sessions."""
         return self._sessions.count
+
+    def session_use(self, max_sessions: int) -> LimitUse:
+        """Return the report on the sessions that cannot be evicted, including prepared ones."""
+        return self._sessions.holdings.use("sessions", max_sessions)
 
     def session(self, number: int) -> SessionInfo | None:
         """Return the session with this number, or None."""

@@ -16,16 +16,20 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
+from anchor.client_limits import client_name
 from anchor.fsm import Compact, encode_command
 from anchor.node.consistency import Consistency
 from anchor.node.requests.request import BlockingCalls
 from anchor.replica.leader_clock import SESSIONS_PROTOCOL
+from anchor.security.access_policy import current_caller
 from anchor.settings import (
     AUTH_AND_ALARMS_PROTOCOL,
     COMPACTION_PERMISSION_PROTOCOL,
     HISTORY_PROTOCOL,
+    PROTECTED_LEASES_PROTOCOL,
     UNIQUE_IDS_PROTOCOL,
 )
+from anchor.system.request_trace import client_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -105,6 +109,16 @@ def ensure_revisions(store: Store, timeout_seconds: float) -> bool:
     return True
 
 
+def session_client(store: Store, timeout_seconds: float) -> str:
+    """Return the ``client`` for the current request's ``OpenSession``. Raises a NodeError."""
+    if not store.state.supports_protected_leases:
+        # This node may only have missed the upgrade, and without a client it could evict a lease.
+        store.read(b"", Consistency.LINEARIZABLE, timeout_seconds)
+    if not store.state.supports_protected_leases:
+        return ""
+    return client_name(current_caller.get().name, client_address.get())
+
+
 # --------------------------------------------------------------------- state
 # The read-only state of a node. Nothing here blocks, or returns a key or a value.
 #
@@ -159,6 +173,11 @@ class NodeState:
     def supports_unique_ids(self) -> bool:
         """Whether all members expect random session numbers."""
         return self._raft.cluster_supports(UNIQUE_IDS_PROTOCOL)
+
+    @property
+    def supports_protected_leases(self) -> bool:
+        """Whether all members count sessions by client, and never evict a lease."""
+        return self._raft.cluster_supports(PROTECTED_LEASES_PROTOCOL)
 
     @property
     def revision(self) -> int:

@@ -136,10 +136,12 @@ def test_closing_a_session_is_idempotent(client: TestClient, store: NodeStore) -
     assert problem(response) == (410, "session_expired")
 
 
-def test_the_least_recently_used_session_is_evicted(client: TestClient) -> None:
+def test_the_least_recently_used_session_that_only_writes_is_evicted(client: TestClient) -> None:
     """The limit here is 3."""
     first, second, third = (open_session(client) for _ in range(3))
-    assert keepalive_status(client, first) == 200
+    for session in (second, first, third):
+        headers = {"X-Session": session, "X-Sequence": "1"}
+        assert client.simulate_put("/kv/k", body="v", headers=headers).status_code == 200
     fourth = open_session(client)
     assert [keepalive_status(client, each) for each in (first, second, third, fourth)] == [
         200,

@@ -11,6 +11,7 @@ import pytest
 
 from anchor.client import Client, CommitUnknown, NoLeader, PreconditionFailed, Refused, Unreachable
 from anchor.client.core import retry
+from tests.client.fake_cluster import json_reply
 from tests.client.fakes import Act, FakeCluster, FakeNode, ReceivedRequest, Reply, problem
 from tests.stopwatch import Stopwatch
 
@@ -314,6 +315,28 @@ def test_failure_to_open_a_session_is_never_commit_unknown(virtual_sleep: Record
         pytest.raises(Unreachable),
     ):
         client.put("k", b"v")
+
+
+def test_at_the_session_limit_a_retried_write_is_applied_once() -> None:
+    """The refusal is that of a release, which has no field for the limit."""
+    detail = "all sessions hold keys (--max-sessions is 10000)"
+    full = json_reply({"code": "overloaded", "detail": detail, "retryable": True}, 503)
+    requests: list[ReceivedRequest] = []
+
+    def script(seen: ReceivedRequest) -> Reply | Act:
+        if seen.method == "GET":
+            return Act.SERVE
+        requests.append(seen)
+        if seen.target == "/sessions":
+            return full
+        return Act.LOSE if len(requests) == 2 else Act.SERVE
+
+    with FakeNode(script) as node, Client(node.endpoint) as client:
+        client.put("k", b"v")
+        entry = client.entry("k")
+    assert entry is not None
+    assert entry.version == 1
+    assert [each.method for each in requests] == ["POST", "PUT", "PUT"]
 
 
 # --------------------------------------------------------------------- session expiry

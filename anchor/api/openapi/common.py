@@ -351,6 +351,7 @@ SCHEMAS = {
             "deleted_revision?": count("For a key missing at a revision: when it was deleted."),
             "position?": text("The part of the request that failed, such as `then[0]`."),
             "unknown_route?": flag("For `not_found`: the route does not exist."),
+            "limit?": text("For `overloaded`: the limit that is reached, such as `sessions`."),
             "line?": count("For an import: the line that failed."),
             "lines_done?": count("For an import: the lines that were certainly applied."),
             "lines_unknown?": count("For an import: the next lines, which may have been applied."),

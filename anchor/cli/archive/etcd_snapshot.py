@@ -178,5 +178,5 @@ def _warnings(summary: Summary, keys: state.KeyStatistics, settings: Settings) -
     if summary.leases > settings.max_sessions:
         yield (
             f"there are {summary.leases} leases, but --max-sessions is {settings.max_sessions}; "
-            "raise it on all nodes, or a new lease evicts others or is refused"
+            "raise it on all nodes, or new leases may be refused"
         )

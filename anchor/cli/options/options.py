@@ -153,7 +153,7 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "maximum value size (default 1.5MiB, at most 3MiB)", "number",
            missing_unit_warning(range(1, 4), "B", "MiB")),
     Option("max-sessions", "N", value_types.integer(1, 100_000), _TIMING,
-           "maximum number of client sessions; beyond it, the least recently used one is evicted "
+           "maximum number of sessions and leases, before a reserve for clients that hold few "
            "(default 10000)", "number"),
     Option("snapshot-entries", "N", value_types.integer(10, 100_000_000), _TIMING,
            "snapshot and compact the Raft log after this many entries (default 10000)", "number"),

@@ -1,7 +1,8 @@
 """Makes writes safe to retry, in one of three ways.
 
 1. A session and sequence number: the default.
-2. A random idempotency key: for ``sessions=False``, and after the client was closed.
+2. A random idempotency key: for ``sessions=False``, after the client was closed, and while the
+   cluster has no room for another session.
 3. Neither, while some members cannot deduplicate writes (an older version, or a rolling upgrade
    from one). The write is then retried only if it certainly had no effect.
 """
@@ -17,7 +18,13 @@ from typing import TYPE_CHECKING
 from anchor.client.clock import clock
 from anchor.client.connections import Request
 from anchor.client.core.fork_safety import reset_after_fork
-from anchor.client.core.responses import UPGRADING, SessionLost, json_object, not_anchor
+from anchor.client.core.responses import (
+    UPGRADING,
+    SessionLost,
+    is_session_limit,
+    json_object,
+    not_anchor,
+)
 from anchor.client.core.retry import STATUS, TimeBudget
 from anchor.client.errors import ClientError, NoLeader, Refused, Unreachable
 from anchor.effects import Effect
@@ -33,7 +40,7 @@ An older node would ignore the key and apply a retried write twice.
 """
 
 SESSION_PROBE_SECONDS = 5.0
-"""How long to write without sessions after the cluster reported that it has none."""
+"""How long to write without sessions after the cluster reported that it has none, or no room."""
 
 _UNSUPPORTED_STATUSES = frozenset({404, 405, 501})
 
@@ -65,6 +72,8 @@ class IdempotentWriter:
         backoff = self._caller.backoff(budget)
         while True:
             session = await self._take_session(sessions, budget, backoff)
+            if session is None:
+                return await self._write_with_key(request, budget)
             try:
                 return await self._write_next(session, request, budget, sessions)
             except SessionLost as lost:
@@ -76,8 +85,8 @@ class IdempotentWriter:
 
     async def _take_session(
         self, pool: SessionPool, budget: TimeBudget, backoff: Backoff
-    ) -> Session:
-        """Take a session. Raises _DeduplicationUnsupported if the cluster has no sessions."""
+    ) -> Session | None:
+        """Take a session, or None at the limit. Raises _DeduplicationUnsupported without any."""
         while True:
             try:
                 session = await pool.take(budget)
@@ -188,6 +197,7 @@ class SessionPool:
 
     def __init__(self, caller: RetryingCaller, ttl_seconds: float) -> None:
         self.closed = False
+        self._full_until = 0.0
         self._caller = caller
         self._ttl_seconds = ttl_seconds
         self.forked()
@@ -198,13 +208,24 @@ class SessionPool:
         self._lock = threading.Lock()
         self._idle: list[Session] = []
 
-    async def take(self, budget: TimeBudget) -> Session:
-        """Return a session for one write, opening one if none is idle. Raises ClientError."""
+    async def take(self, budget: TimeBudget) -> Session | None:
+        """Return a session for one write, opening one if none is idle. Raises ClientError.
+
+        Returns None while the cluster's session limit is reached.
+        """
         with self._lock:
             self._drop_stale()
             if self._idle:
                 return self._idle.pop()
-        return await open_session(self._caller, self._ttl_seconds, budget)
+        if clock() < self._full_until:
+            return None
+        try:
+            return await open_session(self._caller, self._ttl_seconds, budget, has_fallback=True)
+        except Refused as error:
+            if not is_session_limit(error):
+                raise
+        self._full_until = clock() + SESSION_PROBE_SECONDS
+        return None
 
     def release(self, session: Session) -> None:
         """Return a session to the pool. Its last write must have completed or had no effect."""
@@ -228,13 +249,15 @@ class SessionPool:
         self._idle = [session for session in self._idle if _is_safe(session)]
 
 
-async def open_session(caller: Caller, ttl_seconds: float, budget: TimeBudget) -> Session:
-    """Open a session. Raises ClientError."""
+async def open_session(
+    caller: Caller, ttl_seconds: float, budget: TimeBudget, *, has_fallback: bool = False
+) -> Session:
+    """Open a session. Without a fallback, wait for room at the limit. Raises ClientError."""
     sent_at = clock()
     body = json.dumps({"ttl_seconds": ttl_seconds}).encode()
-    response = await caller.call(
-        Request("POST", "/sessions", body, {"Content-Type": "application/json"}), budget
-    )
+    headers = {"Content-Type": "application/json"}
+    request = Request("POST", "/sessions", body, headers, has_fallback=has_fallback)
+    response = await caller.call(request, budget)
     fields = json_object(response)
     session_id, granted_ttl = fields.get("session"), fields.get("ttl_seconds")
     if not isinstance(session_id, str) or not isinstance(granted_ttl, int | float):

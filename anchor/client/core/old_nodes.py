@@ -25,6 +25,7 @@ _NO_KEY_IN_QUERY = re.compile(
     r"the key is empty|no parameter 'key'|either ttl or session|write \? as %3F"
 )
 _NO_ROUTE = "there is no such route"
+_SESSION_LIMIT = "all sessions hold keys"
 _LINE = re.compile(r"(line ([0-9]{1,19})): (.*)")
 _STATED_EFFECT = re.compile(r"; nothing (was \w+|after line \d+ was done)$")
 _EFFECTS = {
@@ -49,6 +50,8 @@ def normalize(method: str, target: str, problem: dict[str, Any]) -> dict[str, An
     added: dict[str, Any] = {"reason": reason, "effect": _effect_of(code, problem)}
     if detail == _NO_ROUTE:
         added["unknown_route"] = True
+    if detail.startswith(_SESSION_LIMIT):
+        added["limit"] = "sessions"
     if match := _LINE.fullmatch(reason):
         added |= {"position": match[1], "line": int(match[2]), "reason": match[3]}
     return problem | added

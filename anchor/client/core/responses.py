@@ -123,6 +123,11 @@ def is_transient(error: ClientError) -> bool:
     return error.code in codes or _is_outage(error.status)
 
 
+def is_session_limit(error: Refused) -> bool:
+    """Return whether the cluster has no room for another session of this client."""
+    return error.code == "overloaded" and error.details.get("limit") == "sessions"
+
+
 def _is_outage(status: int) -> bool:
     return (status >= 500 and status != 501) or status in _BUSY_STATUSES  # 501 is permanent
 
@@ -165,7 +170,8 @@ def _node_error(request: Request, response: Response, problem: dict[str, Any]) -
     if code in SESSION_LOST and request.retry_safety is RetrySafety.DEDUPLICATED:
         return _session_error(request, error)
     should_wait = code == UPGRADING and request.retry_safety is RetrySafety.DEDUPLICATED
-    if code in NO_EFFECT_CODES or should_wait:
+    should_fall_back = request.has_fallback and is_session_limit(error)
+    if (code in NO_EFFECT_CODES and not should_fall_back) or should_wait:
         return TryAgain(_no_leader(error) if code == "no_leader" else error)
     if code in OTHER_NODE_CODES or code == UPGRADING:
         return TryAgain(error, skip_endpoint=True)
@@ -175,7 +181,7 @@ def _node_error(request: Request, response: Response, problem: dict[str, Any]) -
     if code == "commit_unknown":  # such as opening a session: no data was changed
         return TryAgain(NoLeader(error.reason))
     is_retryable = problem.get("retryable", response.status in {502, 503, 504})
-    return TryAgain(error) if is_retryable and not is_write else error
+    return TryAgain(error) if is_retryable and not (is_write or should_fall_back) else error
 
 
 def rejects_key_in_query(request: Request, response: Response) -> bool:

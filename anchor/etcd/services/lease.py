@@ -39,6 +39,7 @@ from anchor.fsm.commands import random_session_number
 from anchor.node.consistency import Consistency
 from anchor.node.diskspace.alarms import NOSPACE
 from anchor.node.reads.context import ReadContext
+from anchor.node.store import session_client
 from anchor.replica.errors import NodeError
 from anchor.system.request_trace import Trace, current_trace, spawn_with_context, stream_reporter
 
@@ -101,12 +102,18 @@ class LeaseService:
         lease = request.ID or random_session_number(self._random_bytes(8))
         token = self._random_id() or 1  # never revealed, because leases do not deduplicate writes
         command = OpenSession(ttl_seconds * 1000, token, self._max_sessions, _session_number(lease))
-        result = self._execute(command)
+        result = self._execute(command._replace(client=self._client()))
         if result.status is Status.REUSED:
             raise server_error(Code.FAILED_PRECONDITION, "lease already exists")
-        if result.status is Status.ABORTED:  # at the limit, and every session has keys attached
+        if result.status is Status.ABORTED:  # at the session limit
             raise server_error(Code.RESOURCE_EXHAUSTED, "too many requests")
         return pb.LeaseGrantResponse(header=self._context.header(), ID=lease, TTL=ttl_seconds)
+
+    def _client(self) -> str:
+        try:
+            return session_client(self._store, self._context.timeout_seconds)
+        except NodeError as error:
+            raise to_etcd_error(error) from None
 
     def _random_id(self) -> int:
         return int.from_bytes(self._random_bytes(8), "big")

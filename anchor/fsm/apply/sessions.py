@@ -4,9 +4,8 @@ A session's sequence numbers are consecutive, so its cached results are those of
 numbers, in order.
 
 A session expires when it has been unused for its TTL by the state machine's clock, plus any grace
-period after an election (:mod:`anchor.fsm.apply.context`). At the session limit, the least
-recently used session without attached keys is evicted. Recency is the index of the last entry that
-used it, with ties broken by the lowest ID, so all members evict the same one.
+period after an election (:mod:`anchor.fsm.apply.context`). At the session limit, a new
+session is refused or takes the place of another (:mod:`anchor.fsm.apply.session_limit`).
 
 A session's number is derived from its position in the log, unless the command has one. Live
 sessions have distinct numbers: a request for a number in use fails, and a derived number that is in
@@ -18,7 +17,7 @@ All sessions are in memory and are modified in place while entries are staged. A
 them if the entries are discarded. Their records are written to the store together with all other
 changes.
 
-Two heaps order the sessions by expiry and by last use. They are not updated on each use, which is
+Heaps order the sessions by expiry and by last use. They are not updated on each use, which is
 frequent. A heap entry may therefore be too early but never too late, and is corrected when it
 reaches the top. The first correct entry is the same on all members, whatever else their heaps
 contain.
@@ -29,7 +28,9 @@ from __future__ import annotations
 from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
+from anchor.client_limits import admits, client_name
 from anchor.fsm.apply.context import NEVER_MS, NO_GRACE, Grace
+from anchor.fsm.apply.session_limit import EvictionQueue, ProtectedSessions
 from anchor.fsm.commands import (
     ANY_TOKEN,
     BATCH_POSITION_BITS,
@@ -48,11 +49,13 @@ from anchor.fsm.encoding.session_records import (
     MAX_CACHED_RESULTS,
     NO_KEYS,
     AttachedKeys,
+    Holder,
     Session,
     SessionFields,
     SessionInfo,
     decode,
     decode_attached,
+    decode_holder,
     encode,
     rejection,
     replay,
@@ -68,7 +71,7 @@ if TYPE_CHECKING:
 
 _ANY_TOKEN = ANY_TOKEN.to_bytes(SESSION_ID_BYTES - NUMBER_BYTES, "big")
 
-Fields = TypeVar("Fields", SessionFields, AttachedKeys)
+Fields = TypeVar("Fields", SessionFields, AttachedKeys, Holder)
 
 Request = TypeVar("Request")
 """A request that is applied exactly once: a write or a transaction."""
@@ -83,24 +86,30 @@ class Sessions:
         start = len(SESSION_PREFIX)
         self._by_id: dict[bytes, SessionFields] = {}
         self._attached: dict[bytes, AttachedKeys] = {}  # only sessions that have attached keys
+        self._holders: dict[bytes, Holder] = {}  # only sessions from protocol 7 on
         for key, record in records:
             self._by_id[key[start:]] = decode(record)
             if (attached := decode_attached(record)).keys:
                 self._attached[key[start:]] = attached
+            if holder := decode_holder(record):
+                self._holders[key[start:]] = holder
         self._ids = {full_id[:NUMBER_BYTES]: full_id for full_id in self._by_id}  # by number
         # The undo logs: the ID and previous value for each staged change, in order.
         self._undo_log: list[tuple[bytes, SessionFields | None]] = []
         self._attached_undo_log: list[tuple[bytes, AttachedKeys | None]] = []
+        self._holders_undo_log: list[tuple[bytes, Holder | None]] = []
         self._requeued: list[tuple[int, bytes]] = []  # expiry heap entries that were corrected
         # Sessions that may have changed since ``_stored_index``. A session that was used after that
         # index is already listed, so repeated writes do not add it again.
         self._dirty: list[bytes] = []
         self._stored_index = stored_index
-        # Heaps by expiry time and by the index of last use. The second may omit sessions with
-        # attached keys.
         self._expiry_heap: list[tuple[int, bytes]] = []
-        self._lru_heap: list[tuple[int, bytes]] = []
-        self._rebuild_heaps()
+        self._protected = ProtectedSessions()
+        self.holdings = self._protected.holdings  # includes staged changes
+        self._evictable = EvictionQueue(self._by_id, self._protected.__contains__)
+        self._without_keys = EvictionQueue(self._by_id, self._attached.__contains__)
+        for full_id in self._by_id:
+            self._track(full_id)
         self.count = len(self._by_id)  # excludes staged changes
 
     # ----------------------------------------------------------------- commands
@@ -138,6 +147,8 @@ class Sessions:
             result,
             earlier,
         )
+        if sequence == 1:
+            self._classify(full_id)
         return result
 
     def open(self, command: OpenSession, position: int, context: EntryContext) -> SessionResult:
@@ -145,14 +156,11 @@ class Sessions:
 
         ``position`` is its index in the batch.
         """
-        ttl_ms, token, max_sessions, number, owner = command
-        max_sessions = max(1, max_sessions)
+        ttl_ms, token, _, number, owner, client = command
         if self.id_of(number) is not None:
             return SessionResult(number, 0, Status.REUSED)
-        if len(self._attached) >= max_sessions:
+        if not self._make_room(command, context):
             return SessionResult(0, 0, Status.ABORTED)
-        while len(self._by_id) >= max_sessions:
-            self.remove(self._least_recently_used(), context)
         if not number:
             number = (context.index << BATCH_POSITION_BITS) + position
             while self.id_of(number) is not None:
@@ -161,7 +169,10 @@ class Sessions:
         self._ids[full_id[:NUMBER_BYTES]] = full_id
         session = Session(ttl_ms, context.clock_ms, context.index, owner)
         self._use(full_id, session, context)
-        self._push(full_id, session)
+        if client:
+            self._holders_undo_log.append((full_id, None))
+            self._holders[full_id] = Holder(client)
+        self._track(full_id)
         return SessionResult(number, ttl_ms)
 
     def keep_alive(self, command: KeepAlive, context: EntryContext) -> SessionResult:
@@ -172,6 +183,7 @@ class Sessions:
             return SessionResult(command.session, 0, Status.NO_SESSION)
         used = Session._make(session)._replace(used_ms=context.clock_ms, used_index=context.index)
         self._use(full_id, used, context)
+        self._mark_as_lease(full_id)
         return SessionResult(command.session, used.ttl_ms)
 
     def close(self, command: CloseSession, context: EntryContext) -> SessionResult:
@@ -214,19 +226,46 @@ class Sessions:
         del self._ids[full_id[:NUMBER_BYTES]]
         if full_id in self._attached:
             self._attached_undo_log.append((full_id, self._attached.pop(full_id)))
+        if full_id in self._holders:
+            self._holders_undo_log.append((full_id, self._holders.pop(full_id)))
+        self._protected.update(full_id, None)
         context.trace.append(b"e%b " % full_id)
 
-    def _least_recently_used(self) -> bytes:
-        """Return the session to evict. At least one must have no attached keys."""
-        by_id, heap = self._by_id, self._lru_heap
-        while True:
-            queued_index, full_id = heappop(heap)
-            if full_id not in by_id or full_id in self._attached:
-                continue
-            used_index = by_id[full_id][2]
-            if used_index == queued_index:
-                return full_id
-            heappush(heap, (used_index, full_id))
+    # ----------------------------------------------------------------- the limit
+
+    def _make_room(self, command: OpenSession, context: EntryContext) -> bool:
+        """Return whether the session may be opened, and evict others if that is necessary."""
+        limit = max(1, command.max_sessions)
+        if not (command.client or self._holders):  # Holders prove that protocol 7 is in use.
+            if len(self._attached) >= limit:
+                return False
+            while len(self._by_id) >= limit:
+                self.remove(self._without_keys.pop(), context)
+            return True
+        held = self.holdings.held_by(command.client or _client_of_owner(command.owner))
+        if not admits(limit, self.holdings.used, held):
+            return False
+        if not admits(limit, len(self._by_id), held):
+            self.remove(self._evictable.pop(), context)
+        return True
+
+    def _mark_as_lease(self, full_id: bytes) -> None:
+        """Protect a session for the rest of its life, if its record can say so."""
+        holder = self._holders.get(full_id)
+        if holder is not None and not holder.is_lease:
+            self._holders_undo_log.append((full_id, holder))
+            self._holders[full_id] = Holder(holder.client, is_lease=True)
+            self._classify(full_id)
+
+    def _classify(self, full_id: bytes) -> None:
+        """Record whether an existing session is now protected or evictable."""
+        session, holder = self._by_id[full_id], self._holders.get(full_id)
+        client, is_lease = holder or (_client_of_owner(session[3]), False)
+        if is_lease or not session[4] or full_id in self._attached:
+            self._protected.update(full_id, client)
+        else:
+            self._protected.update(full_id, None)
+            self._evictable.push(full_id)
 
     # ----------------------------------------------------------------- lookup by number
 
@@ -262,27 +301,24 @@ class Sessions:
         if totals.keys + keys:
             size_bytes += totals.size_bytes
             self._attached[full_id] = AttachedKeys(totals.keys + keys, size_bytes)
+            if before is None:
+                self._mark_as_lease(full_id)
+                self._classify(full_id)
         else:
             del self._attached[full_id]
-            self._push(full_id, self._by_id[full_id])
+            self._track(full_id)
 
     # ----------------------------------------------------------------- heaps
 
-    def _push(self, full_id: bytes, session: SessionFields) -> None:
-        """Add a session to both heaps, and rebuild them if most of their entries are stale."""
-        heappush(self._expiry_heap, (_expires_at_ms(session, NO_GRACE), full_id))
-        heappush(self._lru_heap, (session[2], full_id))
-        if max(len(self._expiry_heap), len(self._lru_heap)) > 2 * len(self._by_id) + 100:
-            self._rebuild_heaps()
-
-    def _rebuild_heaps(self) -> None:
-        """Rebuild both heaps without stale entries."""
-        self._expiry_heap = [
-            (_expires_at_ms(session, NO_GRACE), full_id) for full_id, session in self._by_id.items()
-        ]
-        self._lru_heap = [(session[2], full_id) for full_id, session in self._by_id.items()]
-        heapify(self._expiry_heap)
-        heapify(self._lru_heap)
+    def _track(self, full_id: bytes) -> None:
+        """Add a session to the heaps, and rebuild the one by expiry if most of it is stale."""
+        self._classify(full_id)
+        self._without_keys.push(full_id)
+        by_id = self._by_id
+        heappush(self._expiry_heap, (_expires_at_ms(by_id[full_id], NO_GRACE), full_id))
+        if len(self._expiry_heap) > 2 * len(by_id) + 100:
+            self._expiry_heap = [(_expires_at_ms(by_id[each], NO_GRACE), each) for each in by_id]
+            heapify(self._expiry_heap)
 
     @property
     def earliest_expiry_ms(self) -> int:
@@ -321,8 +357,9 @@ class Sessions:
         if self._undo_log:
             self._undo_log.clear()
             self.count = len(self._by_id)
-        if self._attached_undo_log or self._requeued:
+        if self._attached_undo_log or self._holders_undo_log or self._requeued:
             self._attached_undo_log.clear()
+            self._holders_undo_log.clear()
             self._requeued.clear()
 
     @property
@@ -335,22 +372,25 @@ class Sessions:
         changed = {full_id for full_id, _ in (*self._undo_log, *self._attached_undo_log)}
         _roll_back(self._undo_log, self._by_id)
         _roll_back(self._attached_undo_log, self._attached)
+        _roll_back(self._holders_undo_log, self._holders)
         for heap_entry in self._requeued:
             heappush(self._expiry_heap, heap_entry)
         self._requeued.clear()
         for full_id in changed - self._by_id.keys():
             self._ids.pop(full_id[:NUMBER_BYTES], None)
+            self._protected.update(full_id, None)
         for full_id in changed & self._by_id.keys():
             self._ids[full_id[:NUMBER_BYTES]] = full_id
-            self._push(full_id, self._by_id[full_id])
+            self._track(full_id)
 
     def changes(self) -> dict[bytes, bytes | None]:
         """Return the records of at least all sessions that changed since ``mark_stored``."""
         found: dict[bytes, bytes | None] = {}
         for full_id in dict.fromkeys(self._dirty):
             session = self._by_id.get(full_id)
-            attached = self._attached.get(full_id, NO_KEYS)
-            found[SESSION_PREFIX + full_id] = None if session is None else encode(session, attached)
+            attached, holder = self._attached.get(full_id, NO_KEYS), self._holders.get(full_id)
+            record = None if session is None else encode(session, attached, holder)
+            found[SESSION_PREFIX + full_id] = record
         return found
 
     def mark_stored(self, index: int) -> None:
@@ -358,6 +398,11 @@ class Sessions:
         self.commit()
         self._dirty.clear()
         self._stored_index = index
+
+
+def _client_of_owner(owner: bytes) -> str:
+    """Return the client of a session from before protocol 7, which recorded no address."""
+    return client_name(owner.decode(errors="replace"), None)
 
 
 def _roll_back(before: list[tuple[bytes, Fields | None]], by_id: dict[bytes, Fields]) -> None:

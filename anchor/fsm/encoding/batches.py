@@ -11,6 +11,7 @@ from anchor.fsm.attribution import decode_authors
 from anchor.fsm.commands import (
     ANY_TOKEN,
     MAX_BATCH_COMMANDS,
+    MAX_CLIENT_BYTES,
     MAX_OWNER_BYTES,
     MAX_SESSIONS,
     MAX_TTL_MS,
@@ -219,6 +220,7 @@ def _check(command: Command) -> None:
         and 0 < command.max_sessions <= MAX_SESSIONS
         and command.token != ANY_TOKEN
         and len(command.owner) <= MAX_OWNER_BYTES
+        and len(command.client.encode()) <= MAX_CLIENT_BYTES
     ):
         raise MalformedPayloadError(f"invalid session: {command}")
     if isinstance(command, Transaction):

@@ -97,12 +97,14 @@ _CACHEABLE_FLAGS = {
 MAX_CACHED_RESULTS = 32
 
 # The layout of cached results, by session record format. Format 1 was never released.
-_LAYOUTS = {2: LAYOUTS[1], 3: LAYOUTS[2], 4: LAYOUTS[2], 5: LAYOUTS[2]}
+_LAYOUTS = {2: LAYOUTS[1], 3: LAYOUTS[2], 4: LAYOUTS[2], 5: LAYOUTS[2], 6: LAYOUTS[2]}
 _HEADER = struct.Struct(">BBQQQQ")  # format, result count, ttl_ms, used_ms, used_index, sequence
 _FORMAT_WITH_KEYS = 4  # format in which the totals of the attached keys follow the header
 _FORMAT_WITH_OWNER = 5  # format that also has the owner's length and name after those
+_FORMAT_WITH_HOLDER = 6  # format that also has the Holder after the owner
 _ATTACHED = struct.Struct(">QQ")
 _OWNER_SIZE = struct.Struct(">I")
+_HOLDER = struct.Struct(">?H")  # is_lease, and the length of the client's name
 
 
 class Session(NamedTuple):
@@ -132,6 +134,16 @@ class AttachedKeys(NamedTuple):
 NO_KEYS = AttachedKeys(0, 0)
 
 
+class Holder(NamedTuple):
+    """The client that opened a session, and whether the session has had a key or a keepalive.
+
+    Only sessions that were opened from protocol 7 on have one.
+    """
+
+    client: str
+    is_lease: bool = False
+
+
 class SessionInfo(NamedTuple):
     """The public description of a session, which expires at ``expires_at_ms`` unless used."""
 
@@ -147,13 +159,19 @@ SessionFields: TypeAlias = tuple[
 """A Session as a plain tuple. Every write in a session creates one, and a NamedTuple is slow."""
 
 
-def encode(session: SessionFields, attached: AttachedKeys = NO_KEYS) -> bytes:
+def encode(
+    session: SessionFields, attached: AttachedKeys = NO_KEYS, holder: Holder | None = None
+) -> bytes:
     """Encode a session in the oldest format that can represent it."""
     ttl_ms, used_ms, used_index, owner, sequence, fingerprint, result, earlier = session
     number, extra = 3 if result[4] else 2, b""
-    if owner:
+    if owner or holder:
         number = _FORMAT_WITH_OWNER
         extra = _ATTACHED.pack(*attached) + _OWNER_SIZE.pack(len(owner)) + owner
+        if holder:
+            client = holder.client.encode()
+            number = _FORMAT_WITH_HOLDER
+            extra += _HOLDER.pack(holder.is_lease, len(client)) + client
     elif attached.keys:
         number, extra = _FORMAT_WITH_KEYS, _ATTACHED.pack(*attached)
     if not sequence:
@@ -179,8 +197,24 @@ def decode_attached(record: bytes) -> AttachedKeys:
     return AttachedKeys(*_ATTACHED.unpack_from(record, _HEADER.size))
 
 
+def decode_holder(record: bytes) -> Holder | None:
+    """Return the holder in a record that ``decode`` has validated."""
+    if record[0] < _FORMAT_WITH_HOLDER:
+        return None
+    _, holder_at = _field(record, _HEADER.size + _ATTACHED.size, _OWNER_SIZE.size)
+    client, _ = _field(record, holder_at + 1, _HOLDER.size - 1)
+    return Holder(client.decode(errors="replace"), record[holder_at] > 0)
+
+
+def _field(record: bytes, offset: int, length_bytes: int) -> tuple[bytes, int]:
+    """Return the bytes that follow their length at ``offset``, and their end offset."""
+    start = offset + length_bytes
+    end = start + int.from_bytes(record[offset:start])
+    return record[start:end], end
+
+
 def decode(record: bytes) -> Session:
-    """Decode a session, without its attached-key totals. Raises MalformedStateError."""
+    """Decode a session, without its attached-key totals and holder. Raises MalformedStateError."""
     layout = _LAYOUTS.get(record[0]) if len(record) >= _HEADER.size else None
     if layout is None:
         raise MalformedStateError(f"invalid session record of format {record[:1].hex()}")
@@ -188,10 +222,10 @@ def decode(record: bytes) -> Session:
     offset, results, owner = _HEADER.size, [], b""
     if record[0] >= _FORMAT_WITH_KEYS:
         offset += _ATTACHED.size
-    if record[0] == _FORMAT_WITH_OWNER:
-        owner_at = offset + _OWNER_SIZE.size
-        offset = owner_at + int.from_bytes(record[offset:owner_at])
-        owner = record[owner_at:offset]
+    if record[0] >= _FORMAT_WITH_OWNER:
+        owner, offset = _field(record, offset, _OWNER_SIZE.size)
+    if record[0] >= _FORMAT_WITH_HOLDER:
+        _, offset = _field(record, offset + 1, _HOLDER.size - 1)
     for _ in range(count):
         cached, offset = layout.decode(record, offset)
         results.append(cached)

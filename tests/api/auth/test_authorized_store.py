@@ -109,6 +109,7 @@ UNRESTRICTED_STATE = {
     "supports_compaction_permission",
     "supports_history",
     "supports_auth_and_alarms",
+    "supports_protected_leases",
     "supports_unique_ids",
     "supports_sessions",
     "term",

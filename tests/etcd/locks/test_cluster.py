@@ -1,7 +1,7 @@
 """Locks and elections on a real cluster."""
 
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 
@@ -43,7 +43,10 @@ def other(cluster):
 @pytest.fixture
 def name(request, other):
     yield request.node.name.encode()
-    other.call("delete_range", key=b"\0", range_end=b"\0")  # leases without keys can be evicted
+    other.call("delete_range", key=b"\0", range_end=b"\0")
+    for lease in other.call("lease_leases").leases:
+        with suppress(EtcdError):  # It may have expired since.
+            other.call("lease_revoke", ID=lease.ID)
 
 
 def test_waiters_are_served_in_order_and_a_cancelled_one_leaves(client, other, name):

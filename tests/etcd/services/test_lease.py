@@ -141,7 +141,9 @@ def test_ttl_is_raised_above_the_election_timeout(
     leases_api: EtcdService, store: NodeStore
 ) -> None:
     for ttl_seconds in (-1, 0, 1):
-        assert leases_api.lease_grant(pb.LeaseGrantRequest(TTL=ttl_seconds)).TTL == 2
+        granted = leases_api.lease_grant(pb.LeaseGrantRequest(TTL=ttl_seconds))
+        assert granted.TTL == 2
+        leases_api.lease_revoke(pb.LeaseRevokeRequest(ID=granted.ID))
     store.state.election_timeout_seconds = 3.0
     assert plain_service(store).lease_grant(pb.LeaseGrantRequest(TTL=1)).TTL == 5
     grant(leases_api, ttl_seconds=9_000_000_000)

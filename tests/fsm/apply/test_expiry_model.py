@@ -50,6 +50,7 @@ class ModelSession(NamedTuple):
     ttl_ms: int
     used_ms: int
     used_index: int
+    client: str = ""
 
 
 class ModelKey(NamedTuple):
@@ -131,11 +132,12 @@ class Model:
         return self.store(list(command.success))
 
     def open(self, position: int, command: OpenSession) -> Status:
-        """Open a session with a unique number, evicting only sessions without keys."""
+        """Open a session with a unique number. Only protocol 6 evicts one of this model."""
         if command.number and self.contains(command.number):
             return Status.REUSED
         with_keys = {each.lifetime.session for each in self.keys.values() if each.lifetime} - {b""}
-        if len(with_keys) >= command.max_sessions:
+        is_protected = command.client or any(each.client for each in self.sessions.values())
+        if len(self.sessions if is_protected else with_keys) >= command.max_sessions:
             return Status.ABORTED
         while len(self.sessions) >= command.max_sessions:
             free = self.sessions.keys() - with_keys
@@ -144,7 +146,9 @@ class Model:
         while self.contains(number):
             number += 1
         full_id = session_id(number, TOKEN)
-        self.sessions[full_id] = ModelSession(command.ttl_ms, self.clock_ms, self.index)
+        self.sessions[full_id] = ModelSession(
+            command.ttl_ms, self.clock_ms, self.index, command.client
+        )
         return Status.DONE
 
     def contains(self, number: int) -> bool:
@@ -210,7 +214,8 @@ def commands(draw: st.DrawFn, model: Model) -> list[Command]:
         named = int.from_bytes(full_id[:8], "big"), int.from_bytes(full_id[8:], "big")
         if kind == "open":
             limit = draw(st.integers(1, 3))
-            drawn.append(OpenSession(draw(TTLS_MS), TOKEN, limit, draw(chosen)))
+            client = draw(st.sampled_from(["", "", "user ann"]))
+            drawn.append(OpenSession(draw(TTLS_MS), TOKEN, limit, draw(chosen), client=client))
         elif kind in {"keep", "close"}:
             drawn.append((KeepAlive if kind == "keep" else CloseSession)(*named))
         elif free and kind == "write":
