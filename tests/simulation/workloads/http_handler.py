@@ -147,7 +147,8 @@ class RequestHandler:
             return json_response({"session": session, "ttl_seconds": result.ttl_ms / 1000})
 
         self._build_response = build_response
-        self._node.write(encode_command(OpenSession(ttl_ms, token, MAX_SESSIONS)), None, self)
+        command = OpenSession(ttl_ms, token, MAX_SESSIONS, client=self._node.session_client("http"))
+        self._node.write(encode_command(command), None, self)
 
     def _keep_alive(self, session: SessionId) -> None:
         def build_response(result: object) -> ApiAnswer:

@@ -159,9 +159,12 @@ class Client:
         token = self._rng.getrandbits(64)
         self._session_requested_ms = self._cluster.agenda.now_ms
         command = OpenSession(self._plan.session_ttl_ms, token, self._plan.max_sessions)
-        self._send_attempt(
-            token, lambda node, attempt: node.write(encode_command(command), None, attempt)
-        )
+
+        def submit(node: Node, attempt: Attempt) -> None:
+            counted = command._replace(client=node.session_client(self.name))
+            node.write(encode_command(counted), None, attempt)
+
+        self._send_attempt(token, submit)
 
     def _send(self) -> None:
         request, caller = self.request, Caller(self.name, self.deduplication, self.session)
@@ -207,7 +210,8 @@ class Client:
             self._session_opened(attempt.request, outcome)
 
     def _session_opened(self, token: object, outcome: object) -> None:
-        if isinstance(outcome, SessionResult) and isinstance(token, int):
+        is_open = isinstance(outcome, SessionResult) and outcome.status is Status.DONE
+        if is_open and isinstance(token, int):
             self.session = (outcome.number, token)
             self._session_used_ms = self._session_requested_ms
             self._sequence = 0

@@ -211,7 +211,9 @@ class TtlHolder:
         elif self._session is None:
             token = self._rng.getrandbits(64)
             chosen = token if token % 2 else 0
-            command = OpenSession(self._ttl_ms, token, 100, chosen)
+            command = OpenSession(
+                self._ttl_ms, token, 100, chosen, client=node.session_client("ttl")
+            )
 
             def attach_key(result: Result | SessionResult) -> None:
                 assert isinstance(result, SessionResult)

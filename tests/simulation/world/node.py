@@ -35,7 +35,7 @@ from anchor.raft import (
 from anchor.replica.batch_policy import ImmediatePolicy
 from anchor.replica.errors import NodeError, Removed
 from anchor.replica.replica import KEEP_ALL_HISTORY, Replica
-from anchor.settings import HISTORY_PROTOCOL
+from anchor.settings import HISTORY_PROTOCOL, PROTECTED_LEASES_PROTOCOL
 from anchor.transport import ProbeResult
 from tests.raft.invariants import require
 from tests.replica.replicas import Load
@@ -455,6 +455,10 @@ class Node(Machine):
         self._agenda.after(TRANSFER_MS * (0.5 + self._rng.random()), arrive)
 
     # ----------------------------------------------------------------- clients
+
+    def session_client(self, name: str) -> str:
+        """Return the client for a new session, which the API names only from protocol 7 on."""
+        return name if self.raft.cluster_supports(PROTECTED_LEASES_PROTOCOL) else ""
 
     def write(self, command: bytes, key: bytes | None, waiter: Pending) -> None:
         """Submit a write like the product's node does, without blocking."""
