@@ -28,8 +28,8 @@ class EtcdService:
     """Has a function for each method of :mod:`anchor.etcd.methods`.
 
     ``user_admin`` stores users, roles and activated alarms.
-    ``timeout_seconds`` applies to unary requests. Beyond ``max_sessions`` leases and sessions, the
-    least recently used is evicted. ``max_value_bytes`` limits values, in addition to etcd's request
+    ``timeout_seconds`` applies to unary requests. Beyond ``max_sessions`` leases and sessions, a
+    grant may be refused. ``max_value_bytes`` limits values, in addition to etcd's request
     size limit. ``progress_seconds`` is the interval of progress notifications for idle watches.
     ``random_bytes`` must be cryptographically secure.
     """

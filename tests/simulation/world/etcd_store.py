@@ -18,7 +18,7 @@ from anchor.node.consistency import Consistency
 from anchor.node.reads.caches import ReadCaches
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.replica.errors import NodeError, Removed
-from anchor.settings import HISTORY_PROTOCOL
+from anchor.settings import HISTORY_PROTOCOL, PROTECTED_LEASES_PROTOCOL
 from anchor.system.budget import ReclaimingBudget
 from tests.fsm.counting import counter_of, finish
 from tests.simulation.world.node import TICK_MS
@@ -146,6 +146,10 @@ class NodeStore:
     @property
     def term(self) -> int:
         return self._node.raft.term
+
+    @property
+    def supports_protected_leases(self) -> bool:
+        return self._node.raft.cluster_supports(PROTECTED_LEASES_PROTOCOL)
 
     @property
     def supports_history(self) -> bool:
