@@ -121,7 +121,7 @@ def check_directory(directory: Path) -> None:
     except OSError as error:
         if error.errno in DISK_FULL_ERRORS and (directory / LOCK_FILE).exists():
             return
-        raise StartError(f"--dir {shown}: {_write_error(error)}") from None
+        raise StartError(f"--dir {shown}: {_write_error(error, directory)}") from None
 
 
 def check_writable(directory: Path) -> None:
@@ -141,13 +141,17 @@ def check_writable(directory: Path) -> None:
         os.close(descriptor)
 
 
-def _write_error(error: OSError) -> str:
+def _write_error(error: OSError, directory: Path) -> str:
     path = f" ({printable(str(error.filename))})" if error.filename else ""
     if error.errno in {errno.EACCES, errno.EPERM}:
         return f"cannot write: permission denied{path}. Change its owner, or choose another --dir."
     if error.errno == errno.EROFS:
         return f"cannot write: the file system is read-only{path}. Choose another --dir."
     if error.errno in DISK_FULL_ERRORS:
+        from anchor.storage.disk_space import lacks_inodes  # noqa: PLC0415 - loads RocksDB
+
+        if lacks_inodes(directory):
+            return f"cannot write: no inodes are left{path}. Delete files, or choose another --dir."
         return f"cannot write: the disk is full{path}. Free some space, or choose another --dir."
     if error.errno == errno.ENOTDIR:
         return f"cannot create: part of the path is a file{path}. Choose another --dir."

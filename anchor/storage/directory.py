@@ -198,8 +198,9 @@ class DataDirectory:
         self._database.sync()
 
     def free_bytes(self) -> int:
-        """Return the disk space that this process can still use. Non-blocking."""
-        return self.disk.free_bytes()
+        """Return the disk space that new files can still use: none without inodes. Non-blocking."""
+        inodes = self.disk.inodes()
+        return 0 if inodes.free < inodes.flush_reserve else self.disk.free_bytes()
 
     def reserve_bytes(self) -> int:
         """Return the space that must stay free for flushes and compactions. Non-blocking."""

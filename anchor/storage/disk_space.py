@@ -11,6 +11,9 @@ must never fill up. There are four thresholds, all scaled down on disks of a few
   in pieces, just before writes that find almost no free space, so that the other process does not
   get it. Terms and votes, a few bytes each, can then still be written.
 - Below the *minimum*, with no ballast left, nothing fits and the node should stop participating.
+
+A file system can also run out of *inodes*, one of which each new file takes. They have a reserve
+and a flush reserve too. Votes need none, because they are appended to an open file.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ import errno
 import os
 from contextlib import suppress
 from time import perf_counter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -38,6 +41,9 @@ START_BYTES = 8 << 20  # needed to open the databases
 UNLIMITED_BYTES = 1 << 50
 CHECK_SECONDS = 0.005  # minimum interval between checks before writes; each takes a few µs
 
+RESERVE_INODES = 256  # for the tables of flushes and compactions, and for a snapshot
+START_INODES = 16  # needed to open the databases
+
 BALLAST_FILE = "ballast"
 
 
@@ -50,6 +56,35 @@ def size_bytes(directory: Path) -> int:
 def is_small(directory: Path) -> bool:
     """Return whether the directory's disk is so small that all sizes must be scaled down."""
     return size_bytes(directory) < SMALL_BYTES
+
+
+class Inodes(NamedTuple):
+    """The number of free inodes, and of those that must stay free. Both are 0 without a limit."""
+
+    free: int = 0
+    reserve: int = 0
+
+    @property
+    def flush_reserve(self) -> int:
+        """The inodes that a flush of the memtables and new write-ahead logs may need."""
+        return self.reserve // 2
+
+
+def inodes_of(path: Path | str) -> Inodes:
+    """Return the inodes of the file system that holds the path."""
+    disk = os.statvfs(path)
+    if not disk.f_files:  # such as Btrfs
+        return Inodes()
+    return Inodes(disk.f_favail, min(RESERVE_INODES, max(2 * START_INODES, disk.f_files // 8)))
+
+
+def lacks_inodes(path: Path) -> bool:
+    """Return whether a lack of inodes explains an ENOSPC for this path, which need not exist."""
+    for each in (path, *path.parents):
+        with suppress(OSError):
+            inodes = inodes_of(each)
+            return inodes.free < inodes.flush_reserve
+    return False
 
 
 class DiskSpace:
@@ -66,6 +101,10 @@ class DiskSpace:
         """Return the disk space that this process can still use."""
         disk = os.statvfs(self._name)
         return disk.f_bavail * disk.f_frsize if disk.f_blocks else UNLIMITED_BYTES
+
+    def inodes(self) -> Inodes:
+        """Return the inodes that this process can still use."""
+        return inodes_of(self._name)
 
     def reserve_bytes(self, table_bytes: int = 0) -> int:
         """Return the space that must stay free, given tables of this total size."""

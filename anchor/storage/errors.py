@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 
 from anchor.settings import DISK_FULL_ERRORS
+from anchor.storage.disk_space import lacks_inodes
 
 _CORRUPTION_HINT = (
     "stop using this copy: move the data directory away, remove this node from the cluster "
@@ -61,7 +62,14 @@ class SyncError(StorageError):
 
 
 class DiskFullError(StorageError):
-    """The disk is full, or the user's disk quota is exhausted."""
+    """The disk has no space or inodes left, or the user's disk quota is exhausted."""
+
+
+def describe_full_disk(path: Path) -> str:
+    """Return what the disk that holds the path has run out of, and the remedy."""
+    if lacks_inodes(path):
+        return "no inodes left on the disk; delete some files"
+    return "no space left on the disk; free some"
 
 
 def translate(error: Exception, path: Path) -> StorageError:
@@ -73,7 +81,7 @@ def translate(error: Exception, path: Path) -> StorageError:
         return error
     message = " ".join(str(error).split())
     if "No space left" in message or "quota exceeded" in message.lower():
-        return DiskFullError(f"{path}: no space left on the disk; free some, then start again")
+        return DiskFullError(f"{path}: {describe_full_disk(path)}, then start again")
     missing = "No such file or directory" in message
     if message.startswith("Corruption") or missing or "file is too short" in message:
         return CorruptionError(_file_named_in(message, path), message)
@@ -98,5 +106,5 @@ def translate_os(error: OSError, path: Path) -> StorageError:
     """Convert an OSError for a file at or below ``path`` to a StorageError."""
     location = error.filename or path
     if error.errno in DISK_FULL_ERRORS:
-        return DiskFullError(f"{location}: no space left on the disk; free some")
+        return DiskFullError(f"{location}: {describe_full_disk(path)}")
     return StorageError(f"{location}: {error.strerror or error}")

@@ -52,6 +52,8 @@ _PEER = {
 _DISK = {
     "free_bytes": count(),
     "reserve_bytes": count("The free space below which writes of values are rejected."),
+    "free_inodes": nullable(count("Null if the file system has no limit.")),
+    "reserve_inodes": count("The free inodes below which writes of values are rejected."),
     "used_bytes": count("The estimated size of the data, which counts against the quota."),
     "directory_bytes": nullable(count("The size of the data directory, once it is measured.")),
     "quota_bytes": count("0 for no quota."),

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from anchor.diagnostics.deployments import deployment_of, local_endpoint, word
 from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
 from anchor.storage.disk_space import UNLIMITED_BYTES
+from anchor.system.text import counted
 from anchor.system.units import format_duration, format_size
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from anchor.diagnostics.findings import Cluster
 
 SLOW_SYNC_SECONDS = 0.1  # several times the median of a rotating disk
@@ -40,27 +43,37 @@ def check_latency(cluster: Cluster) -> list[Finding]:
 
 
 def check_space(cluster: Cluster) -> list[Finding]:
-    """Fail if a disk is full; warn if it lacks space for a second reserve or copy of the data."""
+    """Fail if a disk is full; warn if it lacks room for a second reserve or copy of the data."""
     problems = []
     for member_id, document in cluster.documents.items():
         disk = document["status"]["disk"]
-        wanted_bytes = disk["reserve_bytes"] + max(disk["reserve_bytes"], disk["used_bytes"])
-        if not disk["full"] and disk["free_bytes"] >= wanted_bytes:
-            continue
         state = "is full, so it rejects writes" if disk["full"] else "is nearly full"
-        message = f"the disk of {member_id} {state}: {format_size(disk['free_bytes'])} are free"
-        advice = (
-            f"Free {format_size(wanted_bytes - disk['free_bytes'])} on the disk of "
-            f"{document['directory']}, or {_move_to(member_id, 'larger')}"
-        )
-        fix = Fix(advice, deployment_of(cluster, member_id).move_data())
-        problems.append(
-            Finding(Result.FAIL if disk["full"] else Result.WARN, message, [member_id], fix)
-        )
+        result = Result.FAIL if disk["full"] else Result.WARN
+        for free, remedy in _shortages(disk):
+            message = f"the disk of {member_id} {state}: {free} are free"
+            advice = (
+                f"{remedy} on the disk of {document['directory']}, "
+                f"or {_move_to(member_id, 'larger')}"
+            )
+            fix = Fix(advice, deployment_of(cluster, member_id).move_data())
+            problems.append(Finding(result, message, [member_id], fix))
     least = min(each["status"]["disk"]["free_bytes"] for each in cluster.documents.values())
     if not problems and least >= UNLIMITED_BYTES:
         return passed("the file systems report no limit")
     return problems or passed(f"{format_size(least)} are free on the fullest disk")
+
+
+def _shortages(disk: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield what is free and the remedy, for inodes and for bytes if they are short."""
+    free_inodes = disk.get("free_inodes")  # An older member does not report them.
+    lacks_inodes = free_inodes is not None and free_inodes < 2 * disk["reserve_inodes"]
+    if lacks_inodes:
+        missing = 2 * disk["reserve_inodes"] - disk["free_inodes"]
+        yield f"{free_inodes} inodes", f"Delete {counted(missing, 'file')} of other programs"
+    wanted_bytes = disk["reserve_bytes"] + max(disk["reserve_bytes"], disk["used_bytes"])
+    if disk["free_bytes"] < wanted_bytes or (disk["full"] and not lacks_inodes):
+        missing = wanted_bytes - disk["free_bytes"]
+        yield format_size(disk["free_bytes"]), f"Free {format_size(missing)}"
 
 
 def _move_to(member_id: str, quality: str) -> str:

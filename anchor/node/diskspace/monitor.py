@@ -5,7 +5,7 @@ The node polls ten times a second. The disk is *full* while free space is below 
 transfers leadership to a member with more space. Deletions are accepted as long as they fit,
 because they free space. Below that level the node rejects all commands but still votes. The disk is
 *exhausted* when even terms and votes might not fit, and the node stops participating. Each state
-ends automatically when space is freed.
+ends automatically when space is freed. A lack of inodes has the same effects.
 
 Space may be low only because the node's own *cleanup* is pending: snapshots still link tables that
 a compaction has replaced, or the log has not been truncated yet. Writes that add data then wait,
@@ -32,6 +32,7 @@ from anchor.fsm import takes_space
 from anchor.node.diskspace.alarms import Alarm, alarm_rejection
 from anchor.raft import FreeSpace
 from anchor.replica.errors import DiskFull, NodeError, QuotaExceeded
+from anchor.storage.disk_space import Inodes
 from anchor.system.units import format_size
 
 if TYPE_CHECKING:
@@ -69,6 +70,8 @@ class DiskSpaceMonitor:
         self.quota_bytes = quota_bytes
         self.free_bytes = self.reserve_bytes = self.used_bytes = 0
         self.directory_bytes: int | None = None  # set by ``manager.py``
+        self.inodes = Inodes()
+        self._lacks_inodes = False  # whether they, rather than bytes, determine the level
         self.level = FreeSpace.PLENTY
         self.is_over_quota = False
         self.alarms: Sequence[Alarm] = ()
@@ -144,6 +147,11 @@ class DiskSpaceMonitor:
         self.alarms = alarms
 
     def _disk_full(self) -> DiskFull:
+        if self._lacks_inodes:
+            return DiskFull(
+                f"the disk of this node is full: {self.inodes.free} inodes are free, and "
+                f"{self.inodes.reserve} must stay free; delete other files on its file system"
+            )
         hint = "delete keys or free disk space" if self.accepts_deletions else "free disk space"
         return DiskFull(
             f"the disk of this node is full: {format_size(self.free_bytes)} are free, and "
@@ -162,7 +170,7 @@ class DiskSpaceMonitor:
             self.table_bytes = self._directory.state.table_bytes()
             self.key_count = self._directory.state.key_count()
             self._update_quota()
-        self.free_bytes = disk.free_bytes()
+        self.free_bytes, self.inodes = disk.free_bytes(), disk.inodes()
         while self._directory.warnings:
             self._record_event(self._directory.warnings.popleft(), logging.WARNING)
         self._update_level()
@@ -192,18 +200,22 @@ class DiskSpaceMonitor:
         return self.free_bytes > self.reserve_bytes * 5 // 4 + self._directory.disk.ballast_bytes
 
     def _update_level(self) -> None:
-        previous, self.level = self.level, self._compute_level()
-        if self.level is previous:
+        previous, lacked_inodes = self.level, self._lacks_inodes
+        by_bytes, by_inodes = self._compute_level(), self._inode_level()
+        self.level, self._lacks_inodes = min(by_bytes, by_inodes), by_inodes < by_bytes
+        if (self.level, self._lacks_inodes) == (previous, lacked_inodes):
             return
         free = f"{format_size(self.free_bytes)} are free"
+        if self._lacks_inodes or (lacked_inodes and not self.is_full):
+            free = f"{self.inodes.free} inodes are free"
         if self.level is FreeSpace.PLENTY:
             self._record_event(f"the disk has enough free space again: {free}")
         elif self.level is FreeSpace.LOW:
-            needed = format_size(self._required_bytes(FreeSpace.PLENTY))
+            needed = self._describe_required(FreeSpace.PLENTY)
             message = f"the disk is full: {free}; accepting only deletions until {needed} are free"
             self._record_event(message, logging.WARNING)
         elif self.level is FreeSpace.VOTES_ONLY:
-            needed = format_size(self._required_bytes(FreeSpace.LOW))
+            needed = self._describe_required(FreeSpace.LOW)
             message = (
                 f"the disk is critically full: {free}; rejecting writes until {needed} are free"
             )
@@ -213,6 +225,21 @@ class DiskSpaceMonitor:
                 "no disk space is left even for a vote; not participating until space is freed"
             )
             self._record_event(message, logging.ERROR)
+
+    def _describe_required(self, level: FreeSpace) -> str:
+        if self._lacks_inodes:
+            return str(self._required_inodes(level))
+        return format_size(self._required_bytes(level))
+
+    def _inode_level(self) -> FreeSpace:
+        for level in (FreeSpace.PLENTY, FreeSpace.LOW):
+            if self.inodes.free >= self._required_inodes(level):
+                return level
+        return FreeSpace.VOTES_ONLY
+
+    def _required_inodes(self, level: FreeSpace) -> int:
+        required = self.inodes.reserve if level is FreeSpace.PLENTY else self.inodes.flush_reserve
+        return required * 9 // 8 if self._lacks_inodes and self.level < level else required
 
     def _compute_level(self) -> FreeSpace:
         required_bytes = self._required_bytes(FreeSpace.PLENTY)
@@ -281,6 +308,8 @@ class DiskSpaceMonitor:
         return {
             "free_bytes": self.free_bytes,
             "reserve_bytes": self.reserve_bytes,
+            "free_inodes": self.inodes.free if self.inodes.reserve else None,
+            "reserve_inodes": self.inodes.reserve,
             "directory_bytes": self.directory_bytes,
             "used_bytes": self.used_bytes,
             "quota_bytes": self.quota_bytes,

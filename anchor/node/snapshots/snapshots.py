@@ -22,6 +22,7 @@ from gevent.lock import BoundedSemaphore
 from anchor.node.recorders.timing import Histogram
 from anchor.replica.errors import Stopping
 from anchor.storage import CorruptionError, DiskFullError, StorageError
+from anchor.storage.errors import describe_full_disk
 from anchor.storage.log.rocks_log import max_log_bytes
 from anchor.system import aligned_timers
 
@@ -354,7 +355,8 @@ class SnapshotManager:
     def _check_space(self) -> None:
         """Raise DiskFullError if there is no space for the flush that starts a snapshot."""
         if self._directory.free_bytes() < self._directory.disk.flush_reserve_bytes:
-            raise DiskFullError(f"{self._directory.path}: almost no space left on the disk")
+            path = self._directory.path
+            raise DiskFullError(f"{path}: almost {describe_full_disk(path)}")
 
     def _wait_for_space(self, error: DiskFullError) -> None:
         if not self._disk_was_full:

@@ -19,6 +19,7 @@ from anchor.node.diskspace.monitor import (
 from anchor.node.events import Events
 from anchor.raft import FreeSpace
 from anchor.replica.errors import DiskFull, QuotaExceeded
+from anchor.storage.disk_space import Inodes
 
 if TYPE_CHECKING:
     from anchor.storage import DataDirectory
@@ -45,6 +46,9 @@ class FakeDisk:
 
     def free_bytes(self) -> int:
         return self.free
+
+    def inodes(self) -> Inodes:
+        return Inodes()
 
     def reserve_bytes(self) -> int:
         """Return the reserve for a disk without tables."""
@@ -290,6 +294,8 @@ def test_status_reports_free_used_and_quota_bytes() -> None:
     disk.used = 3 * MIB
     disk.poll(space)
     assert space.status() == {
+        "free_inodes": None,
+        "reserve_inodes": 0,
         "free_bytes": 100 * MIB,
         "reserve_bytes": 32 * MIB,
         "directory_bytes": None,
