@@ -10,7 +10,6 @@ from __future__ import annotations
 import collections
 import contextlib
 import os
-import queue
 import select
 import signal
 import socket
@@ -20,16 +19,9 @@ import time
 from typing import IO, TYPE_CHECKING
 
 from anchor.cli.runner.reaper import PR_SET_PDEATHSIG, TERMINATION_SIGNALS, prctl, signal_group
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
-
-MAX_BUFFERED_LINES = 10_000
-"""Lines to buffer for a stalled terminal.
-
-Further lines are dropped, because a node that blocked on its log would miss heartbeats.
-"""
 
 MAX_LINE_BYTES = 64 * 1024
 
@@ -122,52 +114,6 @@ def _die_with_parent(parent: int) -> Callable[[], None]:
             os.kill(os.getpid(), signal.SIGTERM)
 
     return set_death_signal
-
-
-class Printer:
-    """Prints lines from its own thread, so that a stalled terminal blocks no other thread."""
-
-    def __init__(self, stream: IO[bytes], on_broken: Callable[[], None]) -> None:
-        self._stream = stream
-        self._on_broken = on_broken
-        self._queue: queue.Queue[bytes | None] = queue.Queue(MAX_BUFFERED_LINES)
-        self._dropped = 0
-        self.error: OSError | None = None
-        """Why printing stopped."""
-        self._thread = threading.Thread(target=self._run, daemon=True, name="printer")
-
-    def start(self) -> None:
-        self._thread.start()
-
-    def print_line(self, line: bytes) -> None:
-        """Queue a line for printing, or drop it if the queue is full."""
-        try:
-            self._queue.put_nowait(line)
-        except queue.Full:
-            self._dropped += 1
-
-    def finish(self, timeout: float) -> None:
-        """Print the remaining lines, waiting a limited time."""
-        with contextlib.suppress(queue.Full):
-            self._queue.put(None, timeout=timeout)
-        self._thread.join(timeout)
-
-    def _run(self) -> None:
-        broken = False
-        while (line := self._queue.get()) is not None:
-            if broken:
-                continue  # keep draining the queue until finish()
-            if self._dropped:
-                dropped = counted(self._dropped, "line was", "lines were")
-                line = f"... {dropped} dropped here\n".encode() + line
-                self._dropped = 0
-            try:
-                self._stream.write(line + b"\n")
-                self._stream.flush()
-            except (OSError, ValueError) as error:
-                broken = True
-                self.error = error if isinstance(error, OSError) else None
-                self._on_broken()
 
 
 # --------------------------------------------------------------------- event queue

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli import preflight
-from anchor.cli.children import Child, EventQueue, Printer, describe_exit
+from anchor.cli.children import Child, EventQueue, describe_exit
 from anchor.cli.help import program_name
 from anchor.cli.logs import color_enabled
 from anchor.cli.options.options import SUPERVISED_VARIABLE
@@ -31,6 +31,8 @@ from anchor.cli.streams import OutputError
 from anchor.client import Client, ClientError
 from anchor.client.core.operations.cluster import peers_in
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
+from anchor.system.line_writer import LineWriter
+from anchor.system.supervisor import STOP_SIGNALS
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -45,7 +47,6 @@ SECOND_CTRL_C_SECONDS = 0.3
 POLL_SECONDS = 0.1
 SLOW_START_SECONDS = 15.0
 
-_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _COLORS = ("36", "33", "32", "35", "34", "96", "93", "92", "95")
 
 
@@ -156,7 +157,7 @@ class Supervisor:
     _events: EventQueue = field(default_factory=EventQueue)
     _children: list[Child] = field(default_factory=list)
     _running: set[str] = field(default_factory=set)  # children whose exit has not been handled
-    _printer: Printer = field(init=False)
+    _output: LineWriter = field(init=False)
     _color: bool = False
     _started: float = field(default_factory=time.monotonic)
     _ready: bool = False
@@ -169,8 +170,8 @@ class Supervisor:
         """Start, supervise and stop the nodes; return the exit code."""
         is_terminal = sys.stdout.isatty()
         self._color = is_terminal and color_enabled(os.environ)
-        self._printer = Printer(sys.stdout.buffer, lambda: self._events.put(_OutputBroken()))
-        for number in _STOP_SIGNALS:
+        self._output = LineWriter(sys.stdout.fileno(), lambda: self._events.put(_OutputBroken()))
+        for number in STOP_SIGNALS:
             if number == signal.SIGHUP and signal.getsignal(number) == signal.SIG_IGN:
                 continue  # started with nohup
             signal.signal(number, lambda number, _: self._events.put(signal.Signals(number)))
@@ -182,13 +183,13 @@ class Supervisor:
         finally:
             for child in self._children:
                 child.kill()
-            for number in _STOP_SIGNALS:
+            for number in STOP_SIGNALS:
                 signal.signal(number, signal.SIG_IGN)  # only cleanup remains
             self._events.close()
             for child in self._children:
                 child.finish_output(1.0)
-            self._printer.finish(2.0)
-        error = self._printer.error
+            self._output.drain(2.0)
+        error = self._output.error
         # A reader that has left, or a terminal that has hung up, is a request to stop.
         if error is not None and error.errno != errno.EPIPE and not is_terminal:
             raise OutputError("standard output", error)
@@ -205,7 +206,6 @@ class Supervisor:
                 raise StartError(f"{command[0]}: cannot start a node: {error}.") from None
             self._running.add(node.node_id)
         # Start threads only now: forking a multi-threaded process is unsafe.
-        self._printer.start()
         for child in self._children:
             child.watch(self._forward_line, self._events.put)
         threading.Thread(target=self._await_readiness, daemon=True, name="readiness").start()
@@ -329,13 +329,13 @@ class Supervisor:
             *console,
             f"anchor: Ctrl-C stops them; the same command resumes from {self.plan.directory}/.",
         ):
-            self._printer.print_line(line.encode(errors="backslashreplace"))
+            self._output.write(f"{line}\n".encode(errors="backslashreplace"))
 
     # ----------------------------------------------------------------- output
 
     def _forward_line(self, child: Child, line: bytes) -> None:
         is_json = self.plan.nodes[0].log_format == "json"  # names its node, and must stay valid
-        self._printer.print_line(line if is_json else self._prefix(child.name) + line)
+        self._output.write((line if is_json else self._prefix(child.name) + line) + b"\n")
 
     def _prefix(self, name: str) -> bytes:
         width = len(self.plan.nodes[-1].node_id)
@@ -347,7 +347,7 @@ class Supervisor:
         return f"{text} ".encode()
 
     def _print(self, line: str) -> None:
-        self._printer.print_line(f"anchor: {line}".encode(errors="backslashreplace"))
+        self._output.write(f"anchor: {line}\n".encode(errors="backslashreplace"))
 
 
 def _environment_for_children(environ: Mapping[str, str], *, color: bool) -> dict[str, str]:

@@ -1,8 +1,8 @@
 """Log formatting: one line per record, as text on a terminal and as JSON otherwise.
 
 For journald, each line gets a priority prefix (:mod:`anchor.cli.errors`). Control characters in
-messages are escaped, so that a key containing CRLF cannot forge a line. Write errors are ignored:
-logging never stops a node.
+messages are escaped, so that a key containing CRLF cannot forge a line. Logging never stops a node:
+write errors are ignored, and :mod:`anchor.system.line_writer` deals with a reader that stalls.
 """
 
 from __future__ import annotations
@@ -12,10 +12,12 @@ import json
 import logging
 import os
 import sys
+from contextlib import suppress
 from typing import TYPE_CHECKING, TextIO
 
 from anchor.cli import errors
 from anchor.cli.options.options import SUPERVISED_VARIABLE
+from anchor.system import line_writer
 from anchor.system.text import printable
 
 if TYPE_CHECKING:
@@ -53,7 +55,9 @@ def configure(
     environ: Mapping[str, str] = os.environ,
 ) -> None:
     """Send all log records to ``stream`` (default: stderr), replacing existing handlers."""
-    stream = stream or sys.stderr
+    if stream is None:
+        line_writer.unblock_stderr()
+        stream = sys.stderr
     terminal = _is_terminal(stream)
     supervised = environ.get(SUPERVISED_VARIABLE, "")
     if log_format == "text" or (log_format == "auto" and terminal):
@@ -63,6 +67,8 @@ def configure(
         formatter = JsonFormatter(node_id)
     handler = _Handler(stream, for_journal=errors.is_journal_stream(stream, environ))
     handler.setFormatter(formatter)
+    if stream is sys.stderr and (writer := line_writer.stderr_writer()) is not None:
+        writer.format_notice = handler.format_warning
     root = logging.getLogger()
     for old in list(root.handlers):
         root.removeHandler(old)
@@ -93,17 +99,24 @@ class _Handler(logging.StreamHandler[TextIO]):
         self._for_journal = for_journal
 
     def emit(self, record: logging.LogRecord) -> None:
+        with suppress(OSError, ValueError):
+            self.stream.write(self._line(record) + "\n")
+            self.stream.flush()
+
+    def format_warning(self, message: str) -> str:
+        """Return the line that a warning with this message would have."""
+        return self._line(
+            logging.LogRecord("anchor.cli", logging.WARNING, "", 0, message, (), None)
+        )
+
+    def _line(self, record: logging.LogRecord) -> str:
         try:
             line = self.format(record)
         except Exception as error:  # noqa: BLE001 - a bad log call must not crash the node
             line = f"unformattable log message {printable(repr(record.msg))}: {error!r}"
         if self._for_journal:
             line = errors.with_priority(line, _PRIORITIES.get(record.levelname, errors.INFO))
-        try:
-            self.stream.write(line + "\n")
-            self.stream.flush()
-        except (OSError, ValueError):
-            pass
+        return line
 
 
 class TextFormatter(logging.Formatter):

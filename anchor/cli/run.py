@@ -96,6 +96,11 @@ def _execute(plan: actions.Plan) -> int:
     if isinstance(plan, actions.Show):
         _show(plan)
         return OK
+    if isinstance(plan, actions.RunNode | actions.RunCluster):
+        from anchor.system import line_writer, supervisor  # noqa: PLC0415 - only servers need them
+
+        supervisor.ignore_signals()
+        line_writer.unblock_stderr()
     for warning in plan.warnings:
         print_error(f"warning: {warning}")
     if isinstance(plan, actions.UsageErrors):

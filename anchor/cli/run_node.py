@@ -24,7 +24,7 @@ from anchor.cli.options import address_checks
 from anchor.cli.parse.launch import describe_launch
 from anchor.cli.preflight import StartError
 from anchor.settings import DISK_FULL_EXIT_CODE, VERSION, split_address
-from anchor.system import gc_tuning
+from anchor.system import gc_tuning, line_writer, supervisor
 from anchor.system.sd_notify import ServiceManager
 
 if TYPE_CHECKING:
@@ -138,25 +138,36 @@ def _restart_when_space_is_free(
     It waits only for the space needed to start; with little space a node still serves reads and
     deletes.
     """
-    from anchor.storage.disk_space import START_BYTES, DiskSpace
+    from anchor.storage.disk_space import START_BYTES, START_INODES, DiskSpace
 
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP):
+    for number in supervisor.STOP_SIGNALS:
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, signal.SIG_DFL)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
     disk = DiskSpace(directory)
     disk.release_ballast()
     needed = max(START_BYTES, disk.flush_reserve_bytes)
-    message = f"disk full: waiting for {needed >> 20} MiB of free space before restarting"
-    _log.warning("%s", message)
+    space = f"{needed >> 20} MiB of free space"
+
+    def shortage() -> str:
+        inodes = disk.inodes()
+        missing = [space] if disk.free_bytes() < needed else []
+        if inodes.reserve and inodes.free < START_INODES:
+            missing.append(f"{START_INODES} free inodes")
+        return " and ".join(missing)
+
+    waiting = "disk full: waiting for {} before restarting".format
+    _log.warning("%s", waiting(shortage() or space))
     # Always wait once. With an exceeded user quota the disk appears to have space, and the node
     # would restart in a tight loop.
     time.sleep(_DISK_POLL_SECONDS)
-    while disk.free_bytes() < needed:
-        manager.notify("READY=1", "WATCHDOG=1", f"STATUS={message}")  # unblock dependent units
+    while missing := shortage():
+        # Being ready unblocks dependent units.
+        manager.notify("READY=1", "WATCHDOG=1", f"STATUS={waiting(missing)}")
         time.sleep(_DISK_POLL_SECONDS)
     _log.info("disk space is available; restarting")
     os.environ.update(manager.variables)
+    line_writer.drain_stderr()
     os.execv(sys.executable, [sys.executable, *arguments])  # noqa: S606 - our own command line
 
 
@@ -172,13 +183,16 @@ def _node_starter(
         from anchor.diagnostics.topics import register_topics
         from anchor.node import open_node
         from anchor.storage import DiskFullError
+        from anchor.system import permanent
 
+        permanent.on_failure(lambda error: fatal(str(error) or type(error).__name__, 1))
         prepare = partial(register_topics, settings, credentials, launch)
         try:
             node = open_node(settings, fatal, VERSION, credentials, prepare)
         except DiskFullError as error:
             fatal(str(error), DISK_FULL_EXIT_CODE)
             raise
+        permanent.on_failure(node.loop.stop_on_error)
         if manager.is_enabled:
             _report_to_systemd(node, manager)
         return _with_authorization(node.store, settings, credentials)
@@ -188,33 +202,31 @@ def _node_starter(
 
 def _report_to_systemd(node: Node, manager: ServiceManager) -> None:
     """Report the node's status to systemd in the background."""
-    import gevent
-
     from anchor.node import sd_notify
+    from anchor.system import permanent
 
-    gevent.spawn(sd_notify.notify_until_stopped, node, manager)
+    permanent.spawn(partial(sd_notify.notify_until_stopped, node, manager))
 
 
 def _with_authorization(
     node_store: Store, settings: Settings, credentials: Credentials | None
 ) -> ApiStore:
     """Wrap the store in authorization, and start the background tasks that it needs."""
-    import gevent
-
     from anchor.api.auth.access_reconciler import AccessReconciler
     from anchor.api.store import with_authorization
     from anchor.security.access_policy import Policy
+    from anchor.system import permanent
 
     policy, monitor = Policy(settings.is_permissive, is_secure=credentials is not None), None
     if credentials is not None:
         from anchor.api.auth.certificate_monitor import CertificateMonitor
 
         monitor = CertificateMonitor(credentials, node_store.admin.events)
-        gevent.spawn(monitor.run)
+        permanent.spawn(monitor.run)
     store = with_authorization(node_store, policy, settings.request_timeout_ms / 1000, monitor)
     reconciler = AccessReconciler(node_store, store.user_admin, lambda: _read_admin_hash(settings))
     store.authorizer.on_unknown_token = reconciler.register_if_admin
-    gevent.spawn(reconciler.run)
+    permanent.spawn(reconciler.run)
     return store
 
 

@@ -14,6 +14,8 @@ import gevent
 from gevent import get_hub, getcurrent
 from gevent.monkey import get_original
 
+from anchor.system import permanent
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -51,7 +53,7 @@ class LogSyncer:
         if async_log is not None and async_log.synced_event is not None:
             self._event = loop.io(async_log.synced_event, _READ)
             self._event.start(self._on_synced, async_log)
-        get_original("_thread", "start_new_thread")(self._run, ())
+        permanent.start_thread(self._run)
 
     def begin(self) -> None:
         """Start a sync and return immediately."""

@@ -108,6 +108,9 @@ class Credentials:
             self.current = load(self._files, self._node_id)
         except BadCredentials as error:
             _log.warning("the new certificate was rejected, so the old one stays in use: %s", error)
+        except OSError as error:  # A file was replaced meanwhile, or no descriptor is free.
+            self._tried_signature = ()
+            _log.warning("cannot load the new certificate, and will try again: %s", error)
         else:
             days = counted(round(self.days_left), "day")
             _log.info("loaded a new certificate, valid for %s", days)

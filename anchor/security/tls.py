@@ -30,6 +30,8 @@ from gevent.hub import Waiter
 from gevent.lock import Semaphore
 from gevent.monkey import get_original
 
+from anchor.system import permanent
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from queue import SimpleQueue
@@ -275,7 +277,7 @@ class _HandshakePool:
         self._wakeup = get_hub().loop.async_()
         self._wakeup.start(self._wake_waiters)
         for _ in range(_THREADS):
-            get_original("_thread", "start_new_thread")(self._work, ())
+            permanent.start_thread(self._work)
         self._next_inline_at = 0.0
 
     def try_inline(

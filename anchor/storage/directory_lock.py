@@ -113,6 +113,8 @@ class VolumeHeartbeat:
         """Raises LockedError if another node holds the directory."""
         from gevent.monkey import get_original  # noqa: PLC0415 - rarely needed
 
+        from anchor.system import permanent  # noqa: PLC0415 - imports gevent too
+
         self._path = directory / HOLDER_FILE
         self._name = f"{secrets.token_hex(8)} {os.uname().nodename}"
         self._heartbeats = 0
@@ -127,7 +129,7 @@ class VolumeHeartbeat:
         self._stop.acquire()
         self._stopped.acquire()
         # Use a native thread, because opening a large database outlasts the other nodes' wait.
-        get_original("_thread", "start_new_thread")(self._run, ())
+        permanent.start_thread(self._run)
 
     def check(self) -> None:
         """Raise LockedError if another node has taken over. Cheap, except after a pause."""

@@ -22,6 +22,8 @@ import gevent
 from gevent.monkey import get_original
 from gevent.os import make_nonblocking, nb_read, nb_write
 
+from anchor.system.supervisor import HELPER_SIGNALS
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
@@ -198,6 +200,7 @@ class ChildProcess:
                     (os.POSIX_SPAWN_DUP2, child_stdout, 1),
                     (os.POSIX_SPAWN_DUP2, child_stdout, 2),
                 ],
+                setsigmask=HELPER_SIGNALS,
             )
         except OSError:
             self._close()

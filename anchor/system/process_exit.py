@@ -9,6 +9,8 @@ import signal
 import sys
 from typing import NoReturn
 
+from anchor.system.line_writer import drain_stderr
+
 _PR_SET_PDEATHSIG = 1
 
 
@@ -25,4 +27,5 @@ def exit_immediately(status: int) -> NoReturn:
     logging.shutdown()
     for stream in (sys.stdout, sys.stderr):
         stream.flush()
+    drain_stderr()
     os._exit(status)

@@ -29,14 +29,33 @@ else:
 
 GRACEFUL_SECONDS = 4  # then the node's process is killed, so that a shutdown takes at most 5 s
 
-_STOP_SIGNALS = {signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP}
-# Gunicorn's signals for scaling and reloading: only one node may use a data directory.
-_IGNORED_SIGNALS = {signal.SIGTTIN, signal.SIGTTOU, signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH}
-SIGNALS = _STOP_SIGNALS | _IGNORED_SIGNALS | {signal.SIGCHLD, signal.SIGALRM}
+# All processes of a node follow these lists, because a service manager may signal all of them.
+STOP_SIGNALS = {signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP}
+"""These start a graceful shutdown, except for SIGHUP after ``nohup``."""
+IGNORED_SIGNALS = {
+    signal.SIGUSR1, signal.SIGUSR2, signal.SIGALRM, signal.SIGWINCH, signal.SIGTTIN, signal.SIGTTOU,
+}  # fmt: skip
+"""Other servers reload, scale or reopen their logs on these."""
+HELPER_SIGNALS = (STOP_SIGNALS | IGNORED_SIGNALS) - {signal.SIGTERM}
+"""Helper processes block these. The node ends them itself, with SIGTERM, when it is done."""
+SIGNALS = STOP_SIGNALS | IGNORED_SIGNALS | {signal.SIGCHLD}
 """Block these before the fork, so that none is lost while the parent starts again."""
 
 _STATE_VARIABLE = "ANCHOR_SUPERVISOR_STATE"
 _NAME_FILE = "/proc/self/comm"
+
+
+def ignore_signals() -> None:
+    """Ignore ``IGNORED_SIGNALS``, and discard those that are pending."""
+    for number in IGNORED_SIGNALS:
+        signal.signal(number, signal.SIG_IGN)
+
+
+def restore_signals() -> None:
+    """Undo what a helper process has inherited, before it executes a user's command."""
+    for number in IGNORED_SIGNALS:
+        signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, HELPER_SIGNALS)
 
 
 def become_supervisor(child: int, on_failure: OnFailure) -> NoReturn:
@@ -64,8 +83,7 @@ def become_supervisor(child: int, on_failure: OnFailure) -> NoReturn:
 
 def _supervise(child: int, on_failure: OnFailure) -> int:
     """Wait for the child and return the exit code. ``SIGNALS`` must be blocked."""
-    for ignored in _IGNORED_SIGNALS:  # One that stayed pending would kill a restarted node.
-        signal.signal(ignored, signal.SIG_IGN)
+    ignore_signals()  # One that stayed pending would kill a restarted node.
     is_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
     awaited = SIGNALS - {signal.SIGHUP} if is_nohup else SIGNALS
     # Outside Linux, a SIGCHLD without a handler is discarded, so one may have been missed.
@@ -74,11 +92,14 @@ def _supervise(child: int, on_failure: OnFailure) -> int:
     is_stopping = False
     while True:
         number = signal.sigwait(awaited)
-        if number in _STOP_SIGNALS and not is_stopping:
+        if number in STOP_SIGNALS and not is_stopping:
             is_stopping = True
             os.kill(child, signal.SIGTERM)
+            signal.signal(signal.SIGALRM, lambda *_: None)
             signal.alarm(GRACEFUL_SECONDS)
-        elif number == signal.SIGALRM and is_stopping:
+        elif (
+            number == signal.SIGALRM and is_stopping and not signal.getitimer(signal.ITIMER_REAL)[0]
+        ):
             os.kill(child, signal.SIGKILL)
             return 0  # A process that waits for its disk may take long to die.
         elif number == signal.SIGCHLD:
@@ -107,7 +128,10 @@ def _call_pickled(message: str, code: int) -> int:
     try:
         on_failure: OnFailure = pickle.loads(function)  # noqa: S301 - as above
     except (ImportError, AttributeError) as error:  # anchor was removed or replaced meanwhile
-        sys.stderr.write(f"anchor: {message or 'the node has failed'} ({error})\n")
+        import select  # noqa: PLC0415 - see above
+
+        if select.select([], [sys.stderr], [], 1)[1]:  # Its reader may have stalled.
+            sys.stderr.write(f"anchor: {message or 'the node has failed'} ({error})\n")
         return code
     return on_failure(message, code)
 

@@ -22,7 +22,7 @@ from anchor.raft.messages import (
     RequestVoteResponse,
     TimeoutNow,
 )
-from anchor.system import aligned_timers
+from anchor.system import aligned_timers, permanent
 from anchor.transport import codec
 from anchor.transport.codec import Malformed
 from anchor.transport.dependencies import TransportDependencies
@@ -100,7 +100,7 @@ class Transport:
     def start(self) -> None:
         """Bind and serve. Raises PortInUse or BindFailed."""
         self._server.start()
-        self._monitor_greenlet = self._greenlets.spawn(self._monitor)
+        self._monitor_greenlet = self._greenlets.spawn(permanent.guard, self._monitor)
 
     def stop(self, grace_seconds: float = 1.0) -> None:
         """Shut down, giving calls in progress the grace period. This is idempotent."""
@@ -146,7 +146,7 @@ class Transport:
             if member_id not in self._peers and member.address:
                 peer = Peer(member, self._dependencies)
                 self._peers[member_id] = peer
-                self._greenlets.spawn(peer.run)
+                self._greenlets.spawn(permanent.guard, peer.run)
 
     def connected(self, member_id: str) -> bool:
         """Return whether the failure detector considers this member reachable."""

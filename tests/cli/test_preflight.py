@@ -223,7 +223,7 @@ def test_restart_after_disk_full_waits_even_if_space_appears_free(
 ) -> None:
     """An exceeded user quota does not show as low free space, and would cause a tight loop."""
     slept: list[float] = []
-    free = iter(free_readings)
+    free = iter([free_readings[0], *free_readings])  # The first is for the log line.
 
     def start(*_: object) -> None:
         raise _Restarted

@@ -76,12 +76,12 @@ def serve(  # noqa: PLR0913, PLR0917 - the parts of a server
     arbiter = Arbiter(application)
     try:
         arbiter.start()
+        signal.signal(signal.SIGHUP, on_hangup)
         worker = arbiter.spawn_worker()
     except SystemExit as exit_error:  # This is also how the worker ends.
         exit_immediately(exit_error.code if isinstance(exit_error.code, int) else 1)
     for each in arbiter.LISTENERS:
         each.close()
-    signal.signal(signal.SIGHUP, on_hangup)
     supervisor.become_supervisor(worker, on_failure)
 
 

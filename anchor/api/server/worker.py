@@ -24,7 +24,7 @@ from anchor.api.net.connections import Connections
 from anchor.api.net.streaming import StreamHandoff
 from anchor.api.server.dispatch import Dispatcher
 from anchor.replica.errors import Stopping
-from anchor.system import aligned_timers, gc_tuning, supervisor
+from anchor.system import aligned_timers, gc_tuning, permanent, supervisor
 from anchor.system.acceptor import Acceptor
 from anchor.system.process_exit import die_with_parent
 
@@ -102,11 +102,11 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
     def run(self) -> None:
         """Serve until signalled to stop."""
         gc_tuning.freeze_and_enable()
-        gevent.spawn(self.dispatcher.connections.sweep_forever)
-        gevent.spawn(self.dispatcher.refresh_date)
-        gevent.spawn(self.grpc_server.run_sweeper)
+        permanent.spawn(self.dispatcher.connections.sweep_forever)
+        permanent.spawn(self.dispatcher.refresh_date)
+        permanent.spawn(self.grpc_server.run_sweeper)
         if self.app.security.tls_acceptor is not None:
-            gevent.spawn(self.app.security.tls_acceptor.reload_forever)
+            permanent.spawn(self.app.security.tls_acceptor.reload_forever)
             sys.setswitchinterval(GIL_SWITCH_SECONDS)
         servers = self._accept()
         while self.alive:
@@ -152,8 +152,14 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
 
     def init_signals(self) -> None:
         """Install the handlers, and then accept the signals that were blocked for the fork."""
+        is_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
         super().init_signals()
-        signal.signal(signal.SIGHUP, lambda *_: None)  # The parent decides whether to stop.
+        signal.signal(signal.SIGABRT, signal.SIG_DFL)  # as in the parent
+        supervisor.ignore_signals()
+        for number in supervisor.STOP_SIGNALS:
+            is_ignored = is_nohup and number == signal.SIGHUP
+            signal.signal(number, signal.SIG_IGN if is_ignored else self.handle_quit)
+            signal.siginterrupt(number, False)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, supervisor.SIGNALS)
 
     def handle_quit(self, _sig: int, _frame: object) -> None:

@@ -35,7 +35,7 @@ from anchor.backup.segment_writer import write_checksums
 from anchor.storage.errors import StorageError
 from anchor.storage.log.stable import Identity
 from anchor.storage.state.database import RocksState
-from anchor.system import child_server, gc_tuning
+from anchor.system import child_server, gc_tuning, supervisor
 from anchor.system.fsync import sync
 
 if TYPE_CHECKING:
@@ -312,6 +312,7 @@ def run_command(task: Task, progress: ProgressReporter) -> None:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             process_group=0,
+            preexec_fn=supervisor.restore_signals,  # noqa: PLW1509 - it takes no lock
         )
     except OSError as error:
         raise TaskError(f"{name} cannot be started: {error.strerror or error}") from None

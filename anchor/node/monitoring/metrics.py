@@ -13,6 +13,7 @@ from anchor.node.monitoring.health import run_checks
 from anchor.node.recorders.timing import Histogram
 from anchor.raft import Role
 from anchor.settings import VERSION
+from anchor.system.line_writer import dropped_stderr_lines
 from anchor.system.quorum import count_quorum, parse_witness
 from anchor.transport.rpc.connection import TRAFFIC
 
@@ -134,6 +135,7 @@ def _disk(node: NodeView) -> Iterator[Family]:
     yield family("disk_free_bytes", space.free_bytes)
     yield family("disk_reserve_bytes", space.reserve_bytes)
     yield family("disk_full", space.is_full)
+    yield family("log_lines_dropped_total", dropped_stderr_lines())
     yield family("server_quota_backend_bytes", space.quota_bytes)
     yield family("server_quota_exceeded", space.is_over_quota)
     yield family("mvcc_db_total_size_in_use_in_bytes", space.used_bytes)
@@ -318,8 +320,9 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
         _gauge("disk_reserve_bytes", "Free space below which writes that add data are rejected."),
         _gauge(
             "disk_full",
-            "1 if free space is below the reserve, so that at most deletions are accepted.",
+            "1 if the disk lacks space or inodes, so that at most deletions are accepted.",
         ),
+        _counter("log_lines_dropped_total", "Lines of standard error that nobody read in time."),
         _gauge(
             "server_quota_backend_bytes", "The data size limit (--quota-bytes); 0 for no limit."
         ),

@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Any
 import gevent
 from gevent.monkey import get_original
 
+from anchor.system import permanent
 from anchor.system.text import counted
 
 if TYPE_CHECKING:
@@ -162,7 +163,7 @@ class StallMonitor:
             self._is_sampling = True
             with suppress(ValueError):  # only the main thread can handle signals
                 signal.signal(_SAMPLE_SIGNAL, self._record_stack)
-                get_original("_thread", "start_new_thread")(self._run_sampler, ())
+                permanent.start_thread(self._run_sampler)
         if seconds >= WARNING_SECONDS and now >= self._next_log:
             self._next_log = now + LOG_INTERVAL_SECONDS
             sampled, code = self._collection if self._collection[0] == iteration else self._sample

@@ -1,0 +1,49 @@
+"""Runs the greenlets and threads that a node needs for as long as it lives.
+
+gevent only prints the exception of a greenlet, and Python that of a thread. The node would stay
+ready without, for example, its connection deadlines. A task that is started here stops it instead.
+The node's own tasks use ``WorkLoop.guard``, which has the same effect.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING
+
+import gevent
+from gevent.monkey import get_original
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+_log = logging.getLogger("anchor.node")
+
+_stop: Callable[[Exception], object] | None = None
+
+
+def on_failure(stop: Callable[[Exception], object]) -> None:
+    """Have this thread's event loop call ``stop`` with the exception of any task that fails."""
+    global _stop  # noqa: PLW0603 - a process hosts one node
+    _stop = partial(gevent.get_hub().loop.run_callback_threadsafe, stop)
+
+
+def guard(task: Callable[[], object]) -> None:
+    """Run a task in this greenlet or thread. In a process without a node, a failure is raised."""
+    try:
+        task()
+    except Exception as error:
+        if _stop is None:
+            raise
+        _log.exception("the background task %s has failed", getattr(task, "__qualname__", task))
+        _stop(error)
+
+
+def spawn(task: Callable[[], object]) -> None:
+    """Run a task in a new greenlet."""
+    gevent.spawn(guard, task)
+
+
+def start_thread(task: Callable[[], object]) -> None:
+    """Run a task in a new native thread."""
+    get_original("_thread", "start_new_thread")(guard, (task,))
