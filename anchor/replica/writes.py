@@ -189,6 +189,10 @@ class WriteQueue:
         """``replaced_bytes`` estimates the size of the value that a write of a key replaces."""
         self.waiting_reason = ""  # what this node needs before it can serve, for timeout errors
         self.sends_authors = False  # Members before protocol 5 cannot decode them.
+        # Called before each dispatch. It returns the limit of a lane's bytes in flight, and may
+        # reject queued writes.
+        self.round_bytes: Callable[[], int] = lambda: MAX_ROUND_BYTES
+        self._round_bytes = MAX_ROUND_BYTES
         self._replaced_bytes = replaced_bytes
         self._origin = origin
         self._max_batch_bytes = max_batch_bytes
@@ -301,6 +305,7 @@ class WriteQueue:
         limits allow. ``rejected`` undoes the mark. Without ``with_bulk``, queued bulk writes
         continue to wait.
         """
+        self._round_bytes = self.round_bytes()
         to_send: list[Batch] = []
         if leader != self._sent_to:
             to_send = [b for b in self._in_flight.values() if b.sent_to != leader]
@@ -326,7 +331,7 @@ class WriteQueue:
         return count
 
     def _has_capacity(self, lane: _Lane) -> bool:
-        return lane.rounds < self.max_rounds and lane.in_flight_bytes < MAX_ROUND_BYTES
+        return lane.rounds < self.max_rounds and lane.in_flight_bytes < self._round_bytes
 
     def _lane_of(self, batch: Batch) -> _Lane:
         return self._bulk if batch.is_bulk else self._small
@@ -343,7 +348,7 @@ class WriteQueue:
                 deferred.append(lane.popleft())
                 continue
             size_bytes += batch.size_bytes + batch.replaced_bytes
-            if taken and size_bytes > MAX_ROUND_BYTES:
+            if taken and size_bytes > self._round_bytes:
                 break
             has_range = has_range or batch.is_range_transaction
             taken.append(lane.popleft())

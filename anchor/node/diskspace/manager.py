@@ -17,6 +17,7 @@ from gevent.lock import BoundedSemaphore
 
 from anchor.fsm import Compact, encode_command
 from anchor.node.diskspace.monitor import DiskSpaceMonitor
+from anchor.node.diskspace.quota import GrowthTracker, QuotaThrottle
 from anchor.node.diskspace.reclaim import SpaceReclaimer, StateCompactor
 from anchor.raft import Role
 from anchor.replica.errors import DiskFull, NodeError, Overloaded, Stopping
@@ -54,6 +55,9 @@ class DiskSpaceManager:
             history_bytes=machine.history_bytes,
             buffered_bytes=machine.buffered_bytes,
         )
+        if deps.quota_bytes:
+            self.space.correct_estimate = GrowthTracker(deps.directory, machine)
+            writes.round_bytes = QuotaThrottle(self.space, deps.directory, deps.raft, writes)
         self._machine = machine
         self._raft = deps.raft
         self._writes = writes
@@ -186,6 +190,11 @@ FREE_SPACE_DIVISOR = 2  # the history may use 1/N of the free space above the re
 URGENT_EXCESS_BYTES = 4 << 20  # with more to remove, compactions follow each other without a pause
 
 
+def history_room_bytes(space: DiskSpaceMonitor) -> int:
+    """Return the size of the largest history that this node's disk allows."""
+    return max(1, (space.free_bytes - space.reserve_bytes) // FREE_SPACE_DIVISOR)
+
+
 class HistoryTrimmer:
     """Limits the size of the history according to this node's free disk space."""
 
@@ -219,7 +228,7 @@ class HistoryTrimmer:
                 self._is_proposing = False
 
     def _max_bytes(self) -> int:
-        return max(1, (self._space.free_bytes - self._space.reserve_bytes) // FREE_SPACE_DIVISOR)
+        return history_room_bytes(self._space)
 
     def resolve(self, outcome: object) -> None:
         """Handle the proposal's result: check again soon, in case more must be compacted.

@@ -15,7 +15,7 @@ within ``CLEANUP_TIMEOUT_SECONDS``, the disk counts as full.
 The quota applies to RocksDB's estimate of the live data: tables, memtables and buffered changes,
 minus overwritten and deleted values and the history. Over the quota, writes are rejected and
 deletions accepted. Each node checks its own data when it admits a request; the quota is not part of
-the state machine.
+the state machine. :mod:`anchor.node.diskspace.quota` limits the overshoot.
 :mod:`anchor.node.diskspace.reclaim` frees the space of deleted data.
 """
 
@@ -68,6 +68,8 @@ class DiskSpaceMonitor:
         self._buffered_bytes = buffered_bytes
         self._clock = clock
         self.quota_bytes = quota_bytes
+        # Takes the sizes of the data and of the history; see ``quota.py``.
+        self.correct_estimate: Callable[[int, int], int] = lambda data_bytes, _: data_bytes
         self.free_bytes = self.reserve_bytes = self.used_bytes = 0
         self.directory_bytes: int | None = None  # set by ``manager.py``
         self.inodes = Inodes()
@@ -163,13 +165,10 @@ class DiskSpaceMonitor:
         disk = self._directory.disk
         if self._clock() - self._measured_at >= MEASURE_SECONDS:
             self._measured_at = self._clock()
-            history_bytes = int(self._history_bytes() * self._directory.state.compression_ratio())
-            live_bytes = self._directory.state.live_bytes() + self._buffered_bytes()
-            self.used_bytes = max(0, live_bytes - history_bytes)
             self.reserve_bytes = self._directory.reserve_bytes()
             self.table_bytes = self._directory.state.table_bytes()
             self.key_count = self._directory.state.key_count()
-            self._update_quota()
+            self.measure_data()
         self.free_bytes, self.inodes = disk.free_bytes(), disk.inodes()
         while self._directory.warnings:
             self._record_event(self._directory.warnings.popleft(), logging.WARNING)
@@ -187,6 +186,15 @@ class DiskSpaceMonitor:
             and disk.ballast_left < disk.ballast_bytes
         ):
             self._refill_greenlet = gevent.spawn(self._refill_ballast)
+
+    def measure_data(self) -> None:
+        """Measure the data size now, and compare it with the quota. Non-blocking."""
+        history_bytes = int(self._history_bytes() * self._directory.state.compression_ratio())
+        live_bytes = self._directory.state.live_bytes() + self._buffered_bytes()
+        self.used_bytes = max(0, live_bytes - history_bytes)
+        self.used_bytes = self.correct_estimate(self.used_bytes, history_bytes)
+        self._update_quota()
+        self.rejects_writes = self.is_full or self.is_over_quota
 
     def _refill_ballast(self) -> None:
         """Refill the ballast file, in a native thread because the disk may be slow."""

@@ -193,6 +193,11 @@ class RocksState:
             rocks.check_writable(self._rocks, self.path)
         return backlog
 
+    @property
+    def written_bytes(self) -> int:
+        """The size of all writes since the database was opened."""
+        return self._written_bytes
+
     def table_bytes(self) -> int:
         """Return the disk space used by the tables. Non-blocking."""
         return rocks.measure(self._rocks, "live-sst-files-size")
@@ -206,12 +211,15 @@ class RocksState:
 
         Deletions count only after they are compacted.
         """
+        return rocks.measure(self._rocks, "estimate-live-data-size") + self.memtable_bytes()
+
+    def memtable_bytes(self) -> int:
+        """Return the size of the writes that are not in a table yet. Non-blocking."""
         # RocksDB reports the memory of its memtables, which grows by 1 MiB for the first few bytes.
-        memtable_bytes = min(
+        return min(
             rocks.measure(self._rocks, "cur-size-all-mem-tables"),
             self._written_bytes - self._flushed_bytes,
         )
-        return rocks.measure(self._rocks, "estimate-live-data-size") + memtable_bytes
 
     def compression_ratio(self) -> float:
         """Return the tables' size as a fraction of their records' size. Takes a few µs."""

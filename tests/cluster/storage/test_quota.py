@@ -1,0 +1,97 @@
+"""How far concurrent writers get beyond the quota, on each API and through every member."""
+
+import base64
+import json
+import random
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import pytest
+
+from anchor.etcd import etcd_pb2 as pb
+from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
+
+pytestmark = pytest.mark.system
+
+MIB = 1 << 20
+QUOTA_BYTES = 20 * MIB
+WRITERS = 30
+
+
+def encoded(value):
+    return base64.b64encode(value).decode()
+
+
+def is_accepted(node, method, path, body, headers=None):
+    status, _, response = node.request(method, path, body, headers)
+    assert status == 200 or b"quota_exceeded" in response or b"space exceeded" in response, response
+    return status == 200
+
+
+def put(node, key, value):
+    return is_accepted(node, "PUT", f"/kv/{key}", value)
+
+
+def transact(node, key, value):
+    operation = {"put": key, "value": encoded(value), "encoding": "base64"}
+    return is_accepted(node, "POST", "/txn", json.dumps({"then": [operation]}))
+
+
+def import_line(node, key, value):
+    line = {"key": key, "value": encoded(value), "encoding": "base64"}
+    return is_accepted(
+        node, "POST", "/kv", json.dumps(line) + "\n", {"Content-Type": "application/x-ndjson"}
+    )
+
+
+def put_with_gateway(node, key, value):
+    body = {"key": encoded(key.encode()), "value": encoded(value)}
+    return is_accepted(node, "POST", "/v3/kv/put", json.dumps(body))
+
+
+def put_with_grpc(node, key, value):
+    request = pb.PutRequest(key=key.encode(), value=value).SerializeToString()
+    with grpc.insecure_channel(f"127.0.0.1:{node.http_port}") as channel:
+        try:
+            channel.unary_unary("/etcdserverpb.KV/Put")(request, timeout=RESPONSE_SECONDS)
+        except grpc.RpcError as error:
+            if "database space exceeded" not in error.details():
+                raise
+            return False
+    return True
+
+
+APIS = put, transact, import_line, put_with_gateway, put_with_grpc
+
+
+@pytest.mark.parametrize(
+    ("members", "value_bytes", "flags"),
+    [
+        (1, MIB, ()),
+        (3, MIB, ()),
+        (3, 50_000, ()),
+        pytest.param(1, 200_000, ("--snapshot-bytes=3MiB",), id="overlapping tables"),
+    ],
+)
+def test_the_overshoot_is_at_most_two_batches_for_each_member(
+    tmp_path, members, value_bytes, flags
+):
+    flags = (f"--quota-bytes={QUOTA_BYTES}B", "--election-timeout=3s", *flags)
+    with running_cluster(tmp_path, members, *flags) as cluster:
+
+        def fill(writer):
+            node, write = cluster.nodes[writer % members], APIS[writer % len(APIS)]
+            count = 0
+            while write(node, random.randbytes(8).hex(), random.randbytes(value_bytes)):
+                count += 1
+                assert count * value_bytes < 2 * QUOTA_BYTES
+            return count
+
+        with ThreadPoolExecutor(WRITERS) as pool:
+            accepted_bytes = value_bytes * sum(pool.map(fill, range(WRITERS)))
+        print("ACCEPTED", accepted_bytes / MIB)
+        assert (
+            0.9 * QUOTA_BYTES
+            <= accepted_bytes
+            <= QUOTA_BYTES + members * 2 * max(value_bytes, MIB // 2)
+        )
