@@ -17,9 +17,12 @@ import gevent
 from anchor.diagnostics.checks import CHECKS
 from anchor.diagnostics.findings import Cluster
 from anchor.diagnostics.report import TOPIC
+from anchor.diagnostics.short_history import hide_unreadable_key
 from anchor.node.inspection import missing_members
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from anchor.diagnostics.findings import Finding
     from anchor.node.inspection import Inspection
 
@@ -27,13 +30,18 @@ REPORT_TIMEOUT_SECONDS = 3.5
 CONFIRMATION_SECONDS = 1.5  # the pause before a provisional problem is checked again
 
 
-def examine(inspection: Inspection, node_id: str, *, with_reports: bool) -> dict[str, object]:
-    """Return the findings as a JSON object. Blocks the greenlet, for 8.5 s at worst."""
-    cluster = _collect(inspection, node_id)
+def examine(
+    inspection: Inspection, node_id: str, may_read: Callable[[bytes], bool], *, with_reports: bool
+) -> dict[str, object]:
+    """Return the findings as a JSON object. Blocks the greenlet, for 8.5 s at worst.
+
+    The result names only keys for which ``may_read`` is true.
+    """
+    cluster = _collect(inspection, node_id, may_read)
     findings = run_checks(cluster)
     if any(finding.is_provisional for _, finding in findings):
         gevent.sleep(CONFIRMATION_SECONDS)
-        cluster = _collect(inspection, node_id)
+        cluster = _collect(inspection, node_id, may_read)
         findings = run_checks(cluster)
     document: dict[str, object] = {
         "result": max(finding.result for _, finding in findings).name.lower(),
@@ -49,5 +57,8 @@ def run_checks(cluster: Cluster) -> list[tuple[str, Finding]]:
     return [(name, finding) for name, check in CHECKS.items() for finding in check(cluster)]
 
 
-def _collect(inspection: Inspection, node_id: str) -> Cluster:
-    return Cluster(node_id, inspection.collect(TOPIC, None, REPORT_TIMEOUT_SECONDS))
+def _collect(inspection: Inspection, node_id: str, may_read: Callable[[bytes], bool]) -> Cluster:
+    cluster = Cluster(node_id, inspection.collect(TOPIC, None, REPORT_TIMEOUT_SECONDS))
+    for document in cluster.documents.values():
+        hide_unreadable_key(document.get("history"), may_read)
+    return cluster

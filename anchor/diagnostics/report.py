@@ -19,7 +19,7 @@ from anchor.settings import NEWEST_PROTOCOL
 from anchor.system import fsync
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
     from anchor.node.node import Node
     from anchor.security.credentials import Credentials
@@ -32,14 +32,16 @@ TOPIC = "doctor"
 class Reporter:
     """The function of the inspection topic."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917 - the sources of the report
         self,
         node: Node,
         transport: Transport,
         settings: Settings,
         credentials: Credentials | None,
         launch: Mapping[str, Any],
+        history: Callable[[], object],
     ) -> None:
+        self._history = history
         self._node = node
         self._transport = transport
         self._settings = settings
@@ -72,6 +74,7 @@ class Reporter:
             "is_permissive": settings.is_permissive,
             "is_auth_enabled": AUTH_ENABLED in node.state.access_records.access(),
             "alarms": sorted({alarm.kind for alarm in node.space.alarms}),
+            "history": self._history(),
             "certificate": self._certificate(),
             "backup": self._backup(),
             "is_witness_local": self._is_witness_local(),

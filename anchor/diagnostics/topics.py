@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.diagnostics.report import TOPIC, Reporter
+from anchor.diagnostics.short_history import describe_short_history
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NodeError
 
@@ -29,7 +31,9 @@ def register_topics(
     deps: NodeDependencies,
 ) -> None:
     """``launch`` tells ``doctor`` how the node was started: see :mod:`anchor.cli.parse.launch`."""
-    node.inspection.register(TOPIC, Reporter(node, deps.transport, settings, credentials, launch))
+    history = partial(describe_short_history, node, deps)
+    reporter = Reporter(node, deps.transport, settings, credentials, launch, history)
+    node.inspection.register(TOPIC, reporter)
     node.inspection.register("bench", lambda _: room(node.space, node.store, deps.history))
 
 

@@ -13,11 +13,14 @@ from anchor.api.http.responses import (
     send,
 )
 from anchor.api.http.target import parse_query
+from anchor.api.store import caller_permissions
 from anchor.diagnostics.cluster import describe_cluster
+from anchor.security.permissions import single_key_range
 
 if TYPE_CHECKING:
     import falcon
 
+    from anchor.api.store import ApiStore
     from anchor.node.store import Store
 
 
@@ -31,7 +34,7 @@ def get_cluster(store: Store, _req: falcon.Request, resp: falcon.Response) -> No
     send(json_response(describe_cluster(store.admin.membership.members(), reports)), resp)
 
 
-def get_findings(store: Store, req: falcon.Request, resp: falcon.Response) -> None:
+def get_findings(store: ApiStore, req: falcon.Request, resp: falcon.Response) -> None:
     """Run the checks. With ``reports=true``, also return what they were given."""
     from anchor.diagnostics.doctor import examine  # noqa: PLC0415 - rare
 
@@ -40,6 +43,9 @@ def get_findings(store: Store, req: falcon.Request, resp: falcon.Response) -> No
     if reports not in {b"true", b"false"}:
         raise bad_request("reports is neither true nor false")
     document = examine(
-        store.admin.inspection, store.state.member_id, with_reports=reports == b"true"
+        store.admin.inspection,
+        store.state.member_id,
+        lambda key: caller_permissions(store).may_read(single_key_range(key)),
+        with_reports=reports == b"true",
     )
     send(json_response(document), resp)

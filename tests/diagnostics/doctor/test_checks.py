@@ -31,6 +31,10 @@ def checked(**fields):
     return ARCHIVE | {"lag_seconds": 0, "restore_check": check | fields}
 
 
+SHORT_HISTORY = {
+    "seconds": 60.0, "wanted_seconds": 86_400.0, "limit_bytes": 1 << 30, "is_disk_low": False,
+    "key": b"it's\n\xff".hex(), "share": 0.9,
+}  # fmt: skip
 PROBLEMS = [
     ("quorum", "FAIL", {"node2": "unreachable", "node3": "unreachable"}),
     ("quorum", "FAIL", {"*.status.leader_id": None}),
@@ -57,6 +61,8 @@ PROBLEMS = [
     ("disk_space", "WARN", {"node2.status.disk.used_bytes": 9 << 30}),
     ("disk_space", "FAIL", {"node2.status.disk.full": True, "node2.status.disk.free_bytes": 0}),
     ("quota", "WARN", {"*.status.disk.quota_bytes": 1100 << 10}),
+    ("history", "WARN", {"*.history": SHORT_HISTORY}),
+    ("history", "WARN", {"node2.history": SHORT_HISTORY | {"is_disk_low": True, "key": None}}),
     ("round_trips", "WARN", {"node2.min_round_trip_seconds": {"node3": 0.21}}),
     ("round_trips", "FAIL", {"node2.min_round_trip_seconds": {"node3": 0.34}}),
     ("clock_skew", "WARN", {"node1.received_at": 1001.3, "node1.responded_at": 1001.3}),
@@ -152,7 +158,7 @@ def test_a_passing_state_is_checked_again(monkeypatch):
     monkeypatch.setattr(doctor, "CONFIRMATION_SECONDS", 0)
     rounds = [reports_with({"*.status.leader_id": None}), reports_with({})]
     inspection = type("Inspection", (), {"collect": lambda *_: rounds.pop(0)})()
-    assert doctor.examine(inspection, "node1", with_reports=False)["result"] == "pass"
+    assert doctor.examine(inspection, "node1", bool, with_reports=False)["result"] == "pass"
 
 
 @pytest.mark.system

@@ -1,0 +1,58 @@
+"""Checks that the history reaches as far back as ``--history`` says."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from anchor.diagnostics.deployments import deployment_of
+from anchor.diagnostics.findings import Finding, Fix, Result, passed
+from anchor.system.text import printable
+from anchor.system.units import format_duration, format_size
+
+if TYPE_CHECKING:
+    from anchor.diagnostics.findings import Cluster
+
+_SHOWN_KEY_CHARACTERS = 200
+_MAX_HISTORY_MIB = 1 << 20  # the most that --history-bytes accepts
+
+
+def check_history(cluster: Cluster) -> list[Finding]:
+    """Warn if a size limit removes changes early, and name the key that fills the history."""
+    # The leader's --history-bytes applies, but any member's disk can be the limit.
+    short = {
+        member_id: history
+        for member_id in cluster.leader_last()
+        if (history := cluster.documents[member_id].get("history"))
+        and (history["is_disk_low"] or cluster.leader_id in {member_id, None})
+    }
+    if not short:
+        return passed("no size limit cuts the history short")
+    member_id = min(short, key=lambda i: short[i]["limit_bytes"])
+    history, deployment = short[member_id], deployment_of(cluster, member_id)
+    limit = f"the free disk space of {member_id}" if history["is_disk_low"] else "--history-bytes"
+    message = (
+        f"the history reaches back {format_duration(history['seconds'])}, although --history is "
+        f"{format_duration(history['wanted_seconds'])}, because {limit} limits it to "
+        f"{format_size(history['limit_bytes'])}; older changes cannot be undone{_cause(history)}"
+    )
+    if history["is_disk_low"]:
+        remedy = "free disk space, or accept a shorter history"
+        change = {"history": f"{max(1, int(history['seconds']))}s"}
+    else:
+        remedy = "raise the limit"
+        change = {"history-bytes": f"{min(_MAX_HISTORY_MIB, history['limit_bytes'] >> 18)}MiB"}
+    advice = (
+        f"Slow down the writer ('top' shows it), or {remedy} on each member in turn. "
+        f"{deployment.restart_advice}"
+    )
+    return [Finding(Result.WARN, message, [member_id], Fix(advice, deployment.restart(change)))]
+
+
+def _cause(history: dict[str, Any]) -> str:
+    if history["share"] is None:
+        return ""
+    key = "a key that you may not read"
+    if history["key"] is not None:
+        text = bytes.fromhex(history["key"]).decode(errors="backslashreplace")
+        key = f"the key '{printable(text, _SHOWN_KEY_CHARACTERS)}'"
+    return f", and about {history['share']:.0%} of the history are changes of {key}"
