@@ -205,3 +205,22 @@ def test_only_the_raft_package_has_an_import_cycle():
         graphlib.TopologicalSorter(imports).prepare()
     except graphlib.CycleError as error:
         pytest.fail("import cycle: " + " -> ".join(reversed(error.args[1])))
+
+
+def test_no_module_holds_an_exception() -> None:
+    """Each ``raise`` of a shared instance adds frames, with their request bodies, to its traceback.
+
+    The garbage collector also finds those in classes, containers, closures and default arguments.
+    """
+    program = (
+        "import gc, importlib, pkgutil, anchor\n"
+        "for module in pkgutil.walk_packages(anchor.__path__, 'anchor.'):\n"
+        "    if not module.name.endswith('__main__'):\n"
+        "        importlib.import_module(module.name)\n"
+        "gc.collect()\n"
+        "held = [each for each in gc.get_objects() if issubclass(type(each), BaseException)]\n"
+        "print([each for each in held if not isinstance(each, Warning)])"  # pytest has some
+    )
+    command = [sys.executable, "-c", program]
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+    assert result.stdout == "[]\n"

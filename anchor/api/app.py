@@ -240,6 +240,8 @@ class ErrorHandler:
                 send(rejection_page(error), resp)
                 return
         send(self._key_values.error_response(error, is_read=req.method in {"GET", "HEAD"}), resp)
+        # A frame that holds the error in a variable forms a cycle with it, and keeps the body.
+        error.__traceback__ = error.__context__ = error.__cause__ = None
 
 
 # --------------------------------------------------------------------- message

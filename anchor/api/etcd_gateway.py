@@ -237,11 +237,8 @@ def _as_cancelled_watch(error: EtcdError) -> tuple[int, bytes]:
     return 200, encode_stream_response(response)
 
 
-_TOO_LARGE = GatewayError(too_large(), encode_error)
-
-
 def _body_of(req: falcon.Request) -> bytes:
-    return read_request_body(req, _TOO_LARGE, MAX_BODY_BYTES)
+    return read_request_body(req, lambda: GatewayError(too_large(), encode_error), MAX_BODY_BYTES)
 
 
 def _respond_to_each(

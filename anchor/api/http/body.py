@@ -11,7 +11,7 @@ from anchor.system.json_limits import JsonLimitError, check_json_limits
 from anchor.system.text import counted
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
 READ_CHUNK_BYTES = 64 << 10
 MAX_JSON_DEPTH = 64
@@ -26,19 +26,20 @@ class Readable(Protocol):
 
 
 def read_body(
-    stream: Readable, declared_bytes: int | None, too_large: Problem, limit: int
+    stream: Readable, declared_bytes: int | None, too_large: Callable[[], Problem], limit: int
 ) -> bytes:
-    """Read a whole body, or raise ``too_large`` as soon as it is known to exceed the limit.
+    """Read a whole body, or raise ``too_large()`` as soon as it is known to exceed the limit.
 
-    ``declared_bytes`` is the Content-Length, or None for a chunked body.
+    ``declared_bytes`` is the Content-Length, or None for a chunked body. The error is created only
+    when it is raised: an instance that a caller holds would keep the body through its traceback.
     """
     if declared_bytes is not None and declared_bytes > limit:
-        raise too_large
+        raise too_large()
     body = bytearray()
     while chunk := stream.read(READ_CHUNK_BYTES):
         body += chunk
         if len(body) > limit:
-            raise too_large
+            raise too_large()
     return bytes(body) if declared_bytes is None else complete_body(bytes(body), declared_bytes)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 from anchor.api.http.body import read_body
@@ -100,8 +101,8 @@ def request_headers(environ: Mapping[str, str]) -> RequestHeaders:
     )
 
 
-def read_request_body(req: falcon.Request, too_large: Problem, limit: int) -> bytes:
-    """Read a whole request body; raises ``too_large`` if it exceeds the limit."""
+def read_request_body(req: falcon.Request, too_large: Callable[[], Problem], limit: int) -> bytes:
+    """Read a whole request body; raises ``too_large()`` if it exceeds the limit."""
     declared = req.env.get("CONTENT_LENGTH")
     body = read_body(req.env["wsgi.input"], int(declared) if declared else None, too_large, limit)
     req.env[BODY_BYTES] = len(body)
@@ -110,7 +111,7 @@ def read_request_body(req: falcon.Request, too_large: Problem, limit: int) -> by
 
 def read_json_body(req: falcon.Request, limit: int) -> bytes:
     """Read a whole JSON body, which may be empty, without parsing it."""
-    too_large = Problem(413, "body_too_large", f"the body may have at most {limit} bytes")
+    too_large = partial(Problem, 413, "body_too_large", f"the body may have at most {limit} bytes")
     body = req.env[JSON_BODY] = read_request_body(req, too_large, limit)
     return body
 

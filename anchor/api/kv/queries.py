@@ -215,7 +215,7 @@ class KeyHandler:
             req.method.encode(),
             target,
             request_headers(req.env),
-            lambda: read_request_body(req, value_too_large(self._limit), self._limit),
+            lambda: read_request_body(req, lambda: value_too_large(self._limit), self._limit),
         )
         send(response, resp)
 

@@ -65,7 +65,10 @@ MAX_BYTES = 3 << 20
 """The maximum size of an encoded transaction in the log."""
 
 _MAX_BODY_BYTES = 8 << 20  # the same limit for JSON, where a byte may take several characters
-_TOO_LARGE = Problem(413, "body_too_large", f"a transaction may have at most {MAX_BYTES} bytes")
+
+
+def _too_large() -> Problem:
+    return Problem(413, "body_too_large", f"a transaction may have at most {MAX_BYTES} bytes")
 
 
 def apply_transaction(
@@ -73,7 +76,7 @@ def apply_transaction(
 ) -> None:
     """Apply a transaction; raises Problem or NodeError."""
     reject_query(req)
-    body = read_request_body(req, _TOO_LARGE, _MAX_BODY_BYTES)
+    body = read_request_body(req, _too_large, _MAX_BODY_BYTES)
     transaction = TransactionParser(limits).parse(parse_json(body))
     req.env[TRANSACTION] = transaction
     require_revisions(store, limits.request_timeout)
@@ -138,7 +141,7 @@ def transact(
         transaction = transaction._replace(dedup=idempotency)
     command = encode_command(transaction)
     if len(command) > MAX_BYTES:
-        raise _TOO_LARGE
+        raise _too_large()
     result: Result | SessionResult
     if transaction.dedup is None and is_read_only(transaction):  # a replay needs a logged result
         result = evaluate_read_only(store, transaction, Consistency.LINEARIZABLE, timeout_seconds)

@@ -7,6 +7,7 @@ import weakref
 from typing import TYPE_CHECKING, Any
 
 from gunicorn.http import errors as parser_errors
+from gunicorn.http.body import ChunkedReader
 
 from anchor.api.http.body import check_length
 from anchor.api.http.request_headers import CONNECTION, RERUN
@@ -133,6 +134,13 @@ class LimitedBody:
         except Problem:
             return False
         return True
+
+    def release(self) -> None:
+        """Free the buffers now. Gunicorn's reader of chunks is in two reference cycles."""
+        self.ended = True
+        reader = getattr(self._inner, "reader", None)
+        if isinstance(reader, ChunkedReader):
+            reader.req = reader.parser = None
 
     def _start_reading(self) -> None:
         # No handler holds more than one value of the body at a time.

@@ -201,6 +201,7 @@ class GunicornFallback:
         finally:
             if request.body.sending_since and (trace := current_trace.get()) is not None:
                 trace.sending += monotonic() - request.body.sending_since
+            request.body.release()
             connection.release_body()
             connection.release_response()
         connection.deadline = NEVER
