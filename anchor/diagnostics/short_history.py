@@ -56,7 +56,7 @@ def describe_short_history(node: Node, deps: NodeDependencies) -> dict[str, obje
     if not machine.trimmed_history()[0]:
         return None
     machine.flush()
-    with closing(StateView(deps.directory.state, yield_fairly)) as view:
+    with closing(StateView(deps.directory.state, lambda _: yield_fairly())) as view:
         first, last = machine.compacted + 1, machine.revision
         # The newest record may have pushed out all others.
         newest_bytes = len(_record_at(view, last)[1])

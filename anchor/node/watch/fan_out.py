@@ -22,6 +22,7 @@ import heapq
 import math
 import time
 from collections import Counter, deque
+from copy import copy
 from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
@@ -470,7 +471,7 @@ class WatchHub:
 
     def cancel_all(self, error: NodeError) -> None:
         """Cancel all watchers with this error, and reject new ones until ``resume``."""
-        self._cancel_error = error
+        self._cancel_error = copy(error)
         self._drop_deliveries()
         for group in list(self._groups.values()):
             for watcher in list(group.watchers):
@@ -481,7 +482,7 @@ class WatchHub:
     def check(self) -> None:
         """Raise the NodeError with which watches were cancelled, if they are."""
         if self._cancel_error is not None:
-            raise self._cancel_error
+            raise copy(self._cancel_error)  # one instance would collect every caller's frames
 
     def resume(self) -> None:
         """Accept watchers again, unless the node is stopping."""

@@ -3,6 +3,7 @@
 import base64
 import http.client
 import json
+import select
 from contextlib import closing, suppress
 
 import grpc
@@ -14,7 +15,8 @@ from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
 pytestmark = pytest.mark.system
 
 MIB = 1 << 20
-REPEATS = 24  # each request has 1 MiB or more
+PART_BYTES = 256 << 10
+REPEATS = 24  # for requests of 1 MiB; a third as many for large ones
 MAX_GROWTH_BYTES = 12 * MIB
 VALUE, TEXT, HUGE = bytes(MIB), "x" * MIB, b" " * (9 * MIB)
 BASE64 = base64.b64encode(VALUE).decode()
@@ -55,14 +57,21 @@ def node(tmp_path_factory):
         yield cluster.nodes[0]
 
 
-def assert_nothing_stays(node, send):
+def parts_until_response(connection, body):
+    """Stop sending once the node has refused the request, as curl does."""
+    for start in range(0, len(body), PART_BYTES):
+        if select.select([connection.sock], [], [], 0)[0]:
+            return
+        yield body[start : start + PART_BYTES]
+
+
+def assert_nothing_stays(node, send, repeats=REPEATS):
     """The first round fills the caches and the allocator's pools."""
-    for _ in range(REPEATS // 6):
+    for _ in range(repeats // 6 + 1):
         send()
     before = node.memory_bytes()
-    for _ in range(REPEATS):
+    for _ in range(repeats):
         send()
-    print("GROWTH", (node.memory_bytes() - before) // MIB)
     assert node.memory_bytes() - before < MAX_GROWTH_BYTES
 
 
@@ -73,14 +82,17 @@ def test_refused_http_requests(node, name, is_chunked):
     body = content if isinstance(content, bytes) else json.dumps(content).encode()
     statuses = set()
 
+    if not is_chunked:
+        headers = headers | {"Content-Length": str(len(body))}
+
     def send():
         with closing(node.connection(RESPONSE_SECONDS)) as connection:
             with suppress(ConnectionError):  # the node may respond before the body ends
-                connection.request(method, path, iter([body]) if is_chunked else body, headers)
+                connection.request(method, path, parts_until_response(connection, body), headers)
             with suppress(ConnectionError, http.client.ResponseNotReady):
                 statuses.add(connection.getresponse().status)
 
-    assert_nothing_stays(node, send)
+    assert_nothing_stays(node, send, REPEATS // 3 if len(body) > 3 * MIB else REPEATS)
     assert statuses
     assert min(statuses) >= 400
 

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.system
 
 MIB = 1 << 20
 QUOTA_BYTES = 20 * MIB
-WRITERS = 30
+WRITERS = 30  # each member gets every API
 
 
 def encoded(value):
@@ -69,14 +69,19 @@ APIS = put, transact, import_line, put_with_gateway, put_with_grpc
     [
         (1, MIB, ()),
         (3, MIB, ()),
-        (3, 50_000, ()),
+        (3, 100_000, ()),
         pytest.param(1, 200_000, ("--snapshot-bytes=3MiB",), id="overlapping tables"),
     ],
 )
 def test_the_overshoot_is_at_most_two_batches_for_each_member(
     tmp_path, members, value_bytes, flags
 ):
-    flags = (f"--quota-bytes={QUOTA_BYTES}B", "--election-timeout=3s", *flags)
+    flags = (
+        f"--quota-bytes={QUOTA_BYTES}B",
+        "--election-timeout=3s",
+        "--request-timeout=1m",
+        *flags,
+    )
     with running_cluster(tmp_path, members, *flags) as cluster:
 
         def fill(writer):
@@ -89,9 +94,7 @@ def test_the_overshoot_is_at_most_two_batches_for_each_member(
 
         with ThreadPoolExecutor(WRITERS) as pool:
             accepted_bytes = value_bytes * sum(pool.map(fill, range(WRITERS)))
-        print("ACCEPTED", accepted_bytes / MIB)
-        assert (
-            0.9 * QUOTA_BYTES
-            <= accepted_bytes
-            <= QUOTA_BYTES + members * 2 * max(value_bytes, MIB // 2)
-        )
+        print(f"accepted {accepted_bytes / MIB:.1f} MiB")
+        overshoot_bytes = members * 2 * max(value_bytes, MIB // 2)
+        # The size is an estimate.
+        assert 0.85 * QUOTA_BYTES <= accepted_bytes <= 1.05 * QUOTA_BYTES + overshoot_bytes

@@ -55,3 +55,10 @@ def test_callbacks_run_when_watches_are_cancelled() -> None:
     watches.call_at(100, partial(called.append, 1))
     watches.cancel_all(Stopping("the node stops"))
     assert called == [1]
+    errors = []
+    for _ in range(2):
+        with pytest.raises(Stopping) as refusal:
+            watches.check()
+        errors.append(refusal.value)
+    assert errors[0] is not errors[1]  # a shared one would keep the frames of every refusal
+    assert str(errors[0]) == "the node stops"
