@@ -34,6 +34,7 @@ import gevent
 from anchor.backup.continuous.archiver import Archiver
 from anchor.backup.continuous.timeline import Peers
 from anchor.backup.scheduled.scheduler import BackupScheduler
+from anchor.node.black_holes import BlackHoleGuard
 from anchor.node.diskspace.alarms import alarms_in
 from anchor.node.diskspace.manager import DiskSpaceManager
 from anchor.node.diskspace.monitor import DirectoryLoad
@@ -159,6 +160,9 @@ class Node:
         )
         self.membership = Membership(loop, deps)
         self.inspection = Inspection(deps.raft, deps.transport)
+        self._black_holes = BlackHoleGuard(
+            deps.raft, deps.transport, deps.events, partial(gevent.spawn, self._request_probes)
+        )
         self._witness: WitnessService | None = None
         self._log_syncer = LogSyncer(deps.directory.log.sync, deps.directory.log)
         self.snapshots = SnapshotManager(
@@ -260,6 +264,7 @@ class Node:
             self._archiver,
             self.apply_stall,
             self.timeout_advisor,
+            self._black_holes,
             self.witness_status,
         )
 
@@ -269,8 +274,13 @@ class Node:
         register("status", lambda _: self.status())
         register("witness", self._vet_witness)
         register("check witness", lambda _: self.check_witness())
+        register("probe voters", lambda _: self._black_holes.probe_voters())
         register("archive", lambda _: self._archiver.timeline.report())
         register("confirm backup location", lambda _: {"confirmed": scheduler.confirm_location()})
+
+    def _request_probes(self, member_id: str) -> None:
+        seconds = self._deps.election_timeout_seconds
+        self.inspection.collect("probe voters", None, seconds, only=member_id)
 
     # ----------------------------------------------------------------- for continuous backup
 
@@ -457,6 +467,7 @@ class Node:
         self.raft.set_eager(self.watches.has_subscribers)
         self.forwarding.renewals.sweep(time.monotonic())
         self.apply_stall.update(self.stats.leader_commit_index)
+        self._black_holes.poll()
         self._leader_loss.poll(self.apply_stall.reason)
 
     def _stall_changed(self, reason: str) -> None:

@@ -59,7 +59,8 @@ The caller's duties, in order
    that state, which means that an older copy of the directory was restored.
 10. **Report reachability.** Call ``set_reachable(False)`` while the member is not at its configured
     address and no peer has reached it. It votes and follows but does not campaign, because peers
-    could not forward requests to it.
+    could not forward requests to it. Set ``abstains``, which has the same effect, while its entries
+    would not reach a quorum.
 11. **Request prompt commit updates** with ``set_eager(True)`` while local clients wait for writes
     made through other members. An idle leader then sends each new commit index immediately instead
     of with the next heartbeat.

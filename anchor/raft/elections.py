@@ -175,6 +175,8 @@ class Elections:
         core = self._core
         if core.is_marked_removed or core.free_space is FreeSpace.NONE or not core.is_reachable:
             return False
+        if core.abstains:
+            return False
         if core.has_vote_in(core.configuration):
             return True
         is_pending = core.configuration_index > core.log.commit_index

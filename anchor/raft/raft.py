@@ -77,6 +77,7 @@ class Raft:
         self.is_reachable = True
         self.is_eager = False
         self.rejects_proposals = False  # set by the caller; configuration changes still pass
+        self.abstains = False  # set by the caller; the member votes but does not campaign
         self._was_member = False
         self.is_marked_removed = False
         self.witness = WitnessClient(self)

@@ -158,6 +158,16 @@ class Transport:
         peer = self._peers.get(member_id)
         return peer is not None and peer.is_congested
 
+    def has_black_hole(self, member_id: str) -> bool:
+        """Return whether the path to this member drops large packets, but not small ones."""
+        peer = self._peers.get(member_id)
+        return peer is not None and peer.black_hole.is_detected
+
+    def suspect_black_hole(self, member_id: str) -> None:
+        """Test in the background whether large packets reach this member."""
+        if peer := self._peers.get(member_id):
+            peer.black_hole.suspect()
+
     def silent_seconds(self, member_id: str) -> float | None:
         """Return the time since any activity on the member's link, or None if it had none."""
         peer = self._peers.get(member_id)

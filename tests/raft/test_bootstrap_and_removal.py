@@ -116,6 +116,16 @@ def test_an_unreachable_member_votes_but_does_not_campaign() -> None:
     assert cluster.elect("n1").raft.role is Role.LEADER
 
 
+def test_a_member_that_abstains_votes_but_does_not_campaign() -> None:
+    cluster = Cluster(3)
+    n1 = cluster["n1"]
+    n1.raft.abstains = True
+    n1.tick(10 * cluster.options.election_timeout_ticks)
+    assert (n1.raft.role, n1.raft.term) == (Role.FOLLOWER, 1)
+    cluster.isolate("n3")
+    assert cluster.elect("n2").raft.role is Role.LEADER
+
+
 def test_a_message_from_a_leader_clears_the_removal_mark() -> None:
     """The member has been added again."""
     cluster = Cluster(3)

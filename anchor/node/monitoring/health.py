@@ -82,10 +82,13 @@ def _check_leader(node: NodeView) -> Check:
     if leader_id is None:
         reason = (
             node.membership.addresses.reason
+            or node.black_holes.reason
             or leaderless_reason(node.raft)
             or "no leader is known here"
         )
         return Check("leader", False, f"{reason}{advice}", "no_leader")
+    if node.black_holes.reason:
+        return Check("leader", False, node.black_holes.reason)
     if node.stats.elections.is_flapping:
         reason = f"leadership is unstable: {leader_id} leads term {term} for now"
         return Check("leader", False, f"{reason}{advice}")

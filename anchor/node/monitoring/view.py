@@ -9,6 +9,7 @@ if TYPE_CHECKING:
 
     from anchor.backup.continuous.archiver import Archiver
     from anchor.backup.scheduled.scheduler import BackupScheduler
+    from anchor.node.black_holes import BlackHoleGuard
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
     from anchor.node.events import Events
     from anchor.node.membership.membership import Membership
@@ -42,4 +43,5 @@ class NodeView(NamedTuple):
     archiver: Archiver
     apply_stall: ApplyStall
     timeouts: TimeoutAdvisor
+    black_holes: BlackHoleGuard
     witness_status: Callable[[], dict[str, object] | None] = lambda: None

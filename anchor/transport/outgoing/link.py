@@ -124,15 +124,28 @@ class Link:
             self._channels.clear()
         channel = self._channels.get(traffic_class)
         if channel is None:
-            channel = Channel(
-                self.member.address,
-                self._options.max_message_bytes,
-                self._tls,
-                self.member.id,
-                self._last_seen_host,
-            )
-            self._channels[traffic_class] = channel
+            channel = self._channels[traffic_class] = self.new_channel()
         return channel
+
+    def new_channel(self) -> Channel:
+        """Return a separate channel to the member, which the caller must close."""
+        return Channel(
+            self.member.address,
+            self._options.max_message_bytes,
+            self._tls,
+            self.member.id,
+            self._last_seen_host,
+        )
+
+    def delivery(self, traffic_class: TrafficClass) -> tuple[int, int]:
+        """Return the acknowledged and the unacknowledged bytes of a traffic class's connection."""
+        channel = self._channels.get(traffic_class)
+        return (0, 0) if channel is None else channel.delivery()
+
+    def reconnect(self, traffic_class: TrafficClass) -> None:
+        """Fail the calls of a traffic class. The next one gets a new connection."""
+        if channel := self._channels.pop(traffic_class, None):
+            channel.close()
 
     def _last_seen_host(self) -> str:
         """Return the member's source host as an alternative to dial, or "" if it is not recent.

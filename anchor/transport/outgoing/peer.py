@@ -10,7 +10,8 @@ messages of a broken stream belong to an old replication epoch.
 
 On a slow link one entry may block the stream for longer than an election timeout. Heartbeats are
 then also sent out of band, on the connection for small RPCs, which prevents the follower from
-campaigning and the leader from stepping down.
+campaigning and the leader from stepping down. :mod:`.black_hole` tells such a link from one that
+will never deliver the entry.
 
 The transport's *monitor* greenlet calls :meth:`Peer.check` periodically, which is the only place
 that detects silence. With an open stream only responses count, and the member is pinged before the
@@ -32,6 +33,7 @@ from anchor.transport import codec
 from anchor.transport.codec import Malformed
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.append_outbox import AppendOutbox, out_of_band_heartbeat
+from anchor.transport.outgoing.black_hole import BlackHoleDetector
 from anchor.transport.outgoing.link import Link, TrafficClass
 
 if TYPE_CHECKING:
@@ -59,6 +61,7 @@ class Peer:
         self.id = member.id
         self.member = member
         self.link = Link(member, dependencies)
+        self.black_hole = BlackHoleDetector(self.link, dependencies)
         self._handler = dependencies.handler
         self._options = dependencies.options
         self._closed = False
@@ -217,6 +220,9 @@ class Peer:
     def check(self, now: float) -> None:
         """Ping the member if it is silent, and mark it as lost if it stays so."""
         self.link.probe_rtt(now)
+        waited_seconds = self._last_append - max(self._acknowledged_at, self._stream_since)
+        is_overdue = waited_seconds > self._out_of_band_after_seconds + self.link.min_rtt_seconds
+        self.black_hole.poll(now, lacks_responses=self._stream is not None and is_overdue)
         if self._stream is not None:
             self._check_stream(now)
         else:
@@ -261,4 +267,5 @@ class Peer:
         """Close the stream and the channels, which ends the runner."""
         self.retire()
         self._outbox.close(discard=True)
+        self.black_hole.cancel_probe()
         self.link.close()

@@ -76,6 +76,10 @@ class Connector:
         """Return when any of the connections last showed activity."""
         return max((each.last_activity(now) for each in self._connections), default=0.0)
 
+    def delivery(self) -> tuple[int, int]:
+        """Return the acknowledged and the unacknowledged bytes of the newest connection."""
+        return (0, 0) if self._connection is None else self._connection.delivery()
+
     @property
     def is_idle(self) -> bool:
         """Whether no call is in progress."""

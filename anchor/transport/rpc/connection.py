@@ -239,13 +239,17 @@ class RpcConnection:
         connection do not count, because the kernel also sends them for a paused process.
         """
         read_count, previous_acked, was_congested = self._last_sample
-        waiting_bytes = _unacknowledged_bytes(self._socket) if self.is_open else 0
-        acked_bytes = self._written_bytes - waiting_bytes
+        acked_bytes, waiting_bytes = self.delivery()
         is_congested = waiting_bytes + len(self.backlog) >= _CONGESTED_BYTES
         self._last_sample = self._read_count, acked_bytes, is_congested
         if self._read_count != read_count or (was_congested and acked_bytes > previous_acked):
             self._last_activity = now
         return self._last_activity
+
+    def delivery(self) -> tuple[int, int]:
+        """Return how many bytes the peer's TCP has acknowledged, and how many it has yet to."""
+        waiting_bytes = _unacknowledged_bytes(self._socket) if self.is_open else 0
+        return self._written_bytes - waiting_bytes, waiting_bytes
 
     # --- Receiving ---
 

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     Link = tuple[str, str]  # source and destination address
 
 TABLE = "anchor_test_"
+HOLE_MTU_BYTES = 1400
 RANGES = [f"127.{x}.{y}" for x in range(1, 255) for y in range(256)]
 
 
@@ -50,9 +51,11 @@ class Network:
                 delete table ip {self._table}
                 table ip {self._table} {{
                     set cuts {{ type ipv4_addr . ipv4_addr; }}
+                    set holes {{ type ipv4_addr . ipv4_addr; }}
                     chain inbound {{
                         type filter hook input priority 0;
                         ip saddr . ip daddr @cuts drop
+                        ip saddr . ip daddr @holes meta length > {HOLE_MTU_BYTES} drop
                     }}
                 }}
                 """)
@@ -76,6 +79,17 @@ class Network:
         finally:
             self._cuts.remove(cut)
             self._apply()
+
+    @contextmanager
+    def black_hole(self, links: Iterable[Link]) -> Iterator[None]:
+        """Drop the large packets on these links within the block, as a wrong MTU does."""
+        assert self._has_table, unavailable_reason()
+        holes = f"ip {self._table} holes"
+        nft(f"add element {holes} {{ {', '.join(f'{a} . {b}' for a, b in links)} }}")
+        try:
+            yield
+        finally:
+            nft(f"flush set {holes}")
 
     def _apply(self) -> None:
         links = sorted(frozenset[tuple[str, str]]().union(*self._cuts))

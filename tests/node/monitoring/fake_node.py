@@ -40,6 +40,7 @@ class FakeNode:
         )
         self.stats = NodeStats(self.replica, self.transport, self.events, 1.0)
         self.apply_stall = SimpleNamespace(reason="")
+        self.black_holes = SimpleNamespace(reason="")
         self.timeouts = SimpleNamespace(advice="")
         self.space = SimpleNamespace(
             is_full=False,
