@@ -64,8 +64,8 @@ class BlackHoleGuard:
         if raft.leader_id is not None:
             self._leader_ticks = raft.now_ticks
         voters = raft.configuration.voters | raft.configuration.voters_outgoing
-        others = set(filter(transport.connected, voters))
-        blocked = set(filter(transport.has_black_hole, others))
+        blocked = set(filter(transport.has_black_hole, voters))
+        others = blocked.union(filter(transport.connected, voters))  # blocked ones reconnect often
         was_cut_off = self._is_cut_off
         self._is_cut_off = bool(blocked) and self._cannot_commit_with(others - blocked | {raft.id})
         is_stalled = self._timeouts_since(self._committed_ticks) >= 1

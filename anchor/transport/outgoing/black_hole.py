@@ -50,6 +50,8 @@ class BlackHoleDetector:
         self._link = link
         self._authenticator = dependencies.authenticator
         self._timeout_seconds = dependencies.options.silence_timeout_ms / 1000
+        ping_seconds = dependencies.options.ping_interval_ms / 1000
+        self._max_silence_seconds = ping_seconds + 2 * self._timeout_seconds
         self._samples = dict.fromkeys(_BULK_CLASSES, (0, 0))  # acknowledged and waiting bytes
         self._stalled: list[TrafficClass] = []
         self._is_reported = False
@@ -63,6 +65,8 @@ class BlackHoleDetector:
 
     def poll(self, now: float, *, lacks_responses: bool) -> None:
         """Start or cancel a probe. ``lacks_responses`` describes the AppendEntries stream."""
+        if now - (self._link.last_contact_at or 0.0) > self._max_silence_seconds:
+            self.is_detected = False  # small packets do not arrive either
         is_moving = self._sample()
         is_suspect = self._stalled or self._is_reported or (lacks_responses and not is_moving)
         if not (is_suspect or self.is_detected):
