@@ -34,6 +34,7 @@ class Direction:
     def __init__(self, bytes_per_second: float, delay_seconds: float, queue_bytes: int) -> None:
         self.bytes_per_second = bytes_per_second
         self.passed_bytes = 0
+        self.drops_full_packets = False  # such a packet then blocks its connection for good
         self.delay_seconds = delay_seconds
         self._waiting: Queue[tuple[socket.socket, bytes]] = Queue(queue_bytes // PACKET_BYTES)
         self._in_flight: Queue[tuple[float, socket.socket, bytes]] = Queue()
@@ -41,13 +42,15 @@ class Direction:
 
     def forward_all(self, source: socket.socket, target: socket.socket) -> None:
         """Queue everything from ``source`` for ``target``, followed by an empty packet for EOF."""
-        packet = b"first"
+        packet, is_blocked = b"first", False
         while packet:
             try:
                 packet = source.recv(PACKET_BYTES)
             except OSError:
                 packet = b""
-            self._waiting.put((target, packet))
+            is_blocked |= self.drops_full_packets and len(packet) == PACKET_BYTES
+            if not (is_blocked and packet):
+                self._waiting.put((target, packet))
 
     def _transmit(self) -> None:
         free_at = 0.0

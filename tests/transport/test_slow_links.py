@@ -28,8 +28,9 @@ from tests.transport.harness import (
     incarnation_of,
     running_network,
 )
-from tests.transport.relay import relay_to
+from tests.transport.relay import Relay, relay_to
 from tests.transport.snapshot_peers import MESSAGE, Follower, Receiver, Source
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -58,6 +59,7 @@ class SlowPair:
     b: Follower
     receiver: Receiver
     address: str
+    link: Relay
     last_index: int = 0
     rounds: int = 0
 
@@ -101,7 +103,7 @@ def slow_pair(delay_seconds: float = 0.02) -> Iterator[SlowPair]:
         with relay_to(b.transport.port, BYTES_PER_SECOND, delay_seconds) as link:
             address = f"127.0.0.1:{link.port}"
             net.override_member(a, "b", address=address)
-            pair = SlowPair(a, b, receiver, address)
+            pair = SlowPair(a, b, receiver, address, link)
             pair.send(b"first")
             pair.replicate()
             yield pair
@@ -114,6 +116,30 @@ def test_message_slower_than_all_timeouts_arrives_on_the_first_attempt() -> None
         pair.replicate()
         assert pair.a.disconnected == []
         assert pair.entries() == list(range(1, pair.last_index + 1))
+
+
+def test_slow_link_is_no_black_hole(caplog: pytest.LogCaptureFixture) -> None:
+    with slow_pair() as pair:
+        pair.send(LARGE)
+        pair.replicate()
+        assert "large ones do not" not in caplog.text
+
+
+def test_black_hole_behind_a_proxy_is_detected_until_it_is_repaired() -> None:
+    """The proxy acknowledges all bytes, so TCP shows no stall."""
+    with slow_pair() as pair:
+        transport = pair.a.transport
+
+        def is_detected() -> bool:
+            pair.send()  # a heartbeat
+            return transport.has_black_hole("b")
+
+        pair.link.upstream.drops_full_packets = True
+        pair.send(LARGE[:5_000])
+        eventually("the black hole is detected", is_detected)
+        pair.link.upstream.drops_full_packets = False
+        eventually("a probe passes", lambda: not is_detected())
+        eventually("the blocked stream is replaced", lambda: pair.a.disconnected)
 
 
 def test_heartbeats_and_votes_bypass_a_large_append() -> None:

@@ -113,7 +113,8 @@ class BlackHoleDetector:
         if self.is_detected and not isinstance(result, CallFailed):
             self.is_detected = False
             _LOGGER.info("large packets reach %s again", self._link.member.id)
-            for traffic_class in self._stalled:  # TCP's next retransmission may be far away
+            # TCP's next retransmission may be far away, also at a proxy.
+            for traffic_class in {TrafficClass.LOG, *self._stalled}:
                 self._link.reconnect(traffic_class)
 
     def _on_dropped(self) -> None:
