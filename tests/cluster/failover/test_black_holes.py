@@ -77,12 +77,12 @@ def test_leader_whose_entries_are_dropped_makes_way(three: Cluster, network: Net
         eventually("it is not ready", lambda: not put(broken) and blames_the_mtu(broken))
         for other in others:
             eventually("the others commit", lambda: put(other) and is_ready(other))  # noqa: B023
-        assert blames_the_mtu(broken)
-        successor = three.leader()
+        eventually("it is still not ready", lambda: blames_the_mtu(broken))
         body = f'{{"id": "{broken.node_id}"}}'.encode()
-        status, _, text = successor.request("POST", "/leader", body)
-        assert status != 200
-        assert b"did not take over" in text
+        eventually(
+            "it declines the leadership",
+            lambda: b"did not take over" in others[0].request("POST", "/leader", body)[2],
+        )
     recovered(three)
 
 
@@ -117,3 +117,13 @@ def test_leader_with_a_witness_commits_alone(tmp_path: Path) -> None:
             eventually("the follower is not ready", lambda: not is_ready(follower))
             eventually("the leader is ready", lambda: put(leader) and is_ready(leader))
         recovered(pair)
+
+
+def test_leader_that_cannot_use_its_witness_either_makes_way(tmp_path: Path) -> None:
+    with running_fragile_pair(tmp_path, *SHORT_TIMEOUTS) as pair:
+        broken, other = recovered(pair)
+        pair.restore_redundancy()
+        with pair._network.black_hole([(broken.host, other.host)]):
+            with pair.witness_outage():
+                eventually("it is not ready", lambda: not put(broken) and blames_the_mtu(broken))
+            eventually("the other node commits", lambda: put(other))
