@@ -433,7 +433,7 @@ def finish(contents: "Files", built_for: "Mapping[str, object]", finished: Path)
     if placeholder not in main:
         raise BuildError(".build/main.py has no line `BUILT_FOR = {}` to fill in")
     contents["__main__.py"] = main.replace(placeholder, f"\nBUILT_FOR = {built_for!r}\n").encode()
-    for name in ("launcher.py", "search.py", "unpacking.py"):
+    for name in ("anchor_bundle.py", "launcher.py", "search.py", "unpacking.py"):
         contents[name] = (LOCKS / name).read_bytes()
     settings = json.loads(contents.pop("environment.json"))
     settings["build_id"] = build_id(contents)

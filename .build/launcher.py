@@ -14,26 +14,36 @@ A directory is usable if this user owns it, others cannot write to it, it is not
 and it has free space. A directory that another user planted is skipped. A read-only directory owned
 by root is also usable if the build is already unpacked there, as in a container image.
 
-Unpacked files are trusted until the next boot, because a power failure may leave them empty. After
-a boot, and always in temporary directories (which are cleaned file by file), each file is compared
-with the archive and rewritten if it differs. Bytecode ends with its own checksum, which Python
-ignores. This also repairs an interrupted first start. A lock serializes concurrent first starts.
-Unpacked builds are never removed, because an older anchor may be running from one.
+A start compares the files' sizes and change times with a record in the file ``.unpacked``. If they
+differ, and after a boot (a power failure may leave files empty), each file is compared with the
+archive and rewritten if necessary. This also completes an interrupted first start. A lock
+serializes concurrent repairs. ``anchor_bundle.py`` protects a running process from later damage.
+Other builds are never removed, because an older anchor may be running from one.
 """
 
 from __future__ import annotations
 
+import marshal
 import os
 import stat
 import sys
+
+import anchor_bundle
+from anchor_bundle import TARGET, hold, read_checked
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
+    from anchor_bundle import Index
+
 BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id"
-MACHINE = os.uname().machine
-TARGET = f"{MACHINE}-3.{sys.version_info.minor}"
+MARKER = ".unpacked"
+# Unlike anchor.pyz itself, this copy is not overwritten by an upgrade with ``cp``.
+ARCHIVE_COPY = ".archive"
+# Scripts call these in loops, and looking at all 2,500 files would add a fifth to their time. So
+# they check only the files that they load, and start a repair if one of those is damaged.
+QUICK_SUBCOMMANDS = ("get", "put", "del", "ls")
 
 
 class Unusable(Exception):  # noqa: N818 - reads as a condition
@@ -47,16 +57,31 @@ def launch(archive_path: str) -> None:
     # Children are started as [sys.executable, sys.argv[0], …], maybe from another directory.
     sys.argv[0] = archive_path = os.path.abspath(archive_path)
     name, entry_point = settings(archive_path)
+    is_quick = len(sys.argv) > 1 and sys.argv[1] in QUICK_SUBCOMMANDS
     skipped = []
-    for root, temporary in candidates(os.environ):
+    for root in candidates(os.environ):
         try:
-            ensure_unpacked(archive_path, root, name, temporary=temporary)
+            index = ensure_unpacked(archive_path, root, name, is_quick=is_quick)
         except (Unusable, OSError) as error:
             reason = getattr(error, "strerror", None) or error
             skipped.append(f"{root} ({reason})")
             continue
-        run(root, name, entry_point)
+        set_up_imports(archive_path, os.path.join(root, name), index)
+        try:
+            run(root, entry_point)
+        finally:
+            if is_quick and anchor_bundle.current.has_found_damage:
+                repair(archive_path, root, name)
     exit_with_error(archive_path, skipped)
+
+
+def repair(archive_path: str, root: str, name: str) -> None:
+    """Repair the files after a command has run, without affecting its result."""
+    from contextlib import suppress
+
+    sys.path.append(archive_path)
+    with suppress(Unusable, OSError):
+        ensure_unpacked(archive_path, root, name)
 
 
 def exit_on_sigterm() -> None:
@@ -66,13 +91,23 @@ def exit_on_sigterm() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
 
 
-def run(root: str, name: str, entry_point: str) -> None:
+def set_up_imports(archive_path: str, target: str, index: Index) -> None:
+    """Make imports independent of the paths that may change while the program runs."""
+    archives = [hold(archive_path)]
+    if os.access(copy := os.path.join(target, ARCHIVE_COPY), os.R_OK):
+        archives.append(hold(copy))
+    # The standard library may be behind a link that an upgrade of Python changes.
+    for paths in (sys.path, sys.modules["encodings"].__path__):
+        paths[:] = map(os.path.realpath, filter(os.path.isdir, paths))
+    anchor_bundle.install(os.path.join(target, "site-packages"), index, archives)
+
+
+def run(root: str, entry_point: str) -> None:
     """Call the entry point directly; shiv's bootstrap would spend 60 ms reopening the archive."""
     # Variables meant for another shiv archive, such as SHIV_INTERPRETER, must not reach children.
     for variable in [name for name in os.environ if name.startswith("SHIV_")]:
         del os.environ[variable]
     os.environ["SHIV_ROOT"] = root
-    sys.path.append(os.path.join(root, name, "site-packages"))
     module, _, function = entry_point.partition(":")
     sys.exit(getattr(__import__(module, fromlist=[function]), function)())
 
@@ -82,7 +117,7 @@ def exit_with_error(archive_path: str, skipped: list[str]) -> None:
     tried = ", ".join(skipped)
     sys.exit(
         f"{os.path.basename(archive_path)}: found no directory to unpack to and run from: {tried}; "
-        f"set SHIV_ROOT to one"
+        f"{'free some space, or ' if 'space' in tried else ''}set SHIV_ROOT to one"
     )
 
 
@@ -96,8 +131,8 @@ def settings(archive_path: str) -> tuple[str, str]:
     return f"{os.path.basename(os.path.realpath(archive_path))}_{build_id}_{TARGET}", entry_point
 
 
-def candidates(environment: Mapping[str, str]) -> Iterator[tuple[str, bool]]:
-    """Yield the candidate directories in order of preference, and whether each is temporary."""
+def candidates(environment: Mapping[str, str]) -> Iterator[str]:
+    """Yield the candidate directories in order of preference."""
 
     def absolute_path(name: str) -> str:
         # An empty or relative path in these is to be ignored (XDG base directories, 0.8).
@@ -105,32 +140,30 @@ def candidates(environment: Mapping[str, str]) -> Iterator[tuple[str, bool]]:
         return value if os.path.isabs(value) else ""
 
     if environment.get("SHIV_ROOT"):
-        yield os.path.abspath(os.path.expanduser(environment["SHIV_ROOT"])), False
+        yield os.path.abspath(os.path.expanduser(environment["SHIV_ROOT"]))
     if absolute_path("XDG_CACHE_HOME"):
-        yield os.path.join(absolute_path("XDG_CACHE_HOME"), "anchor"), False
+        yield os.path.join(absolute_path("XDG_CACHE_HOME"), "anchor")
     if absolute_path("HOME"):
-        yield os.path.join(absolute_path("HOME"), ".cache", "anchor"), False
+        yield os.path.join(absolute_path("HOME"), ".cache", "anchor")
     if absolute_path("CACHE_DIRECTORY"):
-        yield absolute_path("CACHE_DIRECTORY"), False
+        yield absolute_path("CACHE_DIRECTORY")
     for directory in (absolute_path("TMPDIR"), "/tmp", "/var/tmp"):
         if directory:
-            yield os.path.join(directory, f"anchor-{os.geteuid()}"), True
+            yield os.path.join(directory, f"anchor-{os.geteuid()}")
 
 
-def ensure_unpacked(archive_path: str, root: str, name: str, *, temporary: bool) -> None:
-    """Make sure that the archive is unpacked below ``root``, or raise Unusable or OSError."""
+def ensure_unpacked(archive_path: str, root: str, name: str, *, is_quick: bool = False) -> Index:
+    """Return the archive's index once it is unpacked below ``root``. Raises Unusable or OSError."""
     target = os.path.join(root, name)
-    marker = os.path.join(target, ".unpacked")
-    if not os.path.isdir(root):
-        os.makedirs(root, mode=0o700)
+    os.makedirs(root, mode=0o700, exist_ok=True)
     check_safe(root)
     check_executable(root)
-    ready = is_marked(marker) and not temporary
-    if ready or (os.path.exists(marker) and not os.access(root, os.W_OK)):
-        return
-    if not os.access(root, os.W_OK | os.X_OK):
+    is_writable = os.access(root, os.W_OK | os.X_OK)
+    if index := recorded_index(target, verify=is_writable and not is_quick):
+        return index
+    if not is_writable:
         raise Unusable("not writable")
-    unpack_once(archive_path, root, target, marker, temporary=temporary)
+    return unpack_once(archive_path, root, target)
 
 
 def check_safe(root: str) -> None:
@@ -157,32 +190,46 @@ def boot_id() -> str:
         return ""
 
 
-def is_marked(marker: str) -> bool:
-    """Return whether the files were unpacked or verified since the last boot."""
+def recorded_index(target: str, *, verify: bool = True) -> Index | None:
+    """Return the index of the last complete check; with ``verify``, only if nothing has changed."""
+    if not (record := read_checked(os.path.join(target, MARKER))):
+        return None
+    index: Index
+    index, boot, names, stamp = marshal.loads(record)  # noqa: S302 - ours
     try:
-        with open(marker, encoding="ascii", errors="replace") as file:
-            return file.read() == boot_id()
+        is_valid = not verify or (boot, stamp) == (boot_id(), stamp_of(target, names))
     except OSError:
-        return False
+        return None
+    return index if is_valid else None
 
 
-def unpack_once(archive_path: str, root: str, target: str, marker: str, *, temporary: bool) -> None:
+def stamp_of(target: str, names: bytes) -> int:
+    """Return a number that changes with any of these files, one on each line. Raises OSError."""
+    directory = os.open(target, os.O_RDONLY)
+    try:
+        statuses = (os.stat(name, dir_fd=directory) for name in names.splitlines())
+        return sum(status.st_ctime_ns + status.st_size for status in statuses)
+    finally:
+        os.close(directory)
+
+
+def unpack_once(archive_path: str, root: str, target: str) -> Index:
     """Unpack under a lock, unless another process has done so meanwhile."""
     import fcntl
 
-    from unpacking import unpack
+    import unpacking
 
     with open(os.path.join(root, f".{os.path.basename(target)}.lock"), "a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if is_marked(marker) and not temporary:
-            return
+        if index := recorded_index(target):
+            return index
         # readable by all if the root directory is; writable only by the owner
         umask = os.umask(0o022)
         try:
-            unpack(
-                archive_path, ("site-packages/", f"native/{MACHINE}/", f"native/{TARGET}/"), target
-            )
-            with open(marker, "w", encoding="ascii") as file:
-                file.write(boot_id())
+            index, paths = unpacking.unpack(archive_path, target, ARCHIVE_COPY)
+            names = b"\n".join(os.fsencode(path[len(target) + 1 :]) for path in paths)
+            record = marshal.dumps((index, boot_id(), names, stamp_of(target, names)))
+            unpacking.write_marker(os.path.join(target, MARKER), record)
         finally:
             os.umask(umask)
+        return index

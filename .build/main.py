@@ -73,6 +73,16 @@ def reset_sigint():
         _signal.signal(_signal.SIGINT, _signal.SIG_DFL)
 
 
+def load(name):
+    """Import a module of the archive. An ``import`` would compile it twice, which takes 2 ms."""
+    import zipimport
+
+    module = sys.modules[name] = type(sys)(name)
+    module.SOURCE = zipimport.zipimporter(sys.argv[0]).get_data(name + ".py")
+    exec(compile(module.SOURCE, name + ".py", "exec"), vars(module))  # noqa: S102 - our own file
+    return module
+
+
 def main():
     """Check the interpreter, then run launcher.py."""
     current = current_platform()
@@ -82,9 +92,8 @@ def main():
         search.switch_interpreter(current)
     reset_sigint()
     isolate()
-    import launcher
-
-    launcher.launch(sys.argv[0])
+    load("anchor_bundle")
+    load("launcher").launch(sys.argv[0])
 
 
 if __name__ == "__main__":

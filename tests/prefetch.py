@@ -17,6 +17,7 @@ from tests.console import chromium
 from tests.etcd import servers
 from tests.etcd.clients.programs import go_program
 from tests.etcd.control_plane import kubeadm
+from tests.packaging import interpreters
 
 STEPS = {
     "etcd 3.5": partial(servers.program, "etcd"),
@@ -24,6 +25,7 @@ STEPS = {
     "Kubernetes": partial(kubeadm.program, "kubeadm"),
     "SeaweedFS": seaweedfs.program,
     "MinIO": minio.program,
+    "another Python": partial(interpreters.find_python, interpreters.OTHERS[-1]),
     "age": age_program,
     "Chromium": chromium.unpack,
     "etcd's Go client": go_program,

@@ -6,7 +6,6 @@ the console also works behind a proxy that adds a path prefix.
 
 from __future__ import annotations
 
-import functools
 import hashlib
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -66,9 +65,9 @@ def redirect_to_console(_req: falcon.Request, resp: falcon.Response) -> None:
 
 def get_file(req: falcon.Request, resp: falcon.Response, path: str = "index.html") -> None:
     """Return one file of the console."""
-    if path not in _file_names():
+    if path not in _FILES:
         raise not_found("the web console has no such file; open /ui/")
-    etag, response = _load(path)
+    etag, response = _FILES[path]
     if etag in req.env.get("HTTP_IF_NONE_MATCH", ""):
         response = Response(304, f"ETag: {etag}\r\n{_HEADERS}".encode(), b"")
     if req.scheme == "https" or "HTTP_SEC_FETCH_SITE" in req.env:
@@ -77,18 +76,18 @@ def get_file(req: falcon.Request, resp: falcon.Response, path: str = "index.html
     send(response, resp)
 
 
-@functools.cache
-def _file_names() -> frozenset[str]:
-    """Return the paths that are served. A request's path is never resolved on the file system."""
-    files = (file for file in _STATIC.rglob("*") if file.suffix in _MEDIA_TYPES)
-    return frozenset(file.relative_to(_STATIC).as_posix() for file in files)
-
-
-@functools.cache
-def _load(name: str) -> tuple[str, Response]:
+def _load(file: Path) -> tuple[str, Response]:
     """Return a file's ETag and response."""
-    file = _STATIC / name
     content = file.read_bytes()
     etag = f'"{hashlib.sha256(content).hexdigest()[:20]}"'
     headers = f"Content-Type: {_MEDIA_TYPES[file.suffix]}\r\nETag: {etag}\r\n{_HEADERS}"
     return etag, Response(200, headers.encode(), content)
+
+
+# Read at the start, because the files may be deleted or upgraded while the node runs. A request's
+# path is never resolved on the file system.
+_FILES = {
+    file.relative_to(_STATIC).as_posix(): _load(file)
+    for file in _STATIC.rglob("*")
+    if file.suffix in _MEDIA_TYPES
+}

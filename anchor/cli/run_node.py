@@ -24,7 +24,7 @@ from anchor.cli.options import address_checks
 from anchor.cli.parse.launch import describe_launch
 from anchor.cli.preflight import StartError
 from anchor.settings import DISK_FULL_EXIT_CODE, VERSION, split_address
-from anchor.system import gc_tuning, line_writer, supervisor
+from anchor.system import gc_tuning, interpreter, line_writer, supervisor
 from anchor.system.sd_notify import ServiceManager
 
 if TYPE_CHECKING:
@@ -166,9 +166,21 @@ def _restart_when_space_is_free(
         manager.notify("READY=1", "WATCHDOG=1", f"STATUS={waiting(missing)}")
         time.sleep(_DISK_POLL_SECONDS)
     _log.info("disk space is available; restarting")
+    _wait_until_unpacked(manager, arguments)
     os.environ.update(manager.variables)
     line_writer.drain_stderr()
     os.execv(sys.executable, [sys.executable, *arguments])  # noqa: S606 - our own command line
+
+
+def _wait_until_unpacked(manager: ServiceManager, arguments: list[str]) -> None:
+    """Wait until anchor.pyz can start. Its cache may have been deleted to free space."""
+    has_logged = False
+    while error := interpreter.unpacking_error(arguments):
+        if not has_logged:
+            _log.warning("cannot restart yet: %s", error)
+            has_logged = True
+        manager.notify("READY=1", "WATCHDOG=1", "STATUS=waiting until anchor.pyz can start")
+        time.sleep(_DISK_POLL_SECONDS)
 
 
 def _node_starter(

@@ -14,7 +14,6 @@ import fcntl
 import json
 import os
 import signal
-import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +21,7 @@ import gevent
 from gevent.monkey import get_original
 from gevent.os import make_nonblocking, nb_read, nb_write
 
+from anchor.system import interpreter
 from anchor.system.supervisor import HELPER_SIGNALS
 
 if TYPE_CHECKING:
@@ -36,14 +36,14 @@ _POLL_SECONDS = 0.2
 _READ_BYTES = 1 << 16
 _PIPE_BYTES = 1 << 20  # a busy event loop refills the pipe only once per iteration
 
-# The child closes our descriptors and inherits ``sys.path``, so it works with any kind of
+# The child closes our other descriptors and imports as we do, so it works with any kind of
 # installation. It runs the script by path, because an import would load the enclosing package. Its
 # own session keeps a terminal's Ctrl-C away. Linux divides CPU time between sessions first
 # (autogroups, sched(7)), so the session needs a low priority too.
 _PRELUDE = """
 import os, runpy, sys
-priority, path, *sys.path = sys.argv[1:]
-os.closerange(3, 1 << 16)
+priority, path, first_unused, import_setup = sys.argv[1:]
+os.closerange(int(first_unused), 1 << 16)
 os.setsid()
 os.nice(int(priority))
 try:
@@ -51,7 +51,12 @@ try:
         group.write(priority)
 except OSError:
     pass
-runpy.run_path(path, run_name="__main__")
+exec(import_setup, {})
+if bundle := sys.modules.get("anchor_bundle"):
+    __file__ = path
+    exec(bundle.current.code(path))
+else:
+    runpy.run_path(path, run_name="__main__")
 """
 
 
@@ -187,18 +192,21 @@ class ChildProcess:
 
     def __init__(self, path: Path, line: bytes, niceness: int) -> None:
         priority = min(niceness, PRIORITY)
-        arguments = ["-I", "-S", "-c", _PRELUDE, str(priority), str(path), *sys.path]
+        inherited = dict(enumerate(interpreter.bundle_descriptors(), start=3))
+        command = [interpreter.executable(), "-I", "-S", "-c", _PRELUDE, str(priority), str(path)]
+        command += [str(3 + len(inherited)), interpreter.import_setup(list(inherited))]
         child_stdin, self._input = os.pipe()
         self._output, child_stdout = os.pipe()
         try:
             self._pid: int = get_original("os", "posix_spawn")(
-                sys.executable,
-                [sys.executable, *arguments],
+                command[0],
+                command,
                 os.environ,
                 file_actions=[
                     (os.POSIX_SPAWN_DUP2, child_stdin, 0),
                     (os.POSIX_SPAWN_DUP2, child_stdout, 1),
                     (os.POSIX_SPAWN_DUP2, child_stdout, 2),
+                    *((os.POSIX_SPAWN_DUP2, ours, its) for its, ours in inherited.items()),
                 ],
                 setsigmask=HELPER_SIGNALS,
             )

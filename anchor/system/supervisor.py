@@ -67,17 +67,20 @@ def become_supervisor(child: int, on_failure: OnFailure) -> NoReturn:
     from contextlib import suppress  # noqa: PLC0415 - as above
     from pathlib import Path  # noqa: PLC0415 - as above
 
+    from anchor.system import interpreter  # noqa: PLC0415 - as above
+
     script, name = Path(__file__), ""
     with suppress(OSError, ValueError):
         name = Path(_NAME_FILE).read_text().rstrip("\n")
     path = [*sys.path, str(script.parents[2])]  # An editable installation is not on ``sys.path``.
-    state = pickle.dumps((path, pickle.dumps(on_failure))).hex()
     flags = "-I" if sys.flags.isolated else "-P", "-S"
     # The original command is not used, but lets ``ps`` and ``pkill -f`` identify the node.
-    command = [sys.executable, *flags, __file__, str(child), name, *sys.orig_argv]
+    command = [*flags, __file__, str(child), name, *sys.orig_argv]
     if script.is_file():
         with suppress(OSError, ValueError):
-            os.execve(sys.executable, command, {**os.environ, _STATE_VARIABLE: state})  # noqa: S606 - our own file
+            python, import_setup = interpreter.prepare_exec()
+            state = pickle.dumps((path, import_setup, pickle.dumps(on_failure))).hex()
+            os.execve(python, [python, *command], {**os.environ, _STATE_VARIABLE: state})  # noqa: S606 - our own file
     sys.exit(_supervise(child, on_failure))  # No interpreter could be started, so this one stays.
 
 
@@ -124,10 +127,11 @@ def _call_pickled(message: str, code: int) -> int:
     import pickle  # noqa: PLC0415 - see above
 
     state = bytes.fromhex(os.environ.pop(_STATE_VARIABLE))
-    sys.path[:], function = pickle.loads(state)  # noqa: S301 - ``become_supervisor`` wrote it
+    sys.path[:], import_setup, function = pickle.loads(state)  # noqa: S301 - written above
+    exec(import_setup, {})  # noqa: S102 - as above
     try:
         on_failure: OnFailure = pickle.loads(function)  # noqa: S301 - as above
-    except (ImportError, AttributeError) as error:  # anchor was removed or replaced meanwhile
+    except (ImportError, AttributeError, OSError) as error:  # anchor was removed or replaced
         import select  # noqa: PLC0415 - see above
 
         if select.select([], [sys.stderr], [], 1)[1]:  # Its reader may have stalled.

@@ -29,7 +29,10 @@ def load_launcher() -> ModuleType:
     assert spec
     assert spec.loader
     module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(ROOT / ".build")
+        spec.loader.exec_module(module)
+    del sys.modules["anchor_bundle"]  # or other tests would seem to run from anchor.pyz
     return module
 
 
@@ -39,6 +42,7 @@ launcher: Any = load_launcher()
 @pytest.fixture(autouse=True)
 def _its_other_modules(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(ROOT / ".build")
+    monkeypatch.setitem(sys.modules, "anchor_bundle", launcher.anchor_bundle)
 
 
 @pytest.fixture(name="archive")
@@ -52,15 +56,15 @@ def small_archive(tmp_path: Path) -> Path:
     return path
 
 
-def provide(archive: Path, root: Path, *, temporary: bool = False) -> Path:
+def provide(archive: Path, root: Path) -> Path:
     """Unpack below ``root`` and return the path of the unpacked module."""
-    launcher.ensure_unpacked(str(archive), str(root), NAME, temporary=temporary)
+    launcher.ensure_unpacked(str(archive), str(root), NAME)
     return root / NAME / "site-packages" / "anchor" / "__init__.py"
 
 
 def roots(environment: Mapping[str, str]) -> list[str]:
     """Return the candidate cache directories for an environment."""
-    return [root for root, _ in launcher.candidates(environment)]
+    return list(launcher.candidates(environment))
 
 
 def test_directories_are_tried_in_the_documented_order() -> None:
@@ -105,11 +109,11 @@ def test_unpacked_files_are_not_writable_by_others_under_any_umask(
     assert not any(path.stat().st_mode & 0o022 for path in (root / NAME).rglob("*"))
 
 
-def test_a_complete_copy_is_not_verified_again(archive: Path, tmp_path: Path) -> None:
+def test_an_unchanged_copy_is_not_verified_again(archive: Path, tmp_path: Path) -> None:
     """A warm start reads one small file, whatever the size of the archive."""
     module = provide(archive, tmp_path / "root")
-    module.write_text("changed")
-    assert provide(archive, tmp_path / "root").read_text() == "changed"
+    archive.unlink()
+    assert provide(archive, tmp_path / "root") == module
 
 
 def test_an_interrupted_copy_is_completed(archive: Path, tmp_path: Path) -> None:
@@ -128,6 +132,8 @@ def test_the_copy_is_verified_after_a_reboot(
 ) -> None:
     """A power failure can leave a file empty although the marker was written after it."""
     module = provide(archive, tmp_path / "root")
+    monkeypatch.setattr(launcher, "stamp_of", lambda *_: 0)  # nor need its metadata show it
+    provide(archive, tmp_path / "root")
     module.write_text("")
     monkeypatch.setattr(launcher, "boot_id", lambda: "another")
     assert provide(archive, tmp_path / "root").read_text() == "whole = True\n"
@@ -135,16 +141,21 @@ def test_the_copy_is_verified_after_a_reboot(
 
 @pytest.mark.parametrize("kept_bytes", [0, 20, -1])
 def test_damaged_bytecode_is_compiled_again(archive: Path, tmp_path: Path, kept_bytes: int) -> None:
-    module = provide(archive, tmp_path / "root", temporary=True)
+    module = provide(archive, tmp_path / "root")
     (bytecode,) = module.parent.glob("__pycache__/*")
     intact = bytecode.read_bytes()
     bytecode.write_bytes(intact[:kept_bytes])
-    provide(archive, tmp_path / "root", temporary=True)
+    provide(archive, tmp_path / "root")
     assert len(bytecode.read_bytes()) == len(intact)
 
 
 def test_only_this_interpreters_libraries_are_unpacked(archive: Path, tmp_path: Path) -> None:
-    layers = {"a": launcher.MACHINE, "b": launcher.TARGET, "c": "m68k", "d": f"{launcher.TARGET}0"}
+    layers = {
+        "a": launcher.anchor_bundle.MACHINE,
+        "b": launcher.TARGET,
+        "c": "m68k",
+        "d": f"{launcher.TARGET}0",
+    }
     with zipfile.ZipFile(archive, "a") as file:
         for name, layer in layers.items():
             file.writestr(f"native/{layer}/{name}.so", b"")
@@ -152,19 +163,19 @@ def test_only_this_interpreters_libraries_are_unpacked(archive: Path, tmp_path: 
     assert {path.stem for path in packages.glob("*.so")} == {"a", "b", "native"}
 
 
-def test_a_temporary_copy_is_verified_at_each_start(archive: Path, tmp_path: Path) -> None:
+def test_a_deleted_file_is_restored(archive: Path, tmp_path: Path) -> None:
     """Cleaners of /tmp delete individual files."""
-    module = provide(archive, tmp_path / "root", temporary=True)
+    module = provide(archive, tmp_path / "root")
     module.unlink()
-    assert provide(archive, tmp_path / "root", temporary=True).exists()
+    assert provide(archive, tmp_path / "root").exists()
 
 
 def test_a_repair_replaces_files_instead_of_overwriting_them(archive: Path, tmp_path: Path) -> None:
     """A running process may have the file mapped."""
-    native = provide(archive, tmp_path / "root", temporary=True).parent.parent / "native.so"
+    native = provide(archive, tmp_path / "root").parent.parent / "native.so"
     native.write_bytes(b"old!")
     with native.open("rb") as opened:
-        provide(archive, tmp_path / "root", temporary=True)
+        provide(archive, tmp_path / "root")
         assert opened.read() == b"old!"
     assert native.read_bytes() == b"\x7fELF"
 
@@ -246,7 +257,7 @@ def test_no_usable_directory_gives_a_one_line_error(
     archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The message names each directory, why it is unusable, and what to do."""
-    candidates = [(str(archive), False), (str(tmp_path / "shared"), True)]
+    candidates = [str(archive), str(tmp_path / "shared")]
     (tmp_path / "shared").mkdir()
     (tmp_path / "shared").chmod(0o777)
     monkeypatch.setattr(launcher, "candidates", lambda _: iter(candidates))
@@ -263,14 +274,13 @@ def test_shiv_variables_meant_for_other_archives_are_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """SHIV_INTERPRETER would otherwise open a Python prompt in a child shiv archive."""
-    program = tmp_path / NAME / "site-packages" / "program_of_a_test.py"
-    program.parent.mkdir(parents=True)
+    program = tmp_path / "program_of_a_test.py"
     program.write_text("import os\ndef main():\n    return dict(os.environ)\n")
-    monkeypatch.setattr(sys, "path", sys.path.copy())
+    monkeypatch.syspath_prepend(tmp_path)
     for name in ("SHIV_INTERPRETER", "SHIV_ENTRY_POINT", "SHIV_CONSOLE_SCRIPT", "SHIV_ROOT"):
         monkeypatch.setenv(name, "another")
     with pytest.raises(SystemExit) as ended:
-        launcher.run(str(tmp_path), NAME, "program_of_a_test:main")
+        launcher.run(str(tmp_path), "program_of_a_test:main")
     remaining = cast("dict[str, str]", ended.value.code)
     assert {name for name in remaining if name.startswith("SHIV_")} == {"SHIV_ROOT"}
     assert remaining["SHIV_ROOT"] == str(tmp_path)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Self
 
 from anchor.cli.runner import reaper
 from anchor.client.clock import clock
+from anchor.system import interpreter
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -145,7 +146,7 @@ class Run:
 def _start_reaper(channel: int, *, stdin: bool) -> subprocess.Popen[bytes]:
     needs_home = "PYTHONHOME" in os.environ and not sys.flags.ignore_environment
     return subprocess.Popen(  # noqa: S603 - our own program
-        [sys.executable, "-PS" if needs_home else "-IS", "-c", _BOOTSTRAP, str(channel)],
+        [interpreter.executable(), "-PS" if needs_home else "-IS", "-c", _BOOTSTRAP, str(channel)],
         stdin=None if stdin else subprocess.DEVNULL,
         pass_fds=[channel],
         process_group=0,  # out of the reach of the terminal, and of a kill of our group

@@ -1,0 +1,75 @@
+"""What a child process needs to run the same code as this one, after the host has changed.
+
+Import this module early, because it resolves the interpreter's path then.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+
+_RESOLVED = os.path.realpath(sys.executable)
+
+# The first descriptor has the source of anchor.pyz's ``bundle`` module, and its state.
+_INSTALL_BUNDLE = """
+import marshal, os, sys
+state, *archives = {}
+bundle = sys.modules["anchor_bundle"] = type(sys)("anchor_bundle")
+bundle.SOURCE, *arguments = marshal.loads(os.pread(state, os.fstat(state).st_size, 0))
+os.close(state)
+exec(bundle.SOURCE, vars(bundle))
+bundle.install(*arguments, archives)
+"""
+
+
+def executable() -> str:
+    """Return this process's interpreter, even if a link such as ``python3`` now leads to another.
+
+    If it was uninstalled, return its successor. The path is outside any virtual environment.
+    """
+    return _RESOLVED if os.access(_RESOLVED, os.X_OK) else sys.executable
+
+
+def bundle_descriptors() -> list[int]:
+    """Return the open files of anchor.pyz that a child must inherit; none in other installations.
+
+    Their numbers are 10 or higher. Raises OSError.
+    """
+    bundle = sys.modules.get("anchor_bundle")
+    return bundle.current.export() if bundle else []
+
+
+def import_setup(descriptors: list[int]) -> str:
+    """Return the code with which a child that was started with ``-S`` finds our modules.
+
+    ``descriptors`` are the child's numbers for ``bundle_descriptors``.
+    """
+    if descriptors:
+        return _INSTALL_BUNDLE.format(descriptors)
+    return f"import sys; sys.path[:] = {list(map(str, sys.path))!a}"
+
+
+def prepare_exec() -> tuple[str, str]:
+    """Return the interpreter and the ``import_setup``, if any, to replace this process with.
+
+    Raises OSError.
+    """
+    if not (descriptors := bundle_descriptors()):
+        return sys.executable, ""  # a restart needs the virtual environment
+    for descriptor in descriptors:
+        os.set_inheritable(descriptor, True)
+    return executable(), import_setup(descriptors)
+
+
+def unpacking_error(arguments: list[str]) -> str:
+    """Let anchor.pyz repair its unpacked files, and return why it cannot start, or "".
+
+    ``arguments`` are those of the interpreter that has started it.
+    """
+    if "anchor_bundle" not in sys.modules:
+        return ""
+    import subprocess  # noqa: PLC0415 - rarely needed
+
+    command = [sys.executable, *arguments, "--version"]
+    result = subprocess.run(command, capture_output=True, check=False)  # noqa: S603 - ourselves
+    return result.stderr.decode(errors="replace").strip() if result.returncode else ""

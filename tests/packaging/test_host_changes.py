@@ -1,0 +1,216 @@
+"""The built file on a host that cleans its cache, changes its Python, or lacks space."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import zlib
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+from tests.backup.locations.keys import new_identity
+from tests.packaging import smoke
+from tests.packaging.built_file import PYTHON
+from tests.packaging.interpreters import OTHERS, find_python
+from tests.ports import free_ports
+from tests.tiers import UNSUPPORTED
+from tests.waiting import eventually
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+SECONDS = 120
+
+
+class Host:
+    """A directory with its own anchor.pyz, cache and link ``python3``."""
+
+    def __init__(self, directory: Path, pyz: Path, cleanup: ExitStack) -> None:
+        self.directory, self._cleanup = directory, cleanup
+        self.pyz, self.cache = Path(shutil.copy(pyz, directory / "anchor.pyz")), directory / "cache"
+        self.python = directory / "python3"
+        self.python.symlink_to(PYTHON)
+        self.peer_port, self.port = free_ports(2)
+        self.command = ["env", f"SHIV_ROOT={self.cache}", f"ANCHOR_ENDPOINTS=127.0.0.1:{self.port}"]
+        self.command += [str(self.python), str(self.pyz)]
+
+    def run(self, *arguments: str) -> str:
+        result = subprocess.run(
+            [*self.command, *arguments], capture_output=True, text=True, check=False
+        )
+        assert result.returncode == 0, result.stderr
+        return result.stdout
+
+    def start(self, name: str, *arguments: str) -> smoke.Program:
+        return smoke.start([*self.command, *arguments], self.directory, name, self._cleanup)
+
+    def start_node(self, *flags: str) -> smoke.Program:
+        ports = f"--port={self.peer_port}", f"--http-port={self.port}"
+        node = self.start("node", "--id=n", f"--dir={self.directory}/data", *ports, *flags)
+        eventually("the node accepts writes", self.accepts_writes, SECONDS)
+        return node
+
+    def accepts_writes(self) -> bool:
+        with suppress(OSError):
+            return smoke.try_put(self.port, "key", b"value")
+        return False
+
+    def point_python_at(self, python: Path) -> None:
+        self.python.unlink()
+        self.python.symlink_to(python)
+
+    def files(self) -> dict[Path, int]:
+        """Return the checksums of the unpacked files. Bytecode is not reproducible, so it has 0."""
+        paths = filter(Path.is_file, self.cache.glob("*/site-packages/**/*"))
+        return {p: 0 if p.suffix == ".pyc" else zlib.crc32(p.read_bytes()) for p in paths}
+
+
+@pytest.fixture
+def host(pyz: Path, tmp_path: Path) -> Iterator[Host]:
+    with ExitStack() as cleanup:
+        cleanup.callback(lambda: print(smoke.logs(tmp_path)))
+        yield Host(tmp_path, pyz, cleanup)
+    shutil.rmtree(tmp_path / "cache", ignore_errors=True)
+
+
+@contextmanager
+def small_disk(directory: Path, options: str) -> Iterator[Path]:
+    directory.mkdir()
+    command = ["mount", "-t", "tmpfs", "-o", f"{options},mode=700", "none", str(directory)]
+    if subprocess.run(command, capture_output=True, check=False).returncode != 0:
+        pytest.skip(f"{UNSUPPORTED}mounting a file system")
+    try:
+        yield directory
+    finally:
+        subprocess.run(["umount", "--lazy", str(directory)], check=True)
+
+
+def wait_for_more(log: Path, text: str, count: int = 1) -> None:
+    """Wait until a log has the text ``count`` more times."""
+    wanted = log.read_text().count(text) + count
+    eventually(f"{log.name} has {text!r}", lambda: log.read_text().count(text) >= wanted, SECONDS)
+
+
+def start_with_backups(host: Host) -> smoke.Program:
+    recipient = new_identity(host.directory / "age.key")
+    (backups := host.directory / "backups").mkdir()
+    flags = f"--backup-to={backups}", f"--backup-recipient={recipient}", "--backup-every=1s"
+    return host.start_node(*flags)
+
+
+def children(pid: int) -> list[int]:
+    return [int(each) for each in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+
+
+def wait_for_backups(host: Host, node: smoke.Program) -> None:
+    """Wait for two backups, because the first may have started earlier."""
+    (main,) = children(node.process.pid)
+    wanted = node.log.read_text().count("backed up") + 2
+
+    def is_done() -> bool:
+        assert host.accepts_writes()
+        for worker in children(main):  # at its own priority, it would starve on a busy machine
+            with suppress(OSError):
+                os.setpriority(os.PRIO_PROCESS, worker, 0)
+                Path(f"/proc/{worker}/autogroup").write_text("0")
+        return node.log.read_text().count("backed up") >= wanted
+
+    eventually("there are two more backups", is_done, SECONDS)
+
+
+def test_programs_outlast_their_cache_their_file_and_their_python(host: Host) -> None:
+    other = find_python(OTHERS[-1])
+    node = start_with_backups(host)
+    cron = host.start("cron", "cron", "job", "@every 1s", "--", "echo", "has run")
+    wait_for_more(cron.log, "has run")
+    shutil.rmtree(host.cache)
+    host.pyz.write_bytes(b"overwritten in place, as by cp")
+    host.point_python_at(other)
+
+    for path in ("/metrics", "/doctor", "/ui/", "/openapi.json", "/snapshot"):
+        assert smoke.request(host.port, "GET", path)[0] == 200, path
+    status, body = smoke.request(host.port, "POST", "/v3/maintenance/snapshot", b"{}")
+    assert (status, b'"blob"' in body) == (200, True)
+    wait_for_backups(host, node)
+    wait_for_more(cron.log, "has run", 2)
+    assert not re.search("Traceback|No module|No such file", node.log.read_text())
+
+    os.kill(*children(node.process.pid), signal.SIGKILL)  # only now does the supervisor import
+    assert node.process.wait(SECONDS) == 1
+    assert re.search('"critical".*terminated by SIGKILL', node.log.read_text())
+
+
+def test_children_run_on_the_successor_of_a_removed_python(host: Host) -> None:
+    other, removed = find_python(OTHERS[-1]), host.directory / "old" / "bin" / PYTHON.name
+    removed.parent.mkdir(parents=True)
+    shutil.copy(PYTHON, removed)
+    (host.directory / "old" / "lib").symlink_to(Path(sys.base_prefix, "lib"))
+    host.point_python_at(removed)
+    node = start_with_backups(host)
+    host.point_python_at(other)
+    shutil.rmtree(host.directory / "old")
+    wait_for_backups(host, node)
+
+
+def test_a_start_repairs_every_kind_of_damage(host: Host) -> None:
+    host.start_node()
+    intact = host.files()
+    (packages,) = host.cache.glob("*/site-packages")
+    shutil.rmtree(packages / "prometheus_client")
+    os.truncate(next(packages.glob("pyrage/*.so")), 100)
+    page = packages / "anchor/console/static/index.html"
+    before = page.stat()
+    page.write_bytes(bytes(before.st_size))
+    os.utime(page, ns=(before.st_atime_ns, before.st_mtime_ns))
+    host.run("--version")
+    assert host.files() == intact
+
+    (bytecode,) = packages.glob("anchor/cli/__pycache__/quick.*")
+    bytecode.write_bytes(bytecode.read_bytes()[:100])
+    page.unlink()
+    assert host.run("get", "key").strip() == "value"
+    assert bytecode.stat().st_size > 100
+    assert page.exists()
+
+
+def test_a_node_that_waits_for_space_restarts_after_the_host_has_changed(host: Host) -> None:
+    other = find_python(OTHERS[-1])
+    with small_disk(host.directory / "data", "size=100m") as disk:
+        with (disk / "filler").open("wb") as filler:
+            os.posix_fallocate(filler.fileno(), 0, (100 << 20) - 16384)
+        ports = f"--port={host.peer_port}", f"--http-port={host.port}"
+        node = host.start("node", "--id=n", f"--dir={disk}/n", *ports)
+        eventually("the node waits", lambda: "before restarting" in node.log.read_text(), SECONDS)
+        shutil.rmtree(host.cache)
+        host.point_python_at(other)
+        moved = host.pyz.rename(host.directory / "moved")
+        (disk / "filler").unlink()
+        eventually("it says why", lambda: "cannot restart yet" in node.log.read_text(), SECONDS)
+        moved.rename(host.pyz)
+        eventually("the node has restarted", host.accepts_writes, SECONDS)
+
+
+@pytest.mark.parametrize("options", ["size=60m", "size=300m,nr_inodes=100"])
+def test_a_start_without_space_cleans_up_and_gives_advice(host: Host, options: str) -> None:
+    host.cache.mkdir()
+    # The file would turn to the temporary directories next, so they are read-only here.
+    script = f"""
+        mount -o rbind,ro /tmp /tmp && mount -o rbind,ro /var/tmp /var/tmp &&
+            mount -t tmpfs -o {options},mode=700 none {host.cache} || exit
+        env -i SHIV_ROOT={host.cache} {host.python} {host.pyz} --version
+        echo $?
+        find {host.cache} -mindepth 1 -not -name '*.lock'
+    """
+    command = ["unshare", "--map-root-user", "--mount", "sh", "-c", script]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    if result.returncode:
+        pytest.skip(f"{UNSUPPORTED}mounting a file system")
+    assert result.stdout == "1\n"
+    assert re.fullmatch(r".*cache \(.*space.*free some space, or set SHIV_ROOT.*\n", result.stderr)
