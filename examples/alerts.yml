@@ -266,6 +266,18 @@ groups:
             The node serves no client and sends no heartbeat during a stall. Its log names the code
             that ran.
 
+      - alert: AnchorLimitNearlyReached
+        expr: anchor_limit_largest_holder > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }} is near its limit on {{ $labels.limit }}, and
+            {{ $labels.client }} holds {{ $value }}.
+          description: >-
+            At the limit, only clients that hold few get more. Check whether this client leaks them.
+
       - alert: AnchorFilesRunOut
         expr: process_open_fds{job="anchor"} > 0.9 * process_max_fds{job="anchor"}
         for: 5m

@@ -75,6 +75,7 @@ class Reporter:
             "is_auth_enabled": AUTH_ENABLED in node.state.access_records.access(),
             "alarms": sorted({alarm.kind for alarm in node.space.alarms}),
             "history": self._history(),
+            "limits": [use._asdict() for use in node.limits.uses()],
             "certificate": self._certificate(),
             "backup": self._backup(),
             "is_witness_local": self._is_witness_local(),

@@ -53,7 +53,8 @@ from anchor.node.monitoring.health import (
     run_checks,
 )
 from anchor.node.monitoring.load_report import create_meter
-from anchor.node.monitoring.metrics import Family, collect_metrics
+from anchor.node.monitoring.limit_monitor import LimitMonitor
+from anchor.node.monitoring.metrics import Family, collect_metrics, limit_metrics
 from anchor.node.monitoring.stats import NodeStats
 from anchor.node.monitoring.status import build_status
 from anchor.node.monitoring.timeout_advice import TimeoutAdvisor
@@ -174,6 +175,7 @@ class Node:
             before_taking=deps.machine.flush,
         )
         self.watches = WatchHub(deps.machine)
+        self.limits = LimitMonitor()
         load_meter = create_meter(self.inspection, self.watches)
         self.state = NodeState(loop, deps, self.membership)
         self._access_version = deps.machine.access_version
@@ -229,6 +231,7 @@ class Node:
             events=self.events,
             inspection=self.inspection,
             load_meter=load_meter,
+            limits=self.limits,
             measure_usage=UsageMeter(loop, deps, self.space, read).measure,
         )
         self.store: Store = Store(pipeline.submit, self.reads, self.watches, admin, self.state)
@@ -459,6 +462,7 @@ class Node:
             self.timeout_advisor.poll(lacks_leader=self.stats.elections.lacks_leader())
             self.replica.trusts_leases = self.timeout_advisor.leases_are_safe
             self._wan_pipelining.update()
+            self.limits.poll()
         self._disk_space.poll()
         self.loop.timeline.update_queue(reclaims_space=self.space.needs_cleanup)
         self.replica.sweep(time.monotonic())
@@ -503,7 +507,7 @@ class Node:
     def metrics(self) -> list[Family]:
         """The metrics: see :mod:`anchor.node.monitoring.metrics`."""
         with self.loop.read_guard:
-            return collect_metrics(self._view)
+            return [*collect_metrics(self._view), *limit_metrics(self.limits.uses())]
 
     # ----------------------------------------------------------------- replica.ReplicaHost
 

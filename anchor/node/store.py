@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from anchor.node.inspection import Inspection
     from anchor.node.membership.membership import Membership
     from anchor.node.monitoring.health import Check
+    from anchor.node.monitoring.limit_monitor import LimitMonitor
     from anchor.node.monitoring.metrics import Family
     from anchor.node.reads.queries import Reads
     from anchor.node.reads.usage import Usage, UsageQuery
@@ -78,6 +79,7 @@ class Admin:
     events: Events
     inspection: Inspection
     load_meter: LoadMeter
+    limits: LimitMonitor
     measure_usage: Callable[[UsageQuery, Consistency, float], Usage]
 
 

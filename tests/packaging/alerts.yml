@@ -306,3 +306,18 @@ tests:
               description: >-
                 Requests are not affected, but the node could not continue with only half of the
                 voters. `anchor.pyz doctor` gives the reason and the fix.
+  - name: a limit that is nearly reached names its largest holder
+    interval: 15s
+    input_series:
+      - series: 'anchor_limit_largest_holder{job="anchor", instance="a", limit="connections", client="10.0.0.7"}'
+        values: "500x10"
+    alert_rule_test:
+      - {eval_time: 30s, alertname: AnchorLimitNearlyReached}
+      - eval_time: 2m
+        alertname: AnchorLimitNearlyReached
+        exp_alerts:
+          - exp_labels: {severity: warning, job: anchor, instance: a, limit: connections, client: 10.0.0.7}
+            exp_annotations:
+              summary: a is near its limit on connections, and 10.0.0.7 holds 500.
+              description: >-
+                At the limit, only clients that hold few get more. Check whether this client leaks them.

@@ -68,6 +68,7 @@ def authorized_admin(
         events=admin.events,
         inspection=admin.inspection,
         load_meter=admin.load_meter,
+        limits=admin.limits,
         # No request reaches this.
         stop=admin.stop,
     )

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from anchor.diagnostics.checks import (
     availability,
     backups,
+    clients,
     configuration,
     disks,
     history,
@@ -30,6 +31,7 @@ CHECKS: Mapping[str, Callable[[Cluster], list[Finding]]] = {
     "disk_space": disks.check_space,
     "quota": disks.check_quota,
     "history": history.check_history,
+    "limits": clients.check_limits,
     "round_trips": timing.check_round_trips,
     "clock_skew": timing.check_clocks,
     "settings": configuration.check_settings,

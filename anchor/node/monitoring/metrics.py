@@ -18,8 +18,9 @@ from anchor.system.quorum import count_quorum, parse_witness
 from anchor.transport.rpc.connection import TRAFFIC
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
+    from anchor.client_limits import LimitUse
     from anchor.node.monitoring.view import NodeView
 
 Value: TypeAlias = float | Histogram
@@ -43,6 +44,16 @@ def collect_metrics(node: NodeView) -> list[Family]:
     """Read the current value of every node metric, in a few tens of µs."""
     sections = (_consensus, _requests, _members, _witness, _disk, _snapshots, _backups, _archive)
     return [values for section in sections for values in section(node)]
+
+
+def limit_metrics(uses: Sequence[LimitUse]) -> Iterator[Family]:
+    """Yield the use of the limits that clients share. Few clients ever become a label."""
+    yield family("limit_size", {use.name: use.limit for use in uses})
+    yield family("limit_used", {use.name: use.used for use in uses})
+    yield family(
+        "limit_largest_holder",
+        {(use.name, use.client): use.held for use in uses if use.is_nearly_reached},
+    )
 
 
 def _consensus(node: NodeView) -> Iterator[Family]:
@@ -271,6 +282,14 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
             "clock",
         ),
         _gauge("server_sessions", "Open sessions (etcd leases)."),
+        _gauge("limit_size", "A limit that clients share, without its reserve.", "limit"),
+        _gauge("limit_used", "How much of the limit is in use.", "limit"),
+        _gauge(
+            "limit_largest_holder",
+            "What the largest client holds; present only while 80% of the limit is in use.",
+            "limit",
+            "client",
+        ),
     ),
     "Members": (
         _gauge(

@@ -83,6 +83,7 @@ AUTHORIZED_ELSEWHERE = {
     "change_witness",
     "events",
     "inspection",
+    "limits",
     "load_meter",
     "metrics",
     "health",

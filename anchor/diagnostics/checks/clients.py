@@ -1,0 +1,36 @@
+"""Checks the limits that clients share."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from anchor.client_limits import LimitUse
+from anchor.diagnostics.deployments import client_command
+from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
+
+if TYPE_CHECKING:
+    from anchor.diagnostics.findings import Cluster
+
+
+def check_limits(cluster: Cluster) -> list[Finding]:
+    """Warn about each limit that is nearly reached, and name the client that holds most of it."""
+    members: dict[LimitUse, list[str]] = {}  # all members report the same sessions
+    for member_id, document in cluster.documents.items():
+        for fields in document.get("limits", ()):
+            use = LimitUse(*(fields[name] for name in LimitUse._fields))
+            if use.is_nearly_reached:
+                members.setdefault(use, []).append(member_id)
+    problems = [
+        Finding(Result.WARN, f"on {listed(ids)}, {use}", ids, _fix(cluster, use))
+        for use, ids in members.items()
+    ]
+    return problems or passed("no limit on sessions, connections or watches is nearly reached")
+
+
+def _fix(cluster: Cluster, use: LimitUse) -> Fix:
+    remedy = {"sessions": "--max-sessions", "connections": "a low limit on open files"}.get(
+        use.name
+    )
+    otherwise = f"raise {remedy}" if remedy else "spread its watches over more streams and nodes"
+    advice = f"Restart {use.client} if it leaks them, or else {otherwise}. See what clients do"
+    return Fix(advice, client_command(cluster, "top"))
