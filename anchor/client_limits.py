@@ -25,14 +25,18 @@ def reserve(limit: int) -> int:
     return limit // 8
 
 
-def small_share(limit: int) -> int:
+def small_share(limit: int, reserved: int | None = None) -> int:
     """Return how many a client may hold with the help of the reserve."""
-    return max(1, reserve(limit) // 8)
+    return max(1, (reserve(limit) if reserved is None else reserved) // 8)
 
 
-def admits(limit: int, used: int, held: int) -> bool:
-    """Return whether a client that holds ``held`` of the ``used`` ones may take one more."""
-    return used < limit or (used < limit + reserve(limit) and held < small_share(limit))
+def admits(limit: int, used: int, held: int, reserved: int | None = None) -> bool:
+    """Return whether a client that holds ``held`` of the ``used`` ones may take one more.
+
+    ``reserved`` replaces the size of the reserve, if the host has no room for all of it.
+    """
+    reserved = reserve(limit) if reserved is None else reserved
+    return used < limit or (used < limit + reserved and held < small_share(limit, reserved))
 
 
 class LimitUse(NamedTuple):

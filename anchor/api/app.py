@@ -122,6 +122,7 @@ def etcd_service(store: ApiStore, limits: Limits) -> EtcdService:
         limits.max_value_bytes,
         user_admin=store.user_admin,
         progress_seconds=limits.watch_progress_interval,
+        monitor=store.admin.limits,
     )
 
 

@@ -185,7 +185,7 @@ class GatewayHandler:
         bodies, connection = [_body_of(req)], req.env.get(CONNECTION)  # dropped once parsed
         if connection is not None:
             connection.release_body()  # the service limits the memory of waiting calls
-        with self._watch_limit:
+        with self._watch_limit.slot():
             response = run_while_connected(
                 connection and connection.sock, lambda: self._unary.handle(call, bodies.pop)
             )
@@ -309,7 +309,7 @@ class WatchStream:
         """Let the call send its responses until it ends or the client disconnects."""
         self._connection = connection
         self._has_connection.set()
-        self._watch_limit.taken += 1
+        release_slot = self._watch_limit.take()
         timer = gevent.get_hub().loop.timer(KEEP_ALIVE_SECONDS, KEEP_ALIVE_SECONDS)
         if not self._is_watch:
             timer.start(connection.wake)
@@ -322,7 +322,7 @@ class WatchStream:
                     return False
         finally:
             timer.close()
-            self._watch_limit.taken -= 1
+            release_slot()
         if self._is_mid_response:  # only closing the connection can report the failure
             return False
         last = b"" if self._error is None else self._chunk(encode_stream_error(self._error)[1])

@@ -21,6 +21,8 @@ class Limits:
     max_json_bytes: int = 1 << 20
     max_head_bytes: int = 64 << 10
     max_connections: int = 20_000
+    # File descriptors beyond those, for the reserve and for connections on probation.
+    spare_connections: int = 2_628
     # Per cluster. See anchor.fsm.apply.session_limit.
     max_sessions: int = 10_000
     # Totals for all large request bodies in progress, and for all large unread responses.
@@ -42,6 +44,16 @@ class Limits:
     send_timeout: float = 30.0
     stall_timeout: float = 600.0  # for watch clients, which read at their own pace
     min_bytes_per_second: int = 16 << 10
+
+    @property
+    def max_on_probation(self) -> int:
+        """The connections beyond the reserve that may show whether they are probes."""
+        return max(1, min(128, self.spare_connections // 4))
+
+    @property
+    def max_reserve_connections(self) -> int:
+        """The most that the limit on open files leaves for the reserve of connections."""
+        return max(0, self.spare_connections - self.max_on_probation)
 
     @property
     def max_watches(self) -> int:

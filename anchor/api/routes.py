@@ -103,6 +103,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
     readiness = partial(report_checks, store.admin.health)
     subscribers = Subscribers(store.admin.events)
     metrics = MetricsHandler(store, accounting, subscribers, store.authorizer.audit.denials)
+    store.admin.limits.register(watch_limit.use, subscribers.use)
     unary_gateway = UnaryGateway(etcd, key_values.error_response, store.admin.load_meter)
     gateway = GatewayHandler(etcd, unary_gateway, watch_limit)
     importer = BulkImporter(store, limits)

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.etcd.services.auth import UserAdmin
+    from anchor.node.monitoring.limit_monitor import LimitMonitor
     from anchor.node.store import Store
 
 
@@ -31,7 +32,7 @@ class EtcdService:
     ``timeout_seconds`` applies to unary requests. Beyond ``max_sessions`` leases and sessions, a
     grant may be refused. ``max_value_bytes`` limits values, in addition to etcd's request
     size limit. ``progress_seconds`` is the interval of progress notifications for idle watches.
-    ``random_bytes`` must be cryptographically secure.
+    ``random_bytes`` must be cryptographically secure. ``monitor`` reports the limits on watches.
     """
 
     def __init__(  # noqa: PLR0913 - limits and injected dependencies
@@ -44,6 +45,7 @@ class EtcdService:
         user_admin: UserAdmin,
         progress_seconds: float = WATCH_PROGRESS_MS / 1000,
         random_bytes: Callable[[int], bytes] = os.urandom,
+        monitor: LimitMonitor | None = None,
     ) -> None:
         context = ServiceContext(store, timeout_seconds)
         kv = KvService(context, max_value_bytes)
@@ -52,6 +54,8 @@ class EtcdService:
         self.compact, self.range_stream = kv.compact, kv.range_stream
         watches = WatchService(context, progress_seconds)
         self.watch = watches.watch
+        if monitor is not None:
+            monitor.register(watches.use, watches.stream_use)
         leases = LeaseService(context, max_sessions, random_bytes)
         self.lease_grant, self.lease_revoke = leases.grant, leases.revoke
         self.lease_keep_alive, self.lease_leases = leases.keep_alive, leases.list

@@ -52,8 +52,8 @@ from anchor.node.monitoring.health import (
     members_out_of_space,
     run_checks,
 )
-from anchor.node.monitoring.load_report import create_meter
 from anchor.node.monitoring.limit_monitor import LimitMonitor
+from anchor.node.monitoring.load_report import create_meter
 from anchor.node.monitoring.metrics import Family, collect_metrics, limit_metrics
 from anchor.node.monitoring.stats import NodeStats
 from anchor.node.monitoring.status import build_status
@@ -116,7 +116,7 @@ class Fatal(Protocol):
 class Node:
     """One running member of a cluster. The APIs use it through its ``store``."""
 
-    def __init__(self, deps: NodeDependencies, fatal: Fatal) -> None:
+    def __init__(self, deps: NodeDependencies, fatal: Fatal) -> None:  # noqa: PLR0915 - wiring
         self._deps, self._fatal = deps, fatal
         self._transport = deps.transport
         self.raft = deps.raft

@@ -184,7 +184,7 @@ class LockWaiter:
         timer = get_hub().loop.timer(self._heartbeat_seconds, self._heartbeat_seconds)
         timer.start(connection.wake)
         self._watch.add_callback(self._key, connection.wake)
-        self._watch_limit.taken += 1
+        release_slot = self._watch_limit.take()
         try:
             while (state := self.state()) == WAITING:
                 connection.send_stream(self._line(state))
@@ -194,7 +194,7 @@ class LockWaiter:
         except NodeError as error:
             last = self._format.error_event(error)
         finally:
-            self._watch_limit.taken -= 1
+            release_slot()
             self._watch.remove_callback(self._key, connection.wake)
             timer.close()
         connection.send_stream(last + (b"0\r\n\r\n" if self.chunked else b""))

@@ -82,7 +82,7 @@ class KeyQueries:
             long_poll = LongPoll(
                 self._store, key, conditions, since, environ.get("gunicorn.socket")
             )
-            with self._watch_limit:
+            with self._watch_limit.slot():
                 entry, revision = long_poll.wait(consistency, self._limits.request_timeout, seconds)
         options = conditions, headers.as_json, consistency
         try:

@@ -115,6 +115,7 @@ class HttpWatcher:
         "_format",
         "_handler",
         "_is_open",
+        "_release_slot",
         "_revision",
         "_scope",
         "_sent_at",
@@ -148,7 +149,7 @@ class HttpWatcher:
         """Unsubscribe and release the watch slot."""
         if self._is_open:
             self._is_open = False
-            self._handler.watch_limit.taken -= 1
+            self._release_slot()
             self._store.watches.unsubscribe(self, self._scope, self._format)
             self._store.watches.lagging.discard(self)
 
@@ -162,7 +163,7 @@ class HttpWatcher:
         """Stream changes until the client disconnects or the node cancels the watch."""
         self._connection = connection
         self._is_open = True
-        self._handler.watch_limit.taken += 1
+        self._release_slot = self._handler.watch_limit.take()
         try:
             if not self._wait_for_start_revision():
                 return False

@@ -16,6 +16,7 @@ from gevent.monkey import get_original
 
 from anchor.api.http.responses import Problem
 from anchor.api.net.connection_context import SWEEP_SECONDS
+from anchor.client_limits import client_name
 from anchor.system.request_trace import Sending
 
 if TYPE_CHECKING:
@@ -68,12 +69,15 @@ class Connection:
         "address",
         "awaited",
         "body_bytes",
+        "client",
         "connections",
         "deadline",
         "discarded_input",
         "expired",
         "host",
         "in_callback",
+        "is_identified",
+        "is_on_probation",
         "is_tls",
         "large_response",
         "last_sent_at",
@@ -96,6 +100,9 @@ class Connection:
         self.address = address
         self.host = _host_of(address)
         self.user = ""  # the user named in the client certificate
+        self.client = client_name(None, self.host)  # for which it counts in the limits
+        self.is_identified = False  # whether that is a user
+        self.is_on_probation = False  # see ``admission.py``
         self.connections = connections
         self.awaited = "the request"
         self.deadline = NEVER
@@ -452,6 +459,8 @@ class Connection:
         RFC 9112 §9.6: close the sending half, read for a while, then close.
         """
         self.serving = self.sending = False
+        if self.is_on_probation:  # its file descriptor is needed now
+            return
         until = self.connections.now + LINGER_SECONDS
         self.deadline = until
         with contextlib.suppress(OSError):

@@ -1,4 +1,4 @@
-"""Tracks the open client connections and enforces their deadlines.
+"""Tracks the open client connections and enforces their number and their deadlines.
 
 A timer per request would cost more than the request itself. Each connection therefore has one
 deadline, set by plain assignment, and one greenlet checks all deadlines every
@@ -16,16 +16,19 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.api.net.connection_context import SWEEP_SECONDS, ConnectionContext
+from anchor.client_limits import Holdings, admits, reserve, small_share
 from anchor.system import aligned_timers
 from anchor.system.yielding import yield_to_loop
 
 if TYPE_CHECKING:
     from anchor.api.limits import Limits
     from anchor.api.net.connection import Connection
+    from anchor.client_limits import LimitUse
 
 # A client that reads nothing for this long loses its large response to others.
 STALLED_SECONDS = 3.0
 EXPIRY_BATCH_SIZE = 16  # expired connections closed before yielding to other requests
+PROBATION_SECONDS = 3.0  # for the TLS handshake and the first request
 _CROWDED_SHARE = 0.75  # of max_connections; above it, idle connections are closed sooner
 
 
@@ -36,15 +39,58 @@ class Connections(ConnectionContext):
         super().__init__(limits)
         self._clock_read_at = time.monotonic()
         self._open: set[Connection] = set()
+        self._holdings = Holdings()  # of the open connections that are not on probation
+        self._probation: dict[Connection, float] = {}  # with its end, oldest first
+        self._reserve = min(reserve(limits.max_connections), limits.max_reserve_connections)
 
     def __len__(self) -> int:
         return len(self._open)
 
     def add(self, connection: Connection) -> None:
+        """Count a new connection for its client, regardless of the limit."""
         self._open.add(connection)
+        self._holdings.add(connection.client)
+
+    def admit(self, connection: Connection, client: str) -> bool:
+        """Count a new or open connection for this client, or else put it on probation.
+
+        Returns False if there is no room even for that. The connection must then be closed.
+        """
+        ends_at = self._probation.get(connection, self.now + PROBATION_SECONDS)
+        self._remove(connection)
+        connection.client, holdings = client, self._holdings
+        connection.is_on_probation = connection.expired or not admits(
+            self.limits.max_connections, holdings.used, holdings.held_by(client), self._reserve
+        )
+        if not connection.is_on_probation:
+            self.add(connection)
+            return True
+        self._open.add(connection)
+        self._probation[connection] = ends_at
+        if len(self._probation) <= self.limits.max_on_probation:
+            return True
+        oldest = next((each for each in self._probation if not each.serving), connection)
+        if oldest is not connection:
+            self._end_probation(oldest)
+        return oldest is not connection
+
+    def _end_probation(self, connection: Connection) -> None:
+        del self._probation[connection]
+        connection.expire()
+
+    def _remove(self, connection: Connection) -> None:
+        if connection.is_on_probation:
+            self._probation.pop(connection, None)
+        elif connection in self._open:
+            self._holdings.remove(connection.client)
+        self._open.discard(connection)
+
+    def use(self) -> LimitUse:
+        """Return the use of the limit on connections."""
+        return self._holdings.use("connections", self.limits.max_connections)
 
     def discard(self, connection: Connection) -> None:
-        self._open.discard(connection)
+        self._remove(connection)
         connection.release_body()
         connection.release_response()
 
@@ -56,12 +102,28 @@ class Connections(ConnectionContext):
         """Advance the clock, and expire overdue connections."""
         self._advance_clock(elapsed_seconds)
         self._expire([connection for connection in self._open if connection.deadline <= self.now])
-        if len(self) > _CROWDED_SHARE * self.limits.max_connections:
-            seconds = self.limits.crowded_idle_timeout
-            self._expire([each for each in self._open if each.is_idle_for(seconds)])
+        for connection, ends_at in list(self._probation.items()):
+            if ends_at <= self.now and not connection.serving:
+                self._end_probation(connection)
+        self._expire(self._crowding())
         if self.response_budget.waiting:
             stalled = self.now - STALLED_SECONDS
             self._expire([each for each in self._open if each.last_sent_at <= stalled])
+
+    def _crowding(self) -> list[Connection]:
+        """Return the idle connections to close early: those of large clients, if that suffices."""
+        limits, held_by = self.limits, self._holdings.held_by
+        excess = self._holdings.used - _CROWDED_SHARE * limits.max_connections
+        if excess <= 0:
+            return []
+        share = small_share(limits.max_connections, self._reserve)
+        large = [each for each in self._open if held_by(each.client) > share]
+        candidates = large if len(large) >= excess else self._open
+        return [
+            each
+            for each in candidates
+            if each.is_idle_for(limits.crowded_idle_timeout) and not each.is_on_probation
+        ]
 
     def _expire(self, due: list[Connection]) -> None:
         """Expire connections in small batches, because thousands may time out together."""

@@ -35,9 +35,9 @@ class GrpcSocket:
     """
 
     __slots__ = (
-        "_connection",
         "_connections",
         "_serve_http1",
+        "connection",
         "flush_soon",
         "host",
         "socket",
@@ -50,7 +50,7 @@ class GrpcSocket:
         connections: Connections,
         serve_http1: Callable[[Connection, bytes], None],
     ) -> None:
-        self._connection = connection
+        self.connection = connection
         self._connections = connections
         self._serve_http1 = serve_http1
         self.socket = connection.raw
@@ -59,22 +59,27 @@ class GrpcSocket:
         _enable_tcp_keepalive(connection.sock)
         self.mark_idle()
 
+    @property
+    def name(self) -> str:
+        """The client for which this connection and its streams count."""
+        return self.connection.client
+
     def mark_idle(self) -> None:
         """Start the idle timeout, which is shorter when connections are scarce."""
-        connection = self._connection
+        connection = self.connection
         connection.serving = False
         connection.deadline = self._connections.now + self._connections.limits.idle_timeout
 
     def mark_busy(self) -> None:
         """Clear the idle timeout; each call has its own deadline."""
-        connection = self._connection
+        connection = self.connection
         connection.serving = True
         if not connection.sending:
             connection.deadline = NEVER
 
     def send(self, payload: bytes, *, may_stall: bool) -> None:
         """Send the whole payload within the usual deadline or that of a watch; raises OSError."""
-        connection = self._connection
+        connection = self.connection
         connection.set_send_deadline(len(payload))
         if may_stall:
             connection.set_timeout(self._connections.limits.stall_timeout)
@@ -95,11 +100,12 @@ class GrpcSocket:
 
         Both ends count as connections, because each takes a file descriptor.
         """
-        outer, connections = self._connection, self._connections
+        outer, connections = self.connection, self._connections
         client, server = (
             Connection(end, outer.address, connections) for end in socket.socketpair()
         )
         server.user, server.is_tls = outer.user, outer.is_tls
+        client.client = server.client = outer.client
         connections.add(client)
         gevent.spawn(self._serve_http1, server, head)
         try:

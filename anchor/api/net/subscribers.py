@@ -8,17 +8,23 @@ from __future__ import annotations
 
 import select
 import time
+from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from gevent.monkey import get_original
 
 from anchor.api.http.responses import Problem
+from anchor.client_limits import Holdings, admits, client_name
+from anchor.security.access_policy import current_caller
+from anchor.system.request_trace import client_address
 from anchor.system.text import counted
 
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Mapping
+    from collections.abc import Callable, Iterator, Mapping
 
+    from anchor.client_limits import LimitUse
     from anchor.node.events import Event, Events
 
 MAX_SUBSCRIBERS = 1000
@@ -31,16 +37,26 @@ class Subscribers:
 
     def __init__(self, events: Events) -> None:
         self.events = events
-        self.count = 0
+        self.holdings = Holdings()
+
+    @property
+    def count(self) -> int:
+        """The number of waiting clients."""
+        return self.holdings.used
+
+    def use(self) -> LimitUse:
+        """Return the use of the limit on them."""
+        return self.holdings.use("event_listeners", MAX_SUBSCRIBERS)
 
 
 class Subscriber:
     """Holds a slot for one waiting client until ``close``. Raises Problem if none is free."""
 
     def __init__(self, subscribers: Subscribers, environ: Mapping[str, Any]) -> None:
-        if subscribers.count >= MAX_SUBSCRIBERS:
+        self._client = _current_client()
+        if not subscribers.holdings.admits(MAX_SUBSCRIBERS, self._client):
             raise Problem(503, "overloaded", "too many clients wait for events", retryable=True)
-        subscribers.count += 1
+        subscribers.holdings.add(self._client)
         self._subscribers = subscribers
         self._closed = False
         self._sock: socket.socket | None = environ.get("gunicorn.socket")
@@ -49,7 +65,7 @@ class Subscriber:
         """Release the slot."""
         if not self._closed:
             self._closed = True
-            self._subscribers.count -= 1
+            self._subscribers.holdings.remove(self._client)
 
     def await_after(self, since: int, seconds: float) -> list[Event]:
         """Wait for the events after number ``since``. Return an empty list on timeout."""
@@ -85,22 +101,44 @@ def has_hung_up(sock: socket.socket | None) -> bool:
 
 
 class WatchLimit:
-    """Counts watches. ``with`` takes a slot, and raises Problem if none is free."""
+    """Counts the watch streams of each client, by the rule of :mod:`anchor.client_limits`."""
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
-        self.taken = 0
+        self.holdings = Holdings()
         self.http2_requests = 0  # other than gRPC; each takes two more connections
 
     def check(self) -> None:
-        """Raise Problem if no slot is free."""
-        if self.taken + 2 * self.http2_requests >= self.limit:
-            detail = f"this node already serves {counted(self.taken, 'watch', 'watches')}"
+        """Raise Problem if the current client may take no slot."""
+        client, taken = _current_client(), self.holdings.used
+        held = self.holdings.held_by(client)
+        if not admits(self.limit, taken + 2 * self.http2_requests, held):
+            detail = (
+                f"this node already serves {counted(taken, 'watch', 'watches')}, {held} of them "
+                f"for {client}; close some, or use another node"
+            )
             raise Problem(503, "overloaded", detail, retryable=True)
 
-    def __enter__(self) -> None:
-        self.check()
-        self.taken += 1
+    def take(self) -> Callable[[], None]:
+        """Count a slot for the current client, and return the function that releases it."""
+        client = _current_client()
+        self.holdings.add(client)
+        return partial(self.holdings.remove, client)
 
-    def __exit__(self, *_: object) -> None:
-        self.taken -= 1
+    @contextmanager
+    def slot(self) -> Iterator[None]:
+        """Hold a slot during a block. Raises Problem if the current client may take none."""
+        self.check()
+        release = self.take()
+        try:
+            yield
+        finally:
+            release()
+
+    def use(self) -> LimitUse:
+        """Return the use of this limit."""
+        return self.holdings.use("watch_streams", self.limit)
+
+
+def _current_client() -> str:
+    return client_name(current_caller.get().name, client_address.get())

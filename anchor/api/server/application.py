@@ -39,6 +39,7 @@ _log = logging.getLogger("anchor.api")
 BACKLOG = 2048
 # File descriptors for the node itself: RocksDB's files, peer sockets and a margin.
 RESERVED_FILES = 1024
+_SPARE_SHARE = 0.25  # of those, which spare connections may take if the hard limit is low
 
 
 class ClientSecurity(NamedTuple):
@@ -94,7 +95,7 @@ def fatal(message: str, status: int = 1) -> NoReturn:
 def raise_file_limit(limits: Limits) -> Limits:
     """Raise the limit on open files as far as needed, and cap the connections to fit it."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    needed = limits.max_connections + RESERVED_FILES
+    needed = limits.max_connections + limits.spare_connections + RESERVED_FILES
     if hard != resource.RLIM_INFINITY:
         needed = min(needed, hard)
     if soft != resource.RLIM_INFINITY and soft < needed:
@@ -104,7 +105,12 @@ def raise_file_limit(limits: Limits) -> Limits:
     if soft == resource.RLIM_INFINITY:
         return limits
     available = max(soft - RESERVED_FILES, soft // 2)
-    return dataclasses.replace(limits, max_connections=min(limits.max_connections, available))
+    connections = min(limits.max_connections, available)
+    left = soft - connections
+    spare = min(
+        limits.spare_connections, left - int(min(left, RESERVED_FILES) * (1 - _SPARE_SHARE))
+    )
+    return dataclasses.replace(limits, max_connections=connections, spare_connections=spare)
 
 
 class NodeApplication(BaseApplication):  # type: ignore[misc]

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import logging
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from email.utils import formatdate
 from functools import partial
 from time import monotonic
@@ -41,6 +41,7 @@ from anchor.api.http.responses import (
     serialize_response,
 )
 from anchor.api.http.target import KEY_PREFIX
+from anchor.api.net.admission import Admission, as_last_request
 from anchor.api.net.body_limits import try_reserve
 from anchor.api.net.connection import DISCONNECTED, NEVER, RECEIVE_BYTES, SMALL_BYTES, Connection
 from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
@@ -78,8 +79,9 @@ YIELD_EVERY_REQUESTS = 64
 MAX_COALESCED_BYTES = 16 << 10  # responses up to this size are flushed together with others
 
 
-def _too_many_connections() -> Problem:
-    return Problem(503, "overloaded", "too many connections", retryable=True)
+def _too_many_connections(connection: Connection) -> Problem:
+    detail = f"too many connections from {connection.client}; close some, or use another node"
+    return Problem(503, "overloaded", detail, retryable=True)
 
 
 class Dispatcher:
@@ -101,6 +103,7 @@ class Dispatcher:
         self._gateway = context.gateway
         self.connections = connections
         self._limits = connections.limits
+        self.admission = Admission(connections, self._authorizer.access)
         self._sessions = context.sessions
         self._accounting = context.accounting
         self._grpc_server = grpc_server
@@ -167,15 +170,22 @@ class Dispatcher:
         current_requester.set(connection)
         tls = self._tls_acceptor
         try:
-            if received is None and len(self.connections) >= self._limits.max_connections:
-                if tls is None:  # a TLS client could not read a plaintext response
-                    self._reject(connection, _too_many_connections())
+            if not self.connections.admit(connection, connection.client):
+                if tls is None or received:  # a TLS client could not read a plaintext response
+                    self._reject(connection, _too_many_connections(connection))
                 return
-            self.connections.add(connection)
             if received is None:
                 received = b"" if tls is None else tls.accept(connection)
             if received is not None:
+                received = self.admission.read_head(connection, received)
+            if received is None:
+                return
+            if not connection.is_on_probation or received.startswith(HTTP2_PREFIX):
                 self._serve_requests(listener, connection, received)
+            elif probe := as_last_request(received):
+                self._serve_requests(listener, connection, probe)
+            else:
+                self._reject(connection, _too_many_connections(connection))
         except OSError:
             pass  # the client has disconnected
         except Exception as error:  # noqa: BLE001 - one connection must not harm the others
@@ -196,6 +206,8 @@ class Dispatcher:
                 if connection.serving:
                     self._reject(connection, problem)
                 buffer = None
+            if connection.is_on_probation:
+                break
         if connection.sending:  # the client may still be reading its last response
             connection.linger()
 
@@ -236,19 +248,13 @@ class Dispatcher:
         self, listener: socket.socket, connection: Connection, buffer: bytes
     ) -> bytes | None:
         if connection.request_count == 1 and buffer.startswith(HTTP2_PREFIX):
-            client = GrpcSocket(connection, self.connections, partial(self._serve_stream, listener))
+            client = GrpcSocket(
+                connection, self.connections, partial(self._serve_connection, listener)
+            )
             self._grpc_server.serve_connection(client, buffer)
             connection.sending = True  # the server has just sent GOAWAY
             return None
         return self.fallback.serve(listener, connection, buffer)
-
-    def _serve_stream(self, listener: socket.socket, connection: Connection, head: bytes) -> None:
-        """Serve the in-process connection of one HTTP/2 request."""
-        if len(self.connections) < self._limits.max_connections:
-            self._serve_connection(listener, connection, head)
-            return
-        with closing(connection), suppress(OSError):
-            self._reject(connection, _too_many_connections())
 
     def _await_head(
         self, connection: Connection, buffer: bytes

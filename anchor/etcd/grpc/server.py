@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections import Counter
+from collections import Counter, defaultdict
 from contextlib import nullcontext
 from contextvars import Context
 from functools import partial
@@ -14,6 +14,7 @@ import gevent
 from gevent import Greenlet, GreenletExit, get_hub, getcurrent
 from google.protobuf.message import Message
 
+from anchor.client_limits import Holdings, LimitUse
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.grpc import frames
 from anchor.etcd.grpc.call import NEVER, PLAIN_HTTP, Call, Handler
@@ -112,7 +113,12 @@ class GrpcServer:
         self.resources = NodeResources()
         self.accounting = accounting
         self._watch_limit = watch_limit
-        self._open_streams: Counter[str] = Counter()  # by method name
+        self._open_streams: defaultdict[str, Holdings] = defaultdict(Holdings)  # by method name
+        if watch_limit is not None:
+            self._open_streams[_WATCH] = watch_limit.holdings
+        self._stream_clients: dict[Call, str] = {}
+        # Takes the client, its token and the method's name. False: it has too many connections.
+        self.admits_call: Callable[[Any, bytes | None, str], bool] | None = None
         self.now = 0.0  # seconds; each sweep advances it
         self._store = store
         self._authenticate = authenticate
@@ -189,7 +195,7 @@ class GrpcServer:
                 frames.status(stream_id, Code.UNIMPLEMENTED, _unknown_method(head.path))
             )
             return
-        if error := head.error or (handler.is_streaming and self._too_many_streams(handler.name)):
+        if error := head.error or self._exceeded_limit(connection, head, handler):
             code = Code.INVALID_ARGUMENT if head.error else Code.RESOURCE_EXHAUSTED
             handler.status_counts[code] += 1
             connection.write(frames.status(stream_id, code, error))
@@ -204,7 +210,7 @@ class GrpcServer:
         connection.add_call(call, stream_id)
         if handler.is_streaming:
             call.requests = RequestQueue(handler.parse, lambda: connection.request_taken(call))
-            self._count_stream(handler.name, 1)
+            self._count_stream(connection, call)
             self._streams[call] = gevent.spawn(self._run_streaming, connection, call, call.requests)
         else:
             call.message_deadline = self.now + _REQUEST_ARRIVAL_SECONDS
@@ -212,7 +218,9 @@ class GrpcServer:
     def _start_http(self, connection: Connection, stream_id: int, head: RequestHead) -> None:
         """Start a request that is not gRPC. It takes two of the node's connections."""
         watches = self._watch_limit
-        is_full = watches is not None and 2 * self._open_streams[PLAIN_HTTP] >= watches.limit
+        is_full = watches is not None and not self._open_streams[PLAIN_HTTP].admits(
+            (watches.limit + 1) // 2, connection.client.name
+        )
         if is_full or not head.http1:
             connection.write(frames.http_error(stream_id, 503 if is_full else 431))
             return
@@ -220,29 +228,44 @@ class GrpcServer:
         call.assembler = PlainBody(head.content_length)
         call.requests = body = BodyQueue(lambda: connection.request_taken(call))
         connection.add_call(call, stream_id)
-        self._count_stream(PLAIN_HTTP, 1)
+        self._count_stream(connection, call)
         self._streams[call] = gevent.spawn(serve_http, connection, call, head, body)
 
-    def _too_many_streams(self, name: str) -> str:
-        """Return the error for a streaming call that exceeds the node's limit, or ""."""
-        watches = self._watch_limit
-        if watches is None:
+    def _exceeded_limit(self, connection: Connection, head: RequestHead, handler: Handler) -> str:
+        """Return the error for a call that exceeds a limit of the node, or ""."""
+        watches, name, client = self._watch_limit, handler.name, connection.client
+        if self.admits_call is not None and not self.admits_call(client, head.token, name):
+            return (
+                f"etcdserver: too many connections from {client.name}: close some, "
+                "or use another node"
+            )
+        if watches is None or not handler.is_streaming:
             return ""
-        if (watches.taken if name == _WATCH else self._open_streams[name]) < watches.limit:
+        if self._open_streams[name].admits(watches.limit, client.name):
             return ""
         return (
             f"etcdserver: too many {name} streams: this node allows {watches.limit}; "
             "close some, share one stream, or use another node"
         )
 
-    def _count_stream(self, name: str, change: int) -> None:
-        self._open_streams[name] += change
-        if self._watch_limit is None:
-            return
-        if name == _WATCH:
-            self._watch_limit.taken += change
-        elif name == PLAIN_HTTP:
-            self._watch_limit.http2_requests += change
+    def _count_stream(self, connection: Connection, call: Call) -> None:
+        if self._watch_limit is not None:
+            client = self._stream_clients[call] = connection.client.name
+            self._open_streams[call.handler.name].add(client)
+            self._watch_limit.http2_requests = self._open_streams[PLAIN_HTTP].used
+
+    def _release_stream(self, call: Call) -> None:
+        if self._watch_limit is not None:
+            self._open_streams[call.handler.name].remove(self._stream_clients.pop(call))
+            self._watch_limit.http2_requests = self._open_streams[PLAIN_HTTP].used
+
+    def stream_use(self) -> LimitUse:
+        """Return the use of the fullest streaming method other than Watch, such as keep-alives."""
+        others = [
+            each for name, each in self._open_streams.items() if name not in {_WATCH, PLAIN_HTTP}
+        ]
+        fullest = max(others, key=lambda each: each.used, default=Holdings())
+        return fullest.use("grpc_streams", self._watch_limit.limit if self._watch_limit else 0)
 
     def dispatch(self, connection: Connection, call: Call, message: bytes) -> None:
         """Execute a complete unary request.
@@ -395,7 +418,7 @@ class GrpcServer:
         if stream is None or call.requests is None:
             return False
         call.requests.close()
-        self._count_stream(call.handler.name, -1)
+        self._release_stream(call)
         if stream is not getcurrent():
             stream.kill(block=False)
         return True

@@ -8,6 +8,8 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
     from socket import socket as Socket  # noqa: N812 - an attribute below has its name
 
+    from anchor.client_limits import Holdings
+
 
 class Flushable(Protocol):
     """A connection with buffered output."""
@@ -30,6 +32,10 @@ class ClientSocket(Protocol):
 
     host: str
     """The client's address."""
+
+    @property
+    def name(self) -> str:
+        """The user or else the address for which the connection's streams count in the limits."""
 
     def mark_idle(self) -> None:
         """Report that no call is in progress, which starts the idle timeout."""
@@ -62,7 +68,7 @@ class ClientSocket(Protocol):
 class WatchLimit(Protocol):
     """The node's count of watch streams, which all APIs share."""
 
-    taken: int
+    holdings: Holdings
     http2_requests: int
 
     @property

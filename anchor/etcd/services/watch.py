@@ -9,6 +9,8 @@ and replay the history once the client has read the queue. Up to four greenlets 
 - one handles the client's requests in order;
 - one, while any watch is unsynced, advances those watches round-robin by one chunk of history each;
 - one sends periodic progress notifications, if a watch asks for them.
+
+A stream can have very many watches, so the loops over them yield, including the one that ends it.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ import gevent
 from gevent import get_hub, getcurrent
 from gevent.event import Event
 
+from anchor.client_limits import Holdings, LimitUse, client_name
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.require_leader import UNREACHABLE_REVISION
@@ -38,8 +41,10 @@ from anchor.node.consistency import Consistency
 from anchor.node.recorders.load_meter import ETCD_JSON, GRPC, Position
 from anchor.node.watch.unsynced import ChunkCache, HistoryChunk
 from anchor.replica.errors import Compacted, Forbidden, NodeError, NoLeader, Unauthenticated
+from anchor.security.access_policy import current_caller
 from anchor.settings import WATCH_PROGRESS_MS
-from anchor.system.request_trace import spawn_with_context
+from anchor.system.request_trace import client_address, spawn_with_context
+from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -52,6 +57,10 @@ if TYPE_CHECKING:
 
 MAX_UNSENT_BYTES = 64 << 10
 """This many bytes of events may be queued for a client, or a reference to one larger payload."""
+
+MAX_STREAM_WATCHES = 100_000
+MAX_WATCHES = 200_000  # on all streams of a node, by the rule of :mod:`anchor.client_limits`
+_FEW_WATCHES = 100  # a stream that ends releases so many without a greenlet
 
 _SHARED_COST_BYTES = 40  # of a payload that is already queued for another watch
 
@@ -75,6 +84,17 @@ class WatchService:
         self.progress_seconds = progress_seconds
         self.history = ChunkCache(context.store.watches)
         self.responses = SharedResponses(context)
+        self.holdings = Holdings()
+        self.streams: set[_WatchStream] = set()
+
+    def use(self) -> LimitUse:
+        """Return the use of the node's limit on watches."""
+        return self.holdings.use("watches", MAX_WATCHES)
+
+    def stream_use(self) -> LimitUse:
+        """Return the use of the fullest stream."""
+        count, client = max((each.holding for each in self.streams), default=(0, ""))
+        return LimitUse("watches_per_stream", MAX_STREAM_WATCHES, count, client, count)
 
     def watch(
         self, requests: Iterator[pb.WatchRequest], send: Send, *, as_json: bool = False
@@ -100,6 +120,7 @@ class _WatchStream:
         self._cache_use: ExitStack | None = None  # while queued events refer to the cache
         self._greenlet = getcurrent()
         self._is_open = True
+        self._client = client_name(current_caller.get().name, client_address.get())
         self._watchers: dict[int, Watcher] = {}
         self._next_watch_id = 0
         self._unsent: deque[pb.WatchResponse | QueuedEvents] = deque()
@@ -116,6 +137,11 @@ class _WatchStream:
             self._store.watches, self._watchers, self._queue_progress, self._await_client
         )
 
+    @property
+    def holding(self) -> tuple[int, str]:
+        """The number of watches, and their client."""
+        return len(self._watchers), self._client
+
     # --- Sending ---
 
     def serve(self, requests: Iterator[pb.WatchRequest]) -> None:
@@ -123,6 +149,7 @@ class _WatchStream:
         reader = spawn_with_context(self._handle_requests, requests)
         self._register_cancellation()
         lagging = self._store.watches.lagging
+        self._service.streams.add(self)
         try:
             while True:
                 self._mark_lagging()
@@ -139,16 +166,29 @@ class _WatchStream:
             lagging.discard(self)
             self._release_cache()
             self._store.watches.cancel_call(self._on_watches_cancelled)
-            for watcher in self._watchers.values():
-                watcher.unsubscribe(self._store.watches)
+            self._service.streams.discard(self)
             reader.kill(block=False)
             self._progress.close()
             if self._catch_up_greenlet is not None:
                 self._catch_up_greenlet.kill(block=False)
             # Break the reference cycles, so that many finished streams cause no long collection.
             del self._greenlet, self._progress
-            for references in (self._watchers, self._unsent, self._unsynced, self._leaderless):
+            for references in (self._unsent, self._unsynced, self._leaderless):
                 references.clear()
+            if len(self._watchers) > _FEW_WATCHES:
+                gevent.spawn(self._remove_all, Yielder())  # this greenlet may be killed again
+            else:
+                self._remove_all(None)
+
+    def _remove_all(self, yielder: Yielder | None) -> None:
+        while self._watchers:
+            self._release(self._watchers.popitem()[1])
+            if yielder is not None:
+                yielder.maybe_yield()
+
+    def _release(self, watcher: Watcher) -> None:
+        watcher.unsubscribe(self._store.watches)
+        self._service.holdings.remove(self._client)
 
     def _mark_lagging(self) -> None:
         self._store.watches.lagging.add(self, ETCD_JSON if self._as_json else GRPC)
@@ -249,7 +289,7 @@ class _WatchStream:
 
     def offer(self, watcher: Watcher, payload: bytes, revision: int) -> bool:
         """Send or queue the events. Return False if the send queue is full."""
-        if self._try_send(watcher, payload):
+        if not self._is_open or self._try_send(watcher, payload):
             return True
         # The range has not changed between the last delivery and this payload.
         watcher.revision = max(watcher.revision, batch_at(payload).first_revision - 1)
@@ -261,11 +301,14 @@ class _WatchStream:
     def mark_unsynced(self, watcher: Watcher, payload: bytes = b"", revision: int = 0) -> None:
         """Hand a watch to the catch-up greenlet. A payload that did not fit is cached for it."""
         watcher.is_synced = False
+        if not self._is_open:
+            return
         if payload:
             cache_key = watcher.scope, watcher.event_format, watcher.revision
             self._service.history.put(cache_key, HistoryChunk(payload, revision))
         self._unsynced.append(watcher)
-        self._has_unsynced.set()
+        if not self._has_unsynced.is_set():
+            self._has_unsynced.set()
         if self._catch_up_greenlet is None:
             # This may run on the event loop, which lacks the caller's identity.
             self._catch_up_greenlet = gevent.spawn(self._context.copy().run, self._catch_up)
@@ -277,7 +320,7 @@ class _WatchStream:
         as unsynced instead.
         """
         is_synced = False
-        if watcher.revision <= self._store.state.revision:
+        if self._is_open and watcher.revision <= self._store.state.revision:
             with suppress(NodeError):
                 is_synced = self._subscribe(watcher)
         if not is_synced:
@@ -332,15 +375,10 @@ class _WatchStream:
         """Create a watch, or queue a response that rejects it."""
         parsed = parse_watch_request(request, as_json=self._as_json)
         watch_id, start = request.watch_id, request.start_revision
-        reason = ""
         if start < 0:
             reason = _COMPACTED
-        elif parsed is None:
-            reason = _RANGE_EMPTY
-        elif watch_id and watch_id in self._watchers:
-            reason = _DUPLICATE_ID
-        elif not self._is_authorized(*parsed):
-            reason = _DENIED
+        else:
+            reason = _RANGE_EMPTY if parsed is None else self._objection(watch_id, *parsed)
         if parsed is None or reason:
             rejection = pb.WatchResponse(created=True, canceled=True, cancel_reason=reason)
             rejection.watch_id = ALL_WATCHES
@@ -348,6 +386,8 @@ class _WatchStream:
             return
         if not start or start > self._store.state.revision + 1:
             self._read_barrier()
+        if not self._is_open:
+            return
         with suppress(NoLeader):  # a node that cannot apply must not report a stale revision
             self._store.watches.check()
         # Revision 1 is the empty store and has no events.
@@ -360,6 +400,7 @@ class _WatchStream:
         if watcher.wants_progress:
             self._progress.notify_periodically(self._service.progress_seconds)
         self._watchers[watcher.watch_id] = watcher
+        self._service.holdings.add(self._client)
         self._queue_response(pb.WatchResponse(watch_id=watcher.watch_id, created=True))
         if start and start < self._store.state.compacted:
             self._cancel_with(
@@ -367,6 +408,22 @@ class _WatchStream:
             )
         elif not self._subscribe(watcher):
             self.mark_unsynced(watcher)
+
+    def _objection(self, watch_id: int, scope: WatchScope, event_format: EventFormat) -> str:
+        """Return the reason to reject a well-formed watch, or ""."""
+        if watch_id and watch_id in self._watchers:
+            return _DUPLICATE_ID
+        if not self._is_authorized(scope, event_format):
+            return _DENIED
+        holdings = self._service.holdings
+        if len(self._watchers) >= MAX_STREAM_WATCHES:
+            problem = f"a stream allows {MAX_STREAM_WATCHES}"
+        elif not holdings.admits(MAX_WATCHES, self._client):
+            held = holdings.held_by(self._client)
+            problem = f"this node allows {MAX_WATCHES}, and {self._client} holds {held}"
+        else:
+            return ""
+        return f"etcdserver: too many watches: {problem}; cancel some, or watch a prefix"
 
     def _is_authorized(self, scope: WatchScope, event_format: EventFormat) -> bool:
         try:
@@ -390,7 +447,7 @@ class _WatchStream:
     def _cancel(self, watch_id: int) -> None:
         watcher = self._watchers.pop(watch_id, None)
         if watcher is not None:
-            watcher.unsubscribe(self._store.watches)
+            self._release(watcher)
             self._queue_response(pb.WatchResponse(watch_id=watch_id, canceled=True))
 
     # --- Unsynced watches ---
@@ -414,6 +471,7 @@ class _WatchStream:
 
     def _catch_up(self) -> None:
         """Advance the unsynced watches round-robin until none is left."""
+        yielder = Yielder()
         try:
             with self._service.history:
                 while self._unsynced or self._leaderless:
@@ -422,6 +480,7 @@ class _WatchStream:
                     watcher = self._unsynced.popleft()
                     if watcher.is_open and not self._subscribe(watcher):
                         self._advance(watcher)
+                    yielder.maybe_yield()
         except Exception as error:  # noqa: BLE001 - any error ends the call
             self._fail(error)
         finally:
@@ -430,11 +489,21 @@ class _WatchStream:
                 self._store.watches.lagging.discard(self)
 
     def _await_leader(self) -> None:
-        """Pause before retrying the leaderless watches, unless another watch becomes unsynced."""
+        """Wait until the leaderless watches can continue, or another watch becomes unsynced."""
         self._has_unsynced.clear()
-        self._has_unsynced.wait(LEADERLESS_RETRY_SECONDS)
-        self._unsynced.extend(self._leaderless)
-        self._leaderless.clear()
+        while not self._has_unsynced.wait(LEADERLESS_RETRY_SECONDS) and self._is_stuck():
+            pass
+        if not self._unsynced or not self._is_stuck():
+            self._unsynced.extend(self._leaderless)
+            self._leaderless.clear()
+
+    def _is_stuck(self) -> bool:
+        """Return whether there is still no leader, and no change for the leaderless watches."""
+        try:
+            self._store.watches.check()
+        except NoLeader:
+            return self._leaderless[0].revision == self._store.state.revision
+        return False
 
     def _advance(self, watcher: Watcher) -> None:
         """Queue the next chunk of history, once the client has read the previous responses."""
@@ -468,6 +537,6 @@ class _WatchStream:
     def _cancel_with(self, watcher: Watcher, response: pb.WatchResponse) -> None:
         if watcher.is_open:
             del self._watchers[watcher.watch_id]
-            watcher.unsubscribe(self._store.watches)
+            self._release(watcher)
             response.watch_id, response.canceled = watcher.watch_id, True
             self._queue_response(response)

@@ -96,6 +96,11 @@ class EventFormat(NamedTuple):
             else:
                 yield revision, _EVENTS_TAG + varint(len(event)) + event
 
+    @property
+    def is_silent(self) -> bool:
+        """Always true: the stream sends its own progress notifications."""
+        return True
+
     def progress(self, revision: int) -> bytes:  # noqa: ARG002 - the revision is passed beside the payload
         """Return no progress marker. Few watches want one, and each needs its own watch ID."""
         return b""

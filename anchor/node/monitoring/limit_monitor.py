@@ -24,9 +24,9 @@ class LimitMonitor:
         self._sources: list[Callable[[], LimitUse]] = []
         self._next_warning_at: dict[str, float] = {}
 
-    def register(self, source: Callable[[], LimitUse]) -> None:
-        """Add a limit. ``source`` is called about once a second, and must not block."""
-        self._sources.append(source)
+    def register(self, *sources: Callable[[], LimitUse]) -> None:
+        """Add limits. Each source is called about once a second, and must not block."""
+        self._sources += sources
 
     def uses(self) -> list[LimitUse]:
         """Return the current use of each limit."""

@@ -21,9 +21,9 @@ from __future__ import annotations
 import heapq
 import math
 import time
-from collections import Counter, deque
+from collections import Counter, OrderedDict, deque
 from copy import copy
-from itertools import chain
+from itertools import chain, takewhile
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from gevent import get_hub
@@ -34,7 +34,7 @@ from anchor.replica.errors import Compacted, Stopping
 from anchor.system.yielding import MIN_SLEEP_SECONDS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from anchor.fsm import Change, StateMachine
     from anchor.replica.errors import NodeError
@@ -65,7 +65,11 @@ class WatchScope(NamedTuple):
 
 
 class WatchFormat(Protocol):
-    """Encodes changes for watchers. Equal formats must produce the same bytes."""
+    """Encodes changes for watchers. Equal formats must produce the same bytes.
+
+    The watchers of a format whose ``is_silent`` is true get no periodic progress notifications, so
+    they cost nothing while their keys do not change.
+    """
 
     def changes(self, changes: Sequence[Change]) -> Iterator[bytes]:
         """Encode these changes, which are complete revisions, as pieces of one payload.
@@ -124,6 +128,13 @@ class Subscriber(Protocol):
         """Handle the cancellation of the watch by this node."""
 
 
+def _cancel(watcher: Subscriber, encoder: WatchFormat, revision: int, error: NodeError) -> None:
+    """Cancel a watcher that has all changes up to ``revision``, from where it may resume."""
+    if getattr(encoder, "is_silent", False):
+        watcher.deliver(b"", revision)
+    watcher.cancel(error)
+
+
 class _Group:
     """All watchers of the same keys in the same format."""
 
@@ -165,8 +176,9 @@ class WatchHub:
         self._clock = clock
         self.revision = machine.revision  # changes up to here are queued or delivered
         self._groups: dict[tuple[WatchScope, WatchFormat], _Group] = {}
-        self._by_key: dict[bytes, list[_Group]] = {}
-        self._by_prefix: dict[bytes, list[_Group]] = {}
+        self._by_key: dict[bytes, dict[_Group, None]] = {}
+        self._by_prefix: dict[bytes, dict[_Group, None]] = {}
+        self._notified: OrderedDict[_Group, None] = OrderedDict()  # of progress, by ``queued_at``
         self._prefix_sizes: Counter[int] = Counter()
         self._awaited: list[tuple[int, int, Callable[[], None]]] = []  # a heap, by revision
         self._callbacks: dict[Callable[[], None], int] = {}  # callbacks that are not cancelled
@@ -225,10 +237,12 @@ class WatchHub:
     def _add_group(self, scope: WatchScope, encoder: WatchFormat) -> _Group:
         group = self._groups[scope, encoder] = _Group(scope, encoder, self._clock())
         if scope.is_prefix:
-            self._by_prefix.setdefault(scope.stored_key, []).append(group)
+            self._by_prefix.setdefault(scope.stored_key, {})[group] = None
             self._prefix_sizes[len(scope.stored_key)] += 1
         else:
-            self._by_key.setdefault(scope.stored_key, []).append(group)
+            self._by_key.setdefault(scope.stored_key, {})[group] = None
+        if not getattr(encoder, "is_silent", False):
+            self._notified[group] = None
         return group
 
     def _drop(self, group: _Group, watcher: Subscriber) -> None:
@@ -239,7 +253,8 @@ class WatchHub:
         scope = group.scope
         del self._groups[scope, group.encoder]
         groups = self._by_prefix if scope.is_prefix else self._by_key
-        groups[scope.stored_key].remove(group)
+        del groups[scope.stored_key][group]
+        self._notified.pop(group, None)
         if not groups[scope.stored_key]:
             del groups[scope.stored_key]
         if scope.is_prefix:
@@ -383,6 +398,8 @@ class WatchHub:
 
     def _queue(self, group: _Group, after: int) -> _Delivery:
         group.queued_at, group.mergeable = self._clock(), None
+        if group in self._notified:
+            self._notified.move_to_end(group)
         self._deliveries.append(_Delivery(group, after))
         return self._deliveries[-1]
 
@@ -440,23 +457,28 @@ class WatchHub:
                 yield
             after = revision
 
-    def _drop_deliveries(self) -> None:
+    def _drop_all(self) -> Iterable[_Group]:
+        """Drop all deliveries and watchers at once, and return the groups that they were in."""
+        groups, self._groups, self.count = self._groups, {}, 0
+        for index in (self._by_key, self._by_prefix, self._prefix_sizes, self._notified):
+            index.clear()
         self._deliveries.clear()
         self._barrier_callbacks.clear()
         self._steps = None
+        return groups.values()
 
     def _unsync_all(self, delivered: int) -> None:
-        self._drop_deliveries()
-        for group in list(self._groups.values()):
-            for watcher, revision in list(group.watchers.items()):
-                self._drop(group, watcher)
+        for group in self._drop_all():
+            for watcher, revision in group.watchers.items():
                 watcher.fall_behind(max(revision, delivered))
 
     def sweep(self) -> None:
         """Send progress notifications to idle groups. Call periodically."""
         self.dispatch()
         now = self._clock()
-        for group in [g for g in self._groups.values() if now - g.queued_at >= PROGRESS_SECONDS]:
+        for group in list(
+            takewhile(lambda g: now - g.queued_at >= PROGRESS_SECONDS, self._notified)
+        ):
             self._queue(group, self.revision)
         self._send()
 
@@ -466,17 +488,16 @@ class WatchHub:
         """Cancel one watcher with this error, if it is subscribed."""
         group = self._groups.get((scope, encoder))
         if group is not None and watcher in group.watchers:
+            revision = max(group.watchers[watcher], self.delivered_revision)
             self._drop(group, watcher)
-            watcher.cancel(error)
+            _cancel(watcher, encoder, revision, error)
 
     def cancel_all(self, error: NodeError) -> None:
         """Cancel all watchers with this error, and reject new ones until ``resume``."""
-        self._cancel_error = copy(error)
-        self._drop_deliveries()
-        for group in list(self._groups.values()):
-            for watcher in list(group.watchers):
-                self._drop(group, watcher)
-                watcher.cancel(error)
+        self._cancel_error, delivered = copy(error), self.delivered_revision
+        for group in self._drop_all():
+            for watcher, revision in group.watchers.items():
+                _cancel(watcher, group.encoder, max(revision, delivered), error)
         self._call_awaited(math.inf)
 
     def check(self) -> None:

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from anchor.cli.parse.parser import parse_command_line
+from anchor.client_limits import LimitUse
 from anchor.diagnostics import doctor
 from anchor.diagnostics.checks import CHECKS
 from anchor.diagnostics.deployments import deployment_of
@@ -63,6 +64,7 @@ PROBLEMS = [
     ("quota", "WARN", {"*.status.disk.quota_bytes": 1100 << 10}),
     ("history", "WARN", {"*.history": SHORT_HISTORY}),
     ("history", "WARN", {"node2.history": SHORT_HISTORY | {"is_disk_low": True, "key": None}}),
+    ("limits", "WARN", {"node2.limits": [LimitUse("connections", 9, 8, "::1", 7)._asdict()]}),
     ("round_trips", "WARN", {"node2.min_round_trip_seconds": {"node3": 0.21}}),
     ("round_trips", "FAIL", {"node2.min_round_trip_seconds": {"node3": 0.34}}),
     ("clock_skew", "WARN", {"node1.received_at": 1001.3, "node1.responded_at": 1001.3}),
