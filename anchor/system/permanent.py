@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import gevent
 from gevent.monkey import get_original
@@ -25,7 +25,8 @@ _stop: Callable[[Exception], object] | None = None
 def on_failure(stop: Callable[[Exception], object]) -> None:
     """Have this thread's event loop call ``stop`` with the exception of any task that fails."""
     global _stop  # noqa: PLW0603 - a process hosts one node
-    _stop = partial(gevent.get_hub().loop.run_callback_threadsafe, stop)
+    loop: Any = gevent.get_hub().loop
+    _stop = partial(loop.run_callback_threadsafe, stop)
 
 
 def guard(task: Callable[[], object]) -> None:

@@ -156,6 +156,7 @@ def test_a_new_node_names_the_lack_of_inodes(tmp_path: Path) -> None:
 
 
 def test_all_processes_survive_the_ignored_signals_and_stop_together(tmp_path: Path) -> None:
+    (tmp_path / "backups").mkdir()
     flags = "--backup-to", str(tmp_path / "backups"), "--backup-continuous"
     with running_cluster(tmp_path, 1, *flags) as cluster:
         (node,) = cluster.nodes
@@ -181,6 +182,20 @@ def test_all_processes_survive_the_ignored_signals_and_stop_together(tmp_path: P
         assert node.process.wait(60) == 0
         wait_until_gone(everyone)
         assert "shutdown requested" in node.log_path.read_text()
+
+
+def test_the_command_after_a_backup_gets_the_default_signal_actions(tmp_path: Path) -> None:
+    copy, script = tmp_path / "status", tmp_path / "then.py"
+    script.write_text(f"open({str(copy)!r}, 'w').write(open('/proc/self/status').read())")
+    (tmp_path / "backups").mkdir()
+    flags = ["--backup-to", str(tmp_path / "backups"), "--backup-continuous"]  # at normal priority
+    flags += ["--backup-then", f"{sys.executable} {script}"]
+    with running_cluster(tmp_path, 1, *flags) as cluster:
+        await_writes(cluster.nodes[0])
+        status = eventually("the command has run", lambda: copy.exists() and copy.read_text())
+    masks = dict(re.findall(r"(SigBlk|SigIgn):\s+(\w+)", str(status)))
+    assert int(masks["SigBlk"], 16) == 0
+    assert not [each for each in IGNORED_SIGNALS if int(masks["SigIgn"], 16) >> (each - 1) & 1]
 
 
 def test_the_manual_lists_the_signals() -> None:

@@ -161,6 +161,25 @@ def test_a_user_certificate_is_rejected_for_a_node_of_the_same_name(directory: P
     assert "user-bob/client.crt: " in load_error(files_in(directory / "user-bob"), "bob")
 
 
+def test_a_reload_that_lacks_a_descriptor_is_repeated(
+    directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object) -> None:
+        raise OSError("Too many open files")
+
+    files = files_in(directory / "node1")
+    credentials = Credentials(files, "node1")
+    first = credentials.current
+    files.ca.write_bytes(files.ca.read_bytes() + b"\n")
+    with monkeypatch.context() as patch:
+        patch.setattr("anchor.security.credentials.preload_chain", fail)
+        credentials.reload_if_changed()
+        credentials.reload_if_changed()
+    assert credentials.current is first
+    credentials.reload_if_changed()
+    assert credentials.current is not first
+
+
 def test_changed_files_are_loaded_once_they_are_stable(
     directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
