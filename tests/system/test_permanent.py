@@ -22,6 +22,7 @@ TEMPORARY = {
     "etcd/grpc/http_bridge.py: _upload",
     "etcd/grpc/writer.py: self._write_backlog",
     "etcd/services/watch.py: self._catch_up",
+    "etcd/services/watch.py: self._remove_all",
     "etcd/services/watcher.py: self._tick",
     "etcd/snapshot/writer.py: self._file.close",
     "node/snapshots/sending.py: self._serve",
