@@ -145,6 +145,7 @@ class NodeState:
         self.access_change_callbacks: list[Callable[[], None]] = []
         self.can_read = deps.machine.can_read
         self.session = deps.machine.session
+        self.session_use = deps.machine.session_use
 
     @property
     def applied_index(self) -> int:

@@ -107,6 +107,7 @@ UNRESTRICTED_STATE = {
     "revision",
     "seconds_left",
     "session",
+    "session_use",
     "supports_compaction_permission",
     "supports_history",
     "supports_auth_and_alarms",

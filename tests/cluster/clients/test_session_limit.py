@@ -12,6 +12,7 @@ from anchor.etcd.errors import EtcdError
 from tests.cluster.backups.support import run_cli
 from tests.cluster.processes import running_cluster
 from tests.etcd.locks.clients import GrpcClient
+from tests.waiting import eventually
 
 LIMIT = 128  # with a reserve of 16, of which a client may use 2
 
@@ -69,3 +70,12 @@ def test_the_clients_and_the_command_line_write_without_a_session(full):
         assert done.returncode == 0, done.stderr
         entry = client.entry("k")
     assert (entry.value, entry.version) == (b"cli", 3)
+
+
+def test_the_largest_holder_is_reported(full):
+    node = full[0]
+    metric = f'anchor_limit_largest_holder{{client="127.0.0.1",limit="sessions"}} {LIMIT - 2}'
+    assert metric in node.request("GET", "/metrics")[2].decode()
+    text = f"127.0.0.1 holds {LIMIT - 2} of them"
+    assert text in node.request("GET", "/doctor")[2].decode()
+    eventually("the log names it", lambda: text in node.log_path.read_text())
