@@ -11,9 +11,8 @@ import pytest
 
 from anchor.client import Client
 from anchor.settings import NEWEST_PROTOCOL
+from tests.cluster.backups.abandoning import check_old_waiter_queues_again, save_backup
 from tests.cluster.backups.support import check_watch_fails, write
-from tests.cluster.backups.test_abandoned_history import check_old_waiter_queues_again
-from tests.cluster.backups.test_repeated_restore import save_backup
 from tests.cluster.processes import NodeProcess, bootstrap_single_node
 from tests.ports import free_ports
 from tests.released.running import only_oldest, run_snapshot, start

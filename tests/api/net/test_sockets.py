@@ -470,7 +470,8 @@ def test_a_truncated_import_applies_its_complete_lines_and_reports_them(client: 
     client.sock.shutdown(socket.SHUT_WR)
     response = client.read()
     assert (response.status, response.problem["lines_done"]) == (400, 1)
-    assert response.problem["detail"] == "the body ended after 52 of 1000 bytes"
+    detail = "the body ended after 52 of 1000 bytes; part of the request was applied"
+    assert (response.problem["detail"], response.problem["effect"]) == (detail, "partial")
 
 
 def test_an_internal_error_gets_500_without_details(server: Server) -> None:

@@ -12,9 +12,9 @@ from anchor.backup.replay import LATEST, Archive, Target
 from anchor.backup.replay.catalog import AmbiguousError
 from anchor.backup.replay.history import read_log
 from anchor.backup.timelines import Marker, list_extents
+from tests.backup.continuous.histories import ago, copy_of, put, replace, value_at
 from tests.backup.continuous.model.run import Run, own_timeline
 from tests.backup.continuous.model.world import World
-from tests.backup.continuous.test_timelines import ago, copy_of, put, replace, value_at
 
 SKEWS_SECONDS = [-86_400, -30, 0, 3600]
 

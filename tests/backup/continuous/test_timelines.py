@@ -6,13 +6,13 @@ from types import SimpleNamespace
 import pytest
 
 from anchor.backup.continuous import timeline
-from anchor.backup.locations import Problem, open_location
-from anchor.backup.replay import LATEST, Archive, Target, state_at
+from anchor.backup.locations import Problem
+from anchor.backup.replay import LATEST, Target
 from anchor.backup.replay.catalog import AmbiguousError
 from anchor.backup.scheduled.scheduler import REMOTE_LIST_INTERVAL_SECONDS
-from anchor.fsm import Write
 from anchor.raft import EntryKind
 from tests.backup.continuous import harness
+from tests.backup.continuous.histories import ago, copy_of, put, replace, value_at
 from tests.backup.continuous.model.run import Run, own_timeline
 from tests.backup.continuous.model.world import World
 
@@ -25,32 +25,8 @@ def world(tmp_path):
         yield world
 
 
-def put(cluster, *values, seconds=8):
-    for value in values:
-        cluster.execute(Write(b"k", value))
-    cluster.world.sleep(seconds)
-
-
-def value_at(world, target=LATEST, **options):
-    with state_at(Archive(open_location(world.path), **options), target) as state:
-        return state.machine.get(b"k").value
-
-
-def ago(world, seconds):
-    return Target(time_us=int((world.now - seconds) * 1e6))
-
-
 def status_of(cluster):
     return cluster.nodes[0].process.archiver.status()
-
-
-def copy_of(cluster):
-    return {node.id: node.disk.copy_to(cluster.world.new_path()) for node in cluster.nodes}
-
-
-def replace(cluster, disks):
-    cluster.world.clusters.remove(cluster)
-    return cluster.world.add(cluster.id, disks, cluster.family)
 
 
 @pytest.mark.parametrize("writes", [1, 3, 9], ids=["behind", "level", "ahead"])
