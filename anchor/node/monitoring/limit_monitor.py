@@ -38,4 +38,4 @@ class LimitMonitor:
         for use in self.uses():
             if use.is_nearly_reached and now >= self._next_warning_at.get(use.name, now):
                 self._next_warning_at[use.name] = now + WARNING_SECONDS
-                _log.warning("%s; at the limit, only clients that hold few get more", use)
+                _log.warning("%s; check whether it leaks them", use)

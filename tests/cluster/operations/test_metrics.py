@@ -33,6 +33,10 @@ NOT_EXERCISED = {
     "anchor_disk_full",
     "anchor_disk_reserve_bytes",
     "anchor_event_loop_stall_max_seconds",
+    "anchor_limit_largest_holder",  # these three: tests/diagnostics/doctor/test_limits.py
+    "anchor_limit_size",
+    "anchor_limit_used",
+    "anchor_log_lines_dropped",
     "anchor_network_snapshot_send_failures",
     "anchor_server_dead_members_removed",
     "anchor_server_id",

@@ -30,5 +30,6 @@ def test_a_client_that_leaks_watches_is_named(tmp_path):
         metrics = node.request("GET", "/metrics")[2].decode()
         assert 'anchor_limit_largest_holder{client="127.0.0.2",limit="watch_streams"} 96' in metrics
         assert 'anchor_limit_size{limit="connections"} 128' in metrics
+        assert 'anchor_limit_used{limit="watch_streams"} 96' in metrics
         leaked.close()
         wait_for(node, "limits", "pass")
