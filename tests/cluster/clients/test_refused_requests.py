@@ -3,6 +3,7 @@
 import base64
 import http.client
 import json
+import os
 import select
 from contextlib import closing, suppress
 
@@ -11,6 +12,7 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 
@@ -75,10 +77,9 @@ def assert_nothing_stays(node, send, repeats=REPEATS):
     assert node.memory_bytes() - before < MAX_GROWTH_BYTES
 
 
-@pytest.mark.parametrize("is_chunked", [True, False], ids=["chunked", "with a length"])
-@pytest.mark.parametrize("name", HTTP_REQUESTS)
-def test_refused_http_requests(node, name, is_chunked):
-    method, path, content, headers = HTTP_REQUESTS[name]
+def refuse_over_http(node, request, is_chunked):
+    """Repeat a request, check the memory, and return the statuses."""
+    method, path, content, headers = request
     body = content if isinstance(content, bytes) else json.dumps(content).encode()
     statuses = set()
 
@@ -94,17 +95,78 @@ def test_refused_http_requests(node, name, is_chunked):
 
     assert_nothing_stays(node, send, REPEATS // 3 if len(body) > 3 * MIB else REPEATS)
     assert statuses
-    assert min(statuses) >= 400
+    return statuses
 
 
-@pytest.mark.parametrize("name", GRPC_REQUESTS)
-def test_refused_grpc_requests(node, name):
+def refuse_over_grpc(node, message, metadata=()):
+    """Repeat a put, check the memory, and return the status codes."""
+    codes = set()
     with grpc.insecure_channel(f"127.0.0.1:{node.http_port}") as channel:
         put = channel.unary_unary("/etcdserverpb.KV/Put")
 
         def send():
             with pytest.raises(grpc.RpcError) as refusal:
-                put(GRPC_REQUESTS[name], timeout=RESPONSE_SECONDS)
-            assert refusal.value.code() is not grpc.StatusCode.UNAVAILABLE
+                put(message, timeout=RESPONSE_SECONDS, metadata=metadata)
+            codes.add(refusal.value.code())
 
         assert_nothing_stays(node, send)
+    return codes
+
+
+@pytest.mark.parametrize("is_chunked", [True, False], ids=["chunked", "with a length"])
+@pytest.mark.parametrize("name", HTTP_REQUESTS)
+def test_refused_http_requests(node, name, is_chunked):
+    assert min(refuse_over_http(node, HTTP_REQUESTS[name], is_chunked)) >= 400
+
+
+@pytest.mark.parametrize("name", GRPC_REQUESTS)
+def test_refused_grpc_requests(node, name):
+    assert grpc.StatusCode.UNAVAILABLE not in refuse_over_grpc(node, GRPC_REQUESTS[name])
+
+
+WRITES = {
+    "put": ("PUT", "/kv/k", VALUE, {}),
+    "transaction": ("POST", "/txn", {"then": [PUT]}, {}),
+    "import": ("POST", "/kv", {"key": "k", "value": TEXT}, NDJSON),
+    "etcd put": ("POST", "/v3/kv/put", {"key": "aw==", "value": BASE64}, {}),
+}
+
+
+def call_auth(node, method, request):
+    with grpc.insecure_channel(f"127.0.0.1:{node.http_port}") as channel:
+        call = channel.unary_unary(f"/etcdserverpb.Auth/{method}")
+        return call(request.SerializeToString(), timeout=RESPONSE_SECONDS)
+
+
+def assert_writes_are_refused(node, statuses, code, token=None):
+    """Check a valid write on each API."""
+    credentials = {"authorization": token} if token else {}
+    for method, path, content, headers in WRITES.values():
+        request = method, path, content, headers | credentials
+        assert refuse_over_http(node, request, is_chunked=True) <= statuses
+    message = pb.PutRequest(key=b"k", value=VALUE).SerializeToString()
+    assert refuse_over_grpc(node, message, tuple(credentials.items())) == {code}
+
+
+def test_writes_without_credentials_or_permission(tmp_path):
+    with running_cluster(tmp_path, 1) as cluster:
+        (node,) = cluster.nodes
+        for name in ("root", "app"):  # the last one has no permission, and logs in below
+            call_auth(node, "UserAdd", pb.AuthUserAddRequest(name=name, password=name))
+        call_auth(node, "UserGrantRole", pb.AuthUserGrantRoleRequest(user="root", role="root"))
+        call_auth(node, "AuthEnable", pb.AuthEnableRequest())
+        login = call_auth(node, "Authenticate", pb.AuthenticateRequest(name=name, password=name))
+        token = pb.AuthenticateResponse.FromString(login).token
+        assert_writes_are_refused(node, {400, 401}, grpc.StatusCode.INVALID_ARGUMENT)
+        assert_writes_are_refused(node, {401}, grpc.StatusCode.UNAUTHENTICATED, "Bearer wrong")
+        assert_writes_are_refused(node, {403}, grpc.StatusCode.PERMISSION_DENIED, f"Bearer {token}")
+
+
+def test_writes_beyond_the_quota(tmp_path):
+    with running_cluster(tmp_path, 1, "--quota-bytes=4MiB") as cluster:
+        (node,) = cluster.nodes
+        eventually(
+            "the quota is reached",
+            lambda: node.request("PUT", f"/kv/{os.urandom(8).hex()}", os.urandom(MIB))[0] == 507,
+        )
+        assert_writes_are_refused(node, {429, 507}, grpc.StatusCode.RESOURCE_EXHAUSTED)
