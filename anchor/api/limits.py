@@ -56,6 +56,11 @@ class Limits:
         return max(0, self.spare_connections - self.max_on_probation)
 
     @property
+    def max_sockets(self) -> int:
+        """The accepted sockets, including those that are not counted yet or are being closed."""
+        return self.max_connections + self.spare_connections + self.max_on_probation
+
+    @property
     def max_watches(self) -> int:
         """The limit on concurrent watches, which leaves connections for other requests."""
         return self.max_connections * 3 // 4

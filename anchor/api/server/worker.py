@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 import gevent
 from gevent import events
 from gevent.monkey import MonkeyPatchWarning
+from gevent.pool import Pool
 from gunicorn.workers.ggevent import GeventWorker
 
 from anchor.api.net.connections import Connections
@@ -121,8 +122,11 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
     def _accept(self) -> list[Acceptor]:
         """Start accepting connections."""
         hold = self.dispatcher.serve
+        # A burst is accepted faster than it is rejected, and would use up the file descriptors.
+        # While the pool is full, new connections wait in the kernel.
+        pool = Pool(self.app.limits.max_sockets)
         servers = [
-            Acceptor(listener, handle=partial(hold, listener), spawn="default")
+            Acceptor(listener, handle=partial(hold, listener), spawn=pool)
             for listener in self.sockets
         ]
         for server in servers:
