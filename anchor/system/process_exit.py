@@ -7,6 +7,7 @@ import logging
 import os
 import signal
 import sys
+from contextlib import suppress
 from typing import NoReturn
 
 from anchor.system.line_writer import drain_stderr
@@ -26,6 +27,7 @@ def exit_immediately(status: int) -> NoReturn:
     """Flush output and exit now, without unwinding the stack inherited from the parent."""
     logging.shutdown()
     for stream in (sys.stdout, sys.stderr):
-        stream.flush()
+        with suppress(OSError):  # The log may be a file on a full disk.
+            stream.flush()
     drain_stderr()
     os._exit(status)

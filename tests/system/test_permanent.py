@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -10,6 +11,7 @@ from pathlib import Path
 import pytest
 
 import anchor
+from tests.cluster.harness.small_disk import MIB, small_disk
 from tests.cluster.processes import Cluster, command
 
 ROOT = Path(anchor.__file__).parent
@@ -110,3 +112,15 @@ def test_the_node_exits_with_the_error_of_a_failed_task(tmp_path: Path, task: st
     assert result.returncode == 1
     assert '"critical"' in result.stderr.splitlines()[-1]
     assert "broken on purpose" in result.stderr.splitlines()[-1]
+
+
+@pytest.mark.system
+def test_the_node_exits_although_its_log_file_is_on_a_full_disk(tmp_path: Path) -> None:
+    task, disk = "anchor.api.net.connections:Connections.sweep_forever", tmp_path / "disk"
+    environment = {**os.environ, "PYTHONUNBUFFERED": ""}  # A failed line stays in the buffer.
+    with small_disk(disk, 1), Cluster(tmp_path, 1) as cluster, (disk / "log").open("wb") as log:
+        (disk / "filler").write_bytes(bytes(MIB))
+        (node,) = cluster.nodes
+        arguments = [sys.executable, "-c", _PROGRAM, task, *node.command_line()[len(command()) :]]
+        node.process = subprocess.Popen(arguments, stderr=log, env=environment)
+        assert node.process.wait(60) == 1
