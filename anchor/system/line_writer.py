@@ -16,7 +16,7 @@ import os
 import signal
 import stat
 import sys
-from _thread import LockType, allocate_lock, start_new_thread
+from _thread import LockType, RLock, allocate_lock, start_new_thread
 from collections import deque
 from contextlib import suppress
 from select import PIPE_BUF, select
@@ -54,7 +54,7 @@ class LineWriter:
         self._size_bytes = 0
         self._unreported_lines = 0
         self._in_flight = b""
-        self._mutex = allocate_lock()
+        self._mutex = RLock()  # A finalizer or a signal handler may write at any point.
         self._running: LockType | None = None  # locked until the thread has written everything
 
     def write(self, lines: bytes) -> None:
@@ -86,7 +86,7 @@ class LineWriter:
 
     def resume_after_fork(self) -> None:
         """Take over the parent's lines, whose thread does not exist in the child."""
-        self._mutex, self._running = allocate_lock(), None
+        self._mutex, self._running = RLock(), None
         self._lines.appendleft(self._in_flight)
         self._size_bytes, self._in_flight = sum(map(len, self._lines)), b""
 

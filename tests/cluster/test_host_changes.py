@@ -97,6 +97,19 @@ def test_dropped_lines_are_counted_and_reported_when_the_reader_resumes(tmp_path
         assert (notice["level"], notice["node"]) == ("warning", node.node_id)
 
 
+def test_two_nodes_whose_logs_are_not_read_survive_the_loss_of_a_follower(tmp_path: Path) -> None:
+    with stalled("pipe") as (_, writing), Cluster(tmp_path, 3) as cluster:
+        for node in cluster.nodes:
+            node.process = subprocess.Popen(node.command_line(), stdout=writing, stderr=writing)
+        cluster.wait_until_healthy()
+        leader = cluster.leader()
+        lost, follower = (node for node in cluster.nodes if node is not leader)
+        lost.kill()
+        for node in (leader, follower):
+            await_writes(node)
+        assert follower.stop() == 0
+
+
 # --------------------------------------------------------------------- inodes
 
 

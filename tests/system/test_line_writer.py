@@ -9,6 +9,7 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 import tty
 from typing import TYPE_CHECKING
 
@@ -69,6 +70,26 @@ def test_lines_arrive_when_no_thread_can_start(monkeypatch: pytest.MonkeyPatch) 
     os.close(writing)
     with os.fdopen(reading, "rb") as lines:
         assert lines.read() == b"one\n"
+
+
+def test_a_write_may_interrupt_another_as_that_of_a_finalizer_does() -> None:
+    reading, writing = os.pipe()
+    writer, interruptions = LineWriter(writing), [b"inner\n"]
+
+    class Interrupted(bytes):
+        def __len__(self) -> int:
+            if interruptions:
+                writer.write(interruptions.pop())
+            return super().__len__()
+
+    thread = threading.Thread(target=writer.write, args=(Interrupted(b"outer\n"),), daemon=True)
+    thread.start()
+    thread.join(20)
+    assert not thread.is_alive()
+    writer.drain(60)
+    os.close(writing)
+    with os.fdopen(reading, "rb") as lines:
+        assert lines.read() == b"outer\ninner\n"
 
 
 def test_lines_for_a_reader_that_has_left_are_counted() -> None:
