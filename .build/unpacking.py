@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from anchor_bundle import CHUNK_BYTES, LAYERS, MACHINE, checksum, chunks, read_checked
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Collection, Iterable
 
     from anchor_bundle import Index
 
@@ -79,7 +79,7 @@ def index_of(archive: zipfile.ZipFile) -> Index:
     return index
 
 
-def check_space(root: str, sizes: Iterable[int]) -> None:
+def check_space(root: str, sizes: Collection[int]) -> None:
     """Raise OSError if files of these sizes would not fit.
 
     Filling the disk even for a moment could stop a node that has its data there.
@@ -90,6 +90,9 @@ def check_space(root: str, sizes: Iterable[int]) -> None:
     if disk.f_blocks and free_bytes < needed_bytes:  # some file systems report no size
         needs = f"needs {needed_bytes // 10**6 + 1} MB of free space"
         raise OSError(errno.ENOSPC, f"{needs}, and has {free_bytes // 10**6} MB")
+    if disk.f_files and disk.f_favail < len(sizes):
+        needs = f"needs space for {len(sizes)} files"
+        raise OSError(errno.ENOSPC, f"{needs}, and has {disk.f_favail} free inodes")
 
 
 def clean_up(target: str, paths: Iterable[str]) -> None:

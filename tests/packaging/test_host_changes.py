@@ -214,3 +214,4 @@ def test_a_start_without_space_cleans_up_and_gives_advice(host: Host, options: s
         pytest.skip(f"{UNSUPPORTED}mounting a file system")
     assert result.stdout == "1\n"
     assert re.fullmatch(r".*cache \(.*space.*free some space, or set SHIV_ROOT.*\n", result.stderr)
+    assert ("free inodes" in result.stderr) == ("nr_inodes" in options)
