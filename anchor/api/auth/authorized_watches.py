@@ -90,8 +90,10 @@ class AuthorizedWatches(WatchHub):
         access = self._authorizer.access
         if access.is_open:
             return
-        for watcher, (caller, scope, encoder) in list(self._callers.items()):
+        # A refresh verifies the token, and one caller may have 100,000 watches.
+        for caller in {each[0] for each in self._callers.values()}:
             access.refresh(caller)
+        for watcher, (caller, scope, encoder) in list(self._callers.items()):
             error: NodeError | None = None
             if caller.permissions is None:
                 error = Unauthenticated("the caller's credentials are no longer valid")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
+from unittest.mock import Mock
 
 import pytest
 from gevent.queue import Queue
@@ -21,6 +22,7 @@ from anchor.etcd.gateway.decoding import PATHS
 from anchor.etcd.methods import AUTH_METHODS, METHODS
 from anchor.etcd.services.watch import WatchService
 from anchor.fsm import encode_put
+from anchor.node.watch.fan_out import NullFormat, WatchScope
 from anchor.replica.errors import NoLeader
 from anchor.security.access_policy import CALL_REQUIREMENTS, NO_CALLER, current_caller
 from anchor.security.permissions import Permissions
@@ -461,3 +463,21 @@ def test_watch_is_cancelled_without_read_permission(etcd: Etcd) -> None:
         assert "PermissionDenied" in ended.cancel_reason
     finally:
         stream.kill()
+
+
+def test_a_change_of_access_verifies_the_caller_of_many_watches_once(etcd: Etcd, monkeypatch):
+    """The check runs on the event loop, and a stream can have 100,000 watches."""
+    etcd.api.authorizer.authorize(b"reader", "")
+    watches, access = etcd.api.authorized_store.watches, etcd.api.authorizer.access
+    watchers = [Mock() for _ in range(3)]
+    for watcher in watchers:
+        assert watches.subscribe(
+            watcher,
+            WatchScope(b"kapp/k", is_prefix=False),
+            NullFormat(),
+            etcd.api.store.state.revision,
+        )
+    monkeypatch.setattr(access, "refresh", Mock(wraps=access.refresh))
+    etcd.api.grant("reader", Permissions())
+    assert access.refresh.call_count == 1
+    assert [watcher.cancel.call_count for watcher in watchers] == [1, 1, 1]
