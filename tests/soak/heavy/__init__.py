@@ -9,7 +9,8 @@ then filled (:mod:`.dataset`) and runs a *round* (:mod:`.rounds`) of *steps* (:m
 is one workload (:mod:`.workloads`) and at most one fault (:mod:`.faults`), so every violation has
 one suspect. During each step, *bystanders* watch, renew leases and write small values through every
 node (:mod:`.bystanders`, :mod:`.watchers`), and :mod:`.monitor` samples the nodes. The large
-requests come from a Go program with etcd's own client (:mod:`.client`).
+requests come from a Go program with etcd's own client (:mod:`.client`). In some workloads, one
+client leaks until it reaches a limit (:mod:`.leaks`), and new clients then arrive (:mod:`.leaker`).
 
 :mod:`.checks` has the limits, and decides after each step that
 

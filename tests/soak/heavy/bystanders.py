@@ -25,10 +25,12 @@ VALUE_BYTES = 101
 class Lease:
     """A lease that clientv3 keeps alive. With one node, it shares the workload's connection."""
 
-    def __init__(self, context: StepContext, nodes: Sequence[Host]) -> None:
+    def __init__(
+        self, context: StepContext, nodes: Sequence[Host], owner: str = "bystander"
+    ) -> None:
         self._context = context
         self._nodes = [node.node_id for node in nodes]
-        self._key = f"leases/{context.revision}/{'-'.join(self._nodes)}"
+        self._key = f"leases/{context.revision}/{owner}/{'-'.join(self._nodes)}"
         self.job = context.client.start(
             "lease", "grpc", nodes, key=self._key, ttl=LEASE_TTL_SECONDS
         )

@@ -59,7 +59,7 @@ class Job:
 class HeavyClient:
     """One run of the program, as a context. Its exit closes all connections and watches."""
 
-    def __init__(self, hosts: HeavyHosts) -> None:
+    def __init__(self, hosts: HeavyHosts, credentials: Sequence[Path] = ()) -> None:
         self.operations = 0
         self.bytes = 0
         self._addresses = {host: f"{host.host}:{host.http_port}" for host in hosts.all}
@@ -67,7 +67,7 @@ class HeavyClient:
         self._jobs: list[Job] = []
         self._lock = threading.Lock()
         self._process = subprocess.Popen(
-            [build_program(SOURCE), *hosts.credentials],
+            [build_program(SOURCE), *(credentials or hosts.credentials)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             start_new_session=True,

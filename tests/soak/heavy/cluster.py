@@ -14,7 +14,8 @@ from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Host, Hosts
 from tests.waiting import eventually
 
 NICENESS = -10
-FLAGS = ("--history-bytes", "128MiB")  # bounds the disk use
+HISTORY_BYTES = 128 << 20  # bounds the disk use
+FLAGS = ("--history-bytes", f"{HISTORY_BYTES >> 20}MiB")
 
 
 class Variant(NamedTuple):
@@ -88,6 +89,15 @@ class HeavyHosts(Hosts):
         eventually("all nodes follow one leader", is_healthy, HANG_TIMEOUT_SECONDS)
         self.cluster.wait_until_caught_up(HANG_TIMEOUT_SECONDS)
         return eventually("the leader responds", lambda: self.cluster.leader().status())
+
+    def limit_open_files(self, count: int | None) -> None:
+        """Restart the nodes with this ``ulimit -n``, or with None, without one of their own."""
+        for host in self.all:
+            host.stop()
+            limit = "sh", "-c", f'ulimit -n {count} && exec "$@"', "sh"
+            host.command_prefix = limit if count else ()
+            host.start()
+            self.settle()
 
     def starting_at(self, first: Host) -> list[Host]:
         """Return all hosts in the order in which a client of ``first`` fails over."""

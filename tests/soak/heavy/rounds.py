@@ -7,6 +7,7 @@ import random
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -23,7 +24,7 @@ from tests.soak.heavy.steps import FILL, STEPS, Step
 from tests.stopwatch import Stopwatch
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
     from pathlib import Path
 
     from tests.linearizability import Operation
@@ -86,7 +87,8 @@ class Round:
             self._term = self._hosts.settle()["term"]
             self._run_step("fill", FILL)
             for name in steps:
-                self._run_step(name, STEPS[name])
+                with self._open_files(STEPS[name].open_files):
+                    self._run_step(name, STEPS[name])
             self._compact()
         except (AssertionError, OSError) as error:
             self.is_broken = True
@@ -106,6 +108,17 @@ class Round:
         )
         for host in self._hosts.all:
             (directory / host.log_path.name).write_bytes(host.log_path.read_bytes())
+
+    @contextmanager
+    def _open_files(self, count: int | None) -> Iterator[None]:
+        """Limit the nodes' files within the block. The restarts' elections belong to no step."""
+        if count:
+            self._hosts.limit_open_files(count)
+            self._term = self._hosts.settle()["term"]
+        yield
+        if count:
+            self._hosts.limit_open_files(None)
+            self._term = self._hosts.settle()["term"]
 
     def _run_step(self, name: str, step: Step) -> None:
         totals, began = Totals(), time.monotonic()

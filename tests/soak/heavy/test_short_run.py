@@ -25,6 +25,12 @@ STEPS = (
     "repeated-gets",
     "stalled-watchers",
     "fan-out",
+    "oversized-bodies",
+    "forgotten-leases",
+    "leases-with-keys",
+    "leaked-connections",
+    "abandoned-watches",
+    "overwritten-key",
     "hung-follower",
     "power-cuts-all",
 )

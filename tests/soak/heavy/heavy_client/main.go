@@ -21,6 +21,7 @@ type job struct {
 	Nodes  []string // the first is used; watchers and leases fail over to the others
 	Key    string   // a key or a prefix
 	Since  int64    // a watch starts after this revision
+	Source string   // the address of a client that leaks
 	Count  int
 	TTL    int64
 	Values map[string]int // sizes by key
@@ -48,6 +49,7 @@ var kinds = map[string]func(job){
 	"repeated-get": repeatedGet,
 	"watch":        watch,
 	"stall":        stall,
+	"leak-watches": leakWatches,
 	"lease":        lease,
 }
 

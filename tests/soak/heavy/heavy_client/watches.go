@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"time"
 
@@ -120,6 +121,34 @@ func stall(j job) {
 			_, err = openGRPCWatch(ctx, j, client)
 		} else {
 			_, err = openHTTPWatch(ctx, j, node)
+		}
+	}
+	j.report(node, nil, err)
+}
+
+// leakWatches creates Count watches on one stream from the address Source, and leaves them open.
+// It reports the first refusal, or else that all exist.
+func leakWatches(j job) {
+	node := j.Nodes[0]
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(j.Source)}}
+	connection := connect(node, grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+		return dialer.DialContext(ctx, "tcp", node)
+	})).ActiveConnection()
+	stream := must(pb.NewWatchClient(connection).Watch(context.Background()))
+	go func() {
+		for i := 0; i < j.Count; i++ {
+			create := &pb.WatchCreateRequest{Key: []byte(fmt.Sprint(j.Key, i)), StartRevision: j.Since + 1}
+			request := &pb.WatchRequest_CreateRequest{CreateRequest: create}
+			if stream.Send(&pb.WatchRequest{RequestUnion: request}) != nil {
+				return // Recv returns the reason
+			}
+		}
+	}()
+	var err error
+	for i := 0; i < j.Count && err == nil; i++ {
+		var response *pb.WatchResponse
+		if response, err = stream.Recv(); err == nil && response.Canceled {
+			err = errors.New(response.CancelReason)
 		}
 	}
 	j.report(node, nil, err)
