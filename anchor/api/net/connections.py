@@ -11,6 +11,7 @@ this process was paused does not count against its clients.
 from __future__ import annotations
 
 import time
+from itertools import islice
 from typing import TYPE_CHECKING
 
 import gevent
@@ -30,6 +31,8 @@ STALLED_SECONDS = 3.0
 EXPIRY_BATCH_SIZE = 16  # expired connections closed before yielding to other requests
 PROBATION_SECONDS = 3.0  # for the TLS handshake and the first request
 _CROWDED_SHARE = 0.75  # of max_connections; above it, idle connections are closed sooner
+_DISPLACING_RATIO = 2  # a client loses idle connections to one that holds this many times fewer
+_DISPLACING_SAMPLE = 256  # connections examined for that; a large client has its share of them
 
 
 class Connections(ConnectionContext):
@@ -59,8 +62,10 @@ class Connections(ConnectionContext):
         ends_at = self._probation.get(connection, self.now + PROBATION_SECONDS)
         self._remove(connection)
         connection.client, holdings = client, self._holdings
-        connection.is_on_probation = connection.expired or not admits(
-            self.limits.max_connections, holdings.used, holdings.held_by(client), self._reserve
+        held = holdings.held_by(client)
+        connection.is_on_probation = connection.expired or not (
+            admits(self.limits.max_connections, holdings.used, held, self._reserve)
+            or self._displace(held)
         )
         if not connection.is_on_probation:
             self.add(connection)
@@ -73,6 +78,25 @@ class Connections(ConnectionContext):
         if oldest is not connection:
             self._end_probation(oldest)
         return oldest is not connection
+
+    def _displace(self, held: int) -> bool:
+        """Close an idle connection of a far larger client; return whether there was one.
+
+        With few open files, a share of the reserve is smaller than an ordinary connection pool.
+        """
+        share = small_share(self.limits.max_connections, self._reserve)
+        large = _DISPLACING_RATIO * max(held, share)
+        for each in islice(self._open, _DISPLACING_SAMPLE):
+            if (
+                self._holdings.held_by(each.client) > large
+                and not (each.is_on_probation or each.expired)
+                and (each.is_idle_for(0.0) or _awaits_handshake(each))
+            ):
+                self._holdings.remove(each.client)
+                each.is_on_probation = True  # it counts for nobody until it has closed
+                each.expire()
+                return True
+        return False
 
     def _end_probation(self, connection: Connection) -> None:
         del self._probation[connection]
@@ -149,3 +173,8 @@ class Connections(ConnectionContext):
         while True:
             gevent.sleep(aligned_timers.until(SWEEP_SECONDS))
             self.sweep(self._elapsed())
+
+
+def _awaits_handshake(connection: Connection) -> bool:
+    """Return whether a connection has sent nothing yet. On a TLS port, it does not look idle."""
+    return not (connection.serving or connection.is_tls or connection.request_count)

@@ -54,9 +54,17 @@ def test_probes_and_other_addresses_get_in_with_few_open_files(stack, sent):
             assert get(stack, server, "/livez") == 200
         assert get(stack, server, "/kv/k") == 503
         statuses = [get(stack, server, "/kv/k", source=OTHER) for _ in range(3)]
-        assert statuses == [404, 404, 503]
+        assert statuses == [404, 404, 404]  # the third displaces one of the leaked connections
         assert not [line for line in server.log if "cannot accept" in line]
         stack.close()
+
+
+def test_a_pool_beyond_its_share_displaces_idle_connections_of_a_far_larger_client(stack):
+    with serving({"TEST_OPEN_FILES": "256"}, **LIMITS) as server:
+        leak(stack, server, "/kv/k")
+        assert LIMIT // 8 < leak(stack, server, "/kv/k", source=OTHER) < LIMIT // 2
+        assert get(stack, server, "/kv/k") == 503
+        assert not [line for line in server.log if "cannot accept" in line]
 
 
 def test_a_probe_beyond_the_limit_cannot_keep_its_connection(stack):
