@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from gevent import monkey
 
+from tests.priority import prioritize
 from tests.transport.on_gevent import ON_GEVENT
 
 HERE = Path(__file__).parent
@@ -25,12 +26,19 @@ SLOW = "test_failure_detection.py"
 def test_gevent_tests_pass_in_a_patched_process(names: list[str]) -> None:
     """See ``python -m tests.transport.patched``."""
     arguments = ["-q", "-p", "no:xdist", "-p", "no:cacheprovider"]
-    run = subprocess.run(
+    with subprocess.Popen(
         [sys.executable, "-m", "tests.transport.patched", *arguments, *(HERE / n for n in names)],
         cwd=HERE.parent.parent,
-        capture_output=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
         text=True,
-        timeout=600,
-        check=False,
-    )
-    assert run.returncode == 0, run.stdout + run.stderr
+        start_new_session=True,
+    ) as process:
+        # One process runs both members and the link between them, with timeouts of 0.4 s. While it
+        # waits for the CPU, the link delivers nothing, which the members must treat as an outage.
+        prioritize(process.pid)
+        try:
+            output, _ = process.communicate(timeout=600)
+        finally:
+            process.kill()
+    assert process.returncode == 0, output

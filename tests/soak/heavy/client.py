@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Self
 
 from tests.golang import build_program
-from tests.soak.heavy.cluster import prioritize
+from tests.priority import prioritize
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

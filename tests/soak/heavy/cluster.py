@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
-from contextlib import suppress
-from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from tests.cluster.harness.secure import make_secure
 from tests.cluster.processes import command
+from tests.priority import prioritize
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Host, Hosts
 from tests.waiting import eventually
 
-NICENESS = -10
+if TYPE_CHECKING:
+    from pathlib import Path
+
 HISTORY_BYTES = 128 << 20  # bounds the disk use
 FLAGS = ("--history-bytes", f"{HISTORY_BYTES >> 20}MiB")
 
@@ -26,14 +26,6 @@ class Variant(NamedTuple):
 
 
 VARIANTS = (Variant("plain"), Variant("TLS", tls=True))
-
-
-def prioritize(process_id: int) -> None:
-    """Raise the priority of a new session leader and its future children, if that is permitted."""
-    with suppress(OSError):
-        os.setpriority(os.PRIO_PROCESS, process_id, NICENESS)
-        # With autogroups, the niceness of a process only counts within its own session.
-        Path(f"/proc/{process_id}/autogroup").write_text(str(NICENESS))
 
 
 class HeavyHost(Host):
