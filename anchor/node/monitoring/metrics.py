@@ -282,14 +282,6 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
             "clock",
         ),
         _gauge("server_sessions", "Open sessions (etcd leases)."),
-        _gauge("limit_size", "A limit that clients share, without its reserve.", "limit"),
-        _gauge("limit_used", "How much of the limit is in use.", "limit"),
-        _gauge(
-            "limit_largest_holder",
-            "What the largest client holds; present only while 80% of the limit is in use.",
-            "limit",
-            "client",
-        ),
     ),
     "Members": (
         _gauge(
@@ -417,6 +409,16 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
         ),
         _gauge("archive_restore_interval_seconds", "The interval of that check; 0 if it is off."),
         _gauge("archive_restore_failing", "1 if the last restore check failed."),
+    ),
+    "Limits that clients share": (
+        _gauge("limit_size", "A limit that clients share, without its reserve.", "limit"),
+        _gauge("limit_used", "How much of the limit is in use.", "limit"),
+        _gauge(
+            "limit_largest_holder",
+            "What the largest client holds; present only while 80% of the limit is in use.",
+            "limit",
+            "client",
+        ),
     ),
     "HTTP": (
         _counter(
