@@ -23,13 +23,13 @@ from gevent import GreenletExit
 from gevent.event import Event
 from gevent.lock import Semaphore
 
-from anchor.api.auth.authorizer import denial_to_etcd_error
 from anchor.api.http.request_headers import CONNECTION, read_request_body
 from anchor.api.http.responses import Problem, Response, StreamedResponse, send
 from anchor.api.net.accounting import MeasuredStream
 from anchor.api.net.streaming import StreamHandoff, run_while_connected
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.accounting import record_call
+from anchor.etcd.error_mapping import cancel_reason, denial_to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.gateway.decoding import (
     MAX_BODY_BYTES,
@@ -228,11 +228,9 @@ def auth_error_for(path: str, error: NodeError, token: bytes | None) -> GatewayE
 
 def _as_cancelled_watch(error: EtcdError) -> tuple[int, bytes]:
     """Encode the error as etcd does: as a watch that was created and cancelled."""
-    code = error.code.name.title().replace("_", "")
-    reason = f"rpc error: code = {code} desc = {error.text}"
     header = pb.ResponseHeader()
     response = pb.WatchResponse(
-        header=header, watch_id=-1, created=True, canceled=True, cancel_reason=reason
+        header=header, watch_id=-1, created=True, canceled=True, cancel_reason=cancel_reason(error)
     )
     return 200, encode_stream_response(response)
 

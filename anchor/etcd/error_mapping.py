@@ -29,6 +29,7 @@ from anchor.replica.errors import (
     UpgradeInProgress,
     WrongCluster,
 )
+from anchor.security.access_policy import current_caller
 
 _STATUS_BY_ERROR: dict[type, tuple[Code, str]] = {
     NoLeader: (Code.UNAVAILABLE, "no leader"),
@@ -66,6 +67,22 @@ def to_etcd_error(error: NodeError) -> EtcdError:
             mapped.is_member_gone = base in {Stopping, Removed, WrongCluster}
             return mapped
     return EtcdError(Code.UNKNOWN, str(error))
+
+
+def denial_to_etcd_error(error: NodeError, token: bytes | None) -> EtcdError:
+    """Convert a denial to the error that etcd would return for this token."""
+    if isinstance(error, Unauthenticated) and not token:
+        if current_caller.get().cert_user:  # the certificate names an unknown user
+            return server_error(Code.PERMISSION_DENIED, "permission denied")
+        # etcd clients retry after "invalid token", but not after this error.
+        return server_error(Code.INVALID_ARGUMENT, "user name is empty")
+    return to_etcd_error(error)
+
+
+def cancel_reason(error: EtcdError) -> str:
+    """Return the text with which etcd cancels a watch because of this error."""
+    code = error.code.name.title().replace("_", "")
+    return f"rpc error: code = {code} desc = {error.text}"
 
 
 def error_after_write(effect: Effect = Effect.APPLIED) -> EtcdError:

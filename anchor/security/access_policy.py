@@ -2,7 +2,8 @@
 
 A caller is identified by its token, or else by the user in its certificate, or else is anonymous.
 Its permissions are looked up again whenever the access records change, so a revocation applies to
-the next request and to requests that are waiting.
+the next request and to requests that are waiting. The expiry of a login is no revocation: it denies
+new requests, while open streams and waiting requests keep their user.
 
 :mod:`anchor.api.routes` declares the requirement of each route, and :data:`CALL_REQUIREMENTS` that
 of each etcd call. Anything without a requirement is denied.
@@ -144,10 +145,15 @@ class Caller:
     ``permissions`` is None if the client is not authenticated. ``reads`` and ``writes`` are
     prefixes that it may read and write. They serve as a fast check; ``permissions`` may allow
     further keys.
+
+    ``login`` has the user and the ``Accounts.login_basis`` of a login token that was once valid.
+    After that token ``has_expired``, the caller serves only the requests that already have it.
     """
 
     __slots__ = (
         "cert_user",
+        "has_expired",
+        "login",
         "name",
         "permissions",
         "reads",
@@ -164,6 +170,8 @@ class Caller:
         self.token_hash = token_hash
         self.cert_user = cert_user  # the user named in its certificate
         self.name = ""
+        self.login: tuple[str, object] | None = None
+        self.has_expired = False
         self.version = -1
         self.set_permissions(None)
 
@@ -231,7 +239,7 @@ class AccessPolicy:
         """
         credentials = token, cert_user
         caller = self._callers.get(credentials)
-        if caller is not None and caller.version == self.records.access_version:
+        if caller and caller.version == self.records.access_version and not caller.has_expired:
             return caller
         token_hash = hash_token(token or b"")
         caller = Caller(token, b"" if token is None else token_hash, cert_user)
@@ -256,10 +264,21 @@ class AccessPolicy:
             return
         if caller.token_hash:
             token = accounts.tokens.get(caller.token_hash)
-            caller.name = accounts.login_user(caller.token or b"") if token is None else token.user
+            caller.name = _login_user(caller, accounts) if token is None else token.user
         else:
             caller.name = caller.cert_user
             if not caller.cert_user:
                 caller.set_permissions(ALL_PERMISSIONS if self.is_permissive_cluster else None)
                 return
         caller.set_permissions(accounts.permissions_of(caller.name))
+
+
+def _login_user(caller: Caller, accounts: Accounts) -> str:
+    """Return the user of a login that is valid, or has only expired since it was; else ""."""
+    if name := accounts.login_user(caller.token or b""):
+        caller.login = name, accounts.login_basis(name)
+    elif caller.login is not None:
+        caller.has_expired = True
+        if accounts.login_basis(caller.login[0]) != caller.login[1]:
+            caller.login = None
+    return "" if caller.login is None else caller.login[0]

@@ -40,6 +40,9 @@ LOGINS, AUTH_ENABLED = b"~logins", b"auth-enabled"
 ADMINISTRATOR = "admin"
 """The name of the first user, who owns the administrator token."""
 
+NO_PASSWORD = "$"  # noqa: S105 - a hash that no password matches
+"""The password hash of a user that was added with ``--no-password``, and can never get one."""
+
 TOKEN_ID_DIGITS = 12
 """The number of hexadecimal digits of a token's hash that form its id."""
 
@@ -66,6 +69,11 @@ class User:
     grants: Permissions = NO_PERMISSIONS
     roles: tuple[str, ...] = ()
     password: str = ""  # the password hash, or "" if there is no password
+
+    @property
+    def has_password(self) -> bool:
+        """Whether the user can log in with a password."""
+        return self.password not in {"", NO_PASSWORD}
 
     def encode(self) -> bytes:
         return _encode(
@@ -172,6 +180,19 @@ class Accounts:
         if user is None or not is_login_token(token, name, user.password, self.logins.keys):
             return ""
         return name
+
+    def login_basis(self, name: str) -> tuple[str, bytes] | None:
+        """Return what a user's logins depend on. Any change of it revokes them; expiry does not."""
+        user = self.users.get(name)
+        return user and (user.password, self.records.get(AUTH_ENABLED, b""))
+
+    def with_auth(self, *, enabled: bool) -> dict[bytes, bytes]:
+        """Return the records that enable or disable authentication, and revoke all logins."""
+        if enabled == self.is_auth_enabled:
+            return {}
+        # The version tells this period of authentication from all others.
+        record = _encode({"version": self.version}) if enabled else b""
+        return {AUTH_ENABLED: record, LOGINS: b""}
 
     def with_login_key(self) -> dict[bytes, bytes]:
         """Return the record that rotates in a new login key."""

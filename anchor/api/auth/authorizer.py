@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING
 
 from anchor.api.auth.audit import AuditLog
 from anchor.api.net.permissive_warnings import PermissiveModeWarner
-from anchor.etcd.error_mapping import to_etcd_error
-from anchor.etcd.errors import Code, EtcdError, server_error
+from anchor.etcd.error_mapping import denial_to_etcd_error
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
 from anchor.security.access_policy import (
@@ -57,19 +56,11 @@ def authorize_grpc_call(
     try:
         authorizer.authorize(token, grpc_socket.user, requirement, f"etcd's call {call}")
     except NodeError as error:
+        if call == "watch" and isinstance(error, Unauthenticated):
+            return  # as in etcd, the stream stays open and rejects each watch
         raise denial_to_etcd_error(error, token) from None
     if requirement in AUDITED_REQUIREMENTS and not authorizer.access.is_open:
         authorizer.audit.record_action(f"etcd's call {call}")
-
-
-def denial_to_etcd_error(error: NodeError, token: bytes | None) -> EtcdError:
-    """Convert a denial to the error that etcd would return for this token."""
-    if isinstance(error, Unauthenticated) and not token:
-        if _get_caller().cert_user:  # the certificate names an unknown user
-            return server_error(Code.PERMISSION_DENIED, "permission denied")
-        # etcd clients retry after "invalid token", but not after this error.
-        return server_error(Code.INVALID_ARGUMENT, "user name is empty")
-    return to_etcd_error(error)
 
 
 class Authorizer:
@@ -112,6 +103,7 @@ class Authorizer:
             caller.token is not token  # cached request headers yield the same object
             or caller.version != self.records.access_version
             or caller.cert_user != cert_user
+            or caller.has_expired
         ):  # usually the caller is the same as in this connection's previous request
             caller = self.access.caller(token, cert_user)
             current_caller.set(caller)

@@ -180,7 +180,7 @@ def _describe_change(name: bytes, before: Accounts, after: Accounts) -> str:
         return f"removed the {kind} {subject}"
     if name.startswith(USER):
         user, previous = after.users[subject], before.users.get(subject, User())
-        password = "new" if user.password != previous.password else ""
+        password = "new" if user.has_password and user.password != previous.password else ""
         fields = {**describe_permissions(user.grants), "roles": user.roles, "password": password}
     else:
         fields = describe_permissions(after.roles[subject])
@@ -192,7 +192,9 @@ def _describe_change(name: bytes, before: Accounts, after: Accounts) -> str:
 def _root_can_log_in(accounts: Accounts) -> bool:
     root = accounts.users.get(ROOT)
     return (
-        root is not None and ROOT in root.roles and bool(root.password or accounts.tokens_of(ROOT))
+        root is not None
+        and ROOT in root.roles
+        and bool(root.has_password or accounts.tokens_of(ROOT))
     )
 
 

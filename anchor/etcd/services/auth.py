@@ -23,7 +23,7 @@ from anchor.security.permissions import (
     Permissions,
 )
 from anchor.security.users import (
-    AUTH_ENABLED,
+    NO_PASSWORD,
     ROLE,
     USER,
     User,
@@ -120,7 +120,7 @@ class AuthService:
             raise server_error(
                 Code.INVALID_ARGUMENT, "authentication failed, invalid user ID or password"
             )
-        if not accounts.logins.keys:
+        while not accounts.logins.keys:
             accounts = self._ensure_login_key()
         token = login_token(name, user.password, accounts.logins.keys[0]).decode()
         prefix = self._user_admin.token_prefix
@@ -146,7 +146,7 @@ class AuthService:
                 raise server_error(Code.FAILED_PRECONDITION, "root user does not exist")
             if ROOT not in root.roles:
                 raise server_error(Code.FAILED_PRECONDITION, "root user does not have root role")
-            return {} if accounts.is_auth_enabled else {AUTH_ENABLED: b"{}"}
+            return accounts.with_auth(enabled=True)
 
         return self._ok_response() if self._user_admin.is_secure else self._change(change)
 
@@ -162,7 +162,7 @@ class AuthService:
             if accounts.is_auth_enabled and accounts.permissive_nodes:
                 nodes = ", ".join(sorted(accounts.permissive_nodes))
                 raise EtcdError(Code.FAILED_PRECONDITION, f"members run with --secure: {nodes}")
-            return {AUTH_ENABLED: b""} if accounts.is_auth_enabled else {}
+            return accounts.with_auth(enabled=False)
 
         return self._change(change)
 
@@ -177,7 +177,8 @@ class AuthService:
         def change(accounts: Accounts) -> dict[bytes, bytes]:
             if request.name in accounts.users:
                 raise server_error(Code.FAILED_PRECONDITION, "user name already exists")
-            return _user_record(request.name, User(password=password_hash))
+            stored = NO_PASSWORD if request.options.no_password else password_hash
+            return _user_record(request.name, User(password=stored))
 
         return self._change(change)
 
@@ -206,9 +207,12 @@ class AuthService:
         password_hash = (
             self._run_in_thread(hash_password, request.password) if request.password else ""
         )
-        return self._change_user(
-            request.name, lambda user: User(user.grants, user.roles, password_hash)
-        )
+
+        def change(user: User) -> User:
+            # As in etcd, this succeeds without effect for a user added with ``no_password``.
+            return user if user.password == NO_PASSWORD else replace(user, password=password_hash)
+
+        return self._change_user(request.name, change)
 
     def user_grant_role(self, request: pb.AuthUserGrantRoleRequest) -> pb.AuthResponse:
         """Grant a role to a user."""

@@ -26,7 +26,7 @@ from gevent.event import Event
 
 from anchor.client_limits import Holdings, LimitUse, client_name
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.error_mapping import to_etcd_error
+from anchor.etcd.error_mapping import cancel_reason, denial_to_etcd_error, to_etcd_error
 from anchor.etcd.require_leader import UNREACHABLE_REVISION
 from anchor.etcd.services.watch_events import batch_at, parse_watch_request
 from anchor.etcd.services.watcher import (
@@ -380,9 +380,7 @@ class _WatchStream:
         else:
             reason = _RANGE_EMPTY if parsed is None else self._objection(watch_id, *parsed)
         if parsed is None or reason:
-            rejection = pb.WatchResponse(created=True, canceled=True, cancel_reason=reason)
-            rejection.watch_id = ALL_WATCHES
-            self._queue_response(rejection)
+            self._reject(reason)
             return
         if not start or start > self._store.state.revision + 1:
             self._read_barrier()
@@ -409,12 +407,24 @@ class _WatchStream:
         elif not self._subscribe(watcher):
             self.mark_unsynced(watcher)
 
+    def _reject(self, reason: str) -> None:
+        """Reject a watch. A client without valid credentials learns nothing about the cluster."""
+        rejection = pb.WatchResponse(watch_id=ALL_WATCHES, created=True, canceled=True)
+        rejection.cancel_reason = reason
+        if self._store.watches.checks_permissions and current_caller.get().permissions is None:
+            rejection.header.SetInParent()
+            self._enqueue(rejection)
+        else:
+            self._queue_response(rejection)
+
     def _objection(self, watch_id: int, scope: WatchScope, event_format: EventFormat) -> str:
         """Return the reason to reject a well-formed watch, or ""."""
         if watch_id and watch_id in self._watchers:
             return _DUPLICATE_ID
-        if not self._is_authorized(scope, event_format):
-            return _DENIED
+        try:
+            self._store.watches.authorize_watch(scope, event_format)
+        except (Forbidden, Unauthenticated) as error:
+            return cancel_reason(denial_to_etcd_error(error, current_caller.get().token))
         holdings = self._service.holdings
         if len(self._watchers) >= MAX_STREAM_WATCHES:
             problem = f"a stream allows {MAX_STREAM_WATCHES}"
@@ -424,13 +434,6 @@ class _WatchStream:
         else:
             return ""
         return f"etcdserver: too many watches: {problem}; cancel some, or watch a prefix"
-
-    def _is_authorized(self, scope: WatchScope, event_format: EventFormat) -> bool:
-        try:
-            self._store.watches.authorize_watch(scope, event_format)
-        except (Forbidden, Unauthenticated):
-            return False
-        return True
 
     def _allocate_watch_id(self) -> int:
         while self._next_watch_id in self._watchers:

@@ -25,6 +25,7 @@ from anchor.security.permissions import Permissions
 from anchor.security.users import (
     ADMINISTRATOR,
     MAX_BCRYPT_COST,
+    NO_PASSWORD,
     ROLE,
     USER,
     User,
@@ -244,8 +245,10 @@ def _add_user(accounts: MappedAccounts, user: pb.User) -> None:
             roles.add(role.decode())
         else:
             accounts.omitted.append(f"the role {quoted(role)} of {subject}: it was not restored")
-    password = "" if user.options.no_password else user.password.decode("latin-1")
-    if password and not is_bcrypt_hash(password):
+    password = user.password.decode("latin-1")
+    if user.options.no_password:
+        password = NO_PASSWORD
+    elif password and not is_bcrypt_hash(password):
         accounts.omitted.append(
             f"the password of {subject}: it is not a bcrypt hash with a cost of at most "
             f"{MAX_BCRYPT_COST}; set it with etcdctl user passwd"

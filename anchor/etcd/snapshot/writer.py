@@ -25,7 +25,7 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.permissions import ROOT, to_permissions
 from anchor.etcd.snapshot import bbolt_writer, embedded, snapshot_pb2
 from anchor.fsm import KEY_PREFIX, Expiry, HistoryReader, decode_value
-from anchor.security.users import Accounts
+from anchor.security.users import NO_PASSWORD, Accounts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -289,6 +289,8 @@ def auth_buckets(
         record = snapshot_pb2.User(
             name=name.encode(), password=password.encode(), roles=sorted(map(str.encode, granted))
         )
+        if user.password == NO_PASSWORD:
+            record.options.no_password = True
         users.append((name.encode(), record.SerializeToString()))
         maybe_yield()
     encoded = {ROOT.encode(): snapshot_pb2.Role(name=ROOT.encode()).SerializeToString()}

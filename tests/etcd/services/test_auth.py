@@ -293,7 +293,7 @@ CALLERS: dict[str, tuple[object, set[str]]] = {
     "delete_range": (pb.DeleteRangeRequest(key=b"app/x"), SENDERS),
     "txn": (pb.TxnRequest(compare=[pb.Compare(key=b"app/k")]), READERS | {"one"}),
     "compact": (pb.CompactionRequest(revision=1), {"admin", "compactor"}),
-    "watch": (pb.WatchRequest(), KNOWN),  # each watch of a stream is authorized separately
+    "watch": (pb.WatchRequest(), EVERYBODY),  # each watch of a stream is authorized separately
     "lease_keep_alive": (pb.LeaseKeepAliveRequest(ID=1), KNOWN),
     "range_stream": (pb.RangeRequest(), KNOWN),  # the stream then needs read permission
     "lease_grant": (pb.LeaseGrantRequest(TTL=60), KNOWN),
