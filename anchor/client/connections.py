@@ -29,6 +29,8 @@ from anchor.settings import HTTP_PORT_OFFSET
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Mapping
 
+    from anchor.client.core.token_file import FileToken
+
 MAX_IDLE_SECONDS = 30.0
 """A connection that was idle longer is not reused, because the server may be closing it."""
 
@@ -77,6 +79,8 @@ class Response:
     body: bytes
     stream: Stream | None = None
     """The body of a streaming response."""
+    rejected_token: FileToken | None = None
+    """The token that got this 401, if it came from a file."""
 
 
 class RetrySafety(enum.Enum):
@@ -167,6 +171,9 @@ class Connection(Protocol):
     OSError, HTTPException or ValueError.
     """
 
+    token: FileToken | None
+    """The token that it sends, if that came from a file."""
+
     async def write_request(self, request: Request, deadline: float) -> None:
         """Send a request. ``deadline`` is on the client's clock."""
 
@@ -239,7 +246,11 @@ class ConnectionPool:
         except BaseException:
             connection.close()
             raise
-        if reusable and response.status != 401:  # a new connection rereads the token
+        if response.status == 401:
+            response.rejected_token = connection.token
+            self._close_idle()  # New connections read the token again.
+            connection.close()
+        elif reusable:
             self._return_to_pool(endpoint, connection)
         elif response.stream is None:
             connection.close()
@@ -247,8 +258,11 @@ class ConnectionPool:
 
     def close(self) -> None:
         """Close the idle connections. Those in use are closed when their exchange ends."""
+        self.is_closed = True
+        self._close_idle()
+
+    def _close_idle(self) -> None:
         with self._lock:
-            self.is_closed = True
             idle = [connection for pooled in self._idle.values() for _, connection in pooled]
             self._idle.clear()
         for connection in idle:
@@ -296,7 +310,9 @@ def connecting(endpoint: str) -> Iterator[None]:
 
 
 def _is_stale(connection: Connection) -> bool:
-    """Return whether an idle connection is readable, which means EOF or unexpected data."""
+    """Return whether an idle connection has an outdated token, EOF or unexpected data."""
+    if connection.token is not None and connection.token.is_outdated:
+        return True
     with contextlib.suppress(OSError, ValueError):
         poll = select.poll()
         poll.register(connection, select.POLLIN)

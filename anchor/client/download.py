@@ -54,7 +54,8 @@ def _start_download(client: Client, endpoint: str, request: Request, remaining: 
         if response.status != 200:  # raises the response's error
             with response:
                 body = response.read(1 << 16)
-            check_response(request, Response(response.status, response.headers, body))
+            token = connection.token if response.status == 401 else None
+            check_response(request, Response(response.status, response.headers, body, None, token))
         return Download(connection, response, client.timeout)
     except ConnectionBroken as error:
         connection.close()

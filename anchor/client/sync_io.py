@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from anchor.client.connections import Request
     from anchor.client.core.credentials import Credentials
     from anchor.client.core.resolver import Resolution
+    from anchor.client.core.token_file import FileToken
 
 T = TypeVar("T")
 
@@ -47,12 +48,19 @@ def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
 class Connection:
     """An open connection. All operations time out at ``timed.deadline``."""
 
-    def __init__(self, endpoint: str, sock: TimedSocket, auth_headers: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        endpoint: str,
+        sock: TimedSocket,
+        auth_headers: Mapping[str, str],
+        token: FileToken | None = None,
+    ) -> None:
         self.endpoint = endpoint
         self.timed = sock
         self._method = "GET"  # of the last request
         self._response: http.client.HTTPResponse | None = None
         self.auth_headers = auth_headers  # the Authorization header, if any
+        self.token = token
 
     async def write_request(self, request: Request, deadline: float) -> None:
         self.send_request(request, deadline)

@@ -247,7 +247,10 @@ class _Connection:
             raise RequestError(0, "unreachable", f"{connection.endpoint}: {reason}") from None
         if b"\r\nconnection: close\r\n" in head.lower():
             self.close()
-        if status != 200:
+        if status == 401 and connection.token is not None and connection.token.is_outdated:
+            self.close()  # A new connection reads the token file again.
+            self.request(method, target.removeprefix(self._path), body)
+        elif status != 200:
             raise _to_error(status, content)
 
     def close(self) -> None:

@@ -22,7 +22,7 @@ from anchor.cli.children import EventQueue
 from anchor.cli.errors import fail, print_error
 from anchor.cli.options import value_types
 from anchor.cli.options.options import LOCK_TOKEN_VARIABLE, OWN, Option
-from anchor.cli.output import ERROR, LOCKED
+from anchor.cli.output import ERROR, LOCKED, describe_error
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.runner.run import EXITED, GRACE_SECONDS, Run
 from anchor.client import Client, ClientError, Lock, Locked
@@ -198,6 +198,9 @@ class _LockRunner:
                 is_lost = event == (LOST, self._run_count) or held.lost or clock() >= deadline
             if is_lost:
                 self._was_lost = True
+                rejection = held._protocol.rejection  # noqa: SLF001 - not for applications
+                if rejection is not None and rejection.status in {401, 403}:
+                    print_error(f"{self._subject}: {describe_error(rejection)}")
                 print_error(f"{self._subject}: lock lost; terminating the command")
                 command.stop(held.grace_seconds)
             else:

@@ -26,15 +26,23 @@ if TYPE_CHECKING:
     from anchor.client.connections import Request
     from anchor.client.core.credentials import Credentials
     from anchor.client.core.resolver import Resolution
+    from anchor.client.core.token_file import FileToken
 
 
 class Connection:
     """See :class:`anchor.client.connections.Connection`."""
 
-    def __init__(self, endpoint: str, sock: TimedSocket, auth_headers: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        endpoint: str,
+        sock: TimedSocket,
+        auth_headers: Mapping[str, str],
+        token: FileToken | None = None,
+    ) -> None:
         self.endpoint = endpoint
         self.timed = sock
         self._auth_headers = auth_headers  # the Authorization header, if any
+        self.token = token
         self.received = bytearray()  # not yet parsed
 
     async def write_request(self, request: Request, deadline: float) -> None:

@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 from anchor.client.connections import NotSent, connecting
+from anchor.client.core.token_file import TokenFile, check_token, describe_read_failure
 from anchor.client.endpoints import host_and_port
 from anchor.client.errors import BadCredentials
 from anchor.security import names
@@ -31,8 +32,12 @@ from anchor.security.tokens import PLAINTEXT_PREFIX
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
+    from anchor.client.core.token_file import FileToken
+
 S = TypeVar("S")
 StrPath: TypeAlias = "str | os.PathLike[str]"
+Authorization: TypeAlias = "tuple[dict[str, str], FileToken | None]"
+"""The Authorization header, if any, and its token if that comes from a file."""
 
 VARIABLES = {
     "ca": "ANCHOR_CA",
@@ -54,13 +59,21 @@ _NO_INTERMEDIATE = "the node's certificate file lacks an intermediate certificat
 
 
 class Credentials:
-    """TLS settings and a token. Files are read on first use, and again when they change."""
+    """TLS settings and a token. Files are read again when they change.
 
-    def __init__(self, settings: Mapping[str, str], directory: Path | None = None) -> None:
-        """``settings`` uses the keys of VARIABLES; ``directory`` supplies the defaults."""
+    While a file is being replaced, its last usable content applies.
+    """
+
+    def __init__(
+        self, settings: Mapping[str, str], directory: Path | None = None, *, preload: bool = False
+    ) -> None:
+        """``settings`` uses the keys of VARIABLES; ``directory`` supplies the defaults.
+
+        For ``preload``, see :meth:`TokenFile.preload`.
+        """
         self._ca_file = settings.get("ca", "")
         self._cert_and_key = settings.get("cert", ""), settings.get("key", "")
-        self._token_file = settings.get("token_file", "")
+        token_path = settings.get("token_file", "")
         self._token = settings.get("token", "")
         self.uses_only_defaults = not settings
         self._is_default_ca = False  # the CA comes from the default directory
@@ -70,10 +83,13 @@ class Credentials:
             self._ca_file = self._ca_file or str(default_ca)
             uses_default_ca = settings.keys() <= {"ca"} and _same_content(self._ca_file, default_ca)
             if uses_default_ca and (directory / ADMIN_TOKEN_FILE).exists():
-                self._token_file = str(directory / ADMIN_TOKEN_FILE)
+                token_path = str(directory / ADMIN_TOKEN_FILE)
+        self._token_file = TokenFile(token_path) if token_path else None
+        if preload and self._token_file:
+            self._token_file.preload()
         self._files = tuple(filter(None, (self._ca_file, *self._cert_and_key)))
         has_only_token = directory is None and settings.keys() <= _TOKEN_SETTINGS
-        self._is_plaintext = has_only_token and bool(self.plaintext_headers())
+        self._is_plaintext = has_only_token and bool(self.plaintext_authorization()[0])
         self._cached: tuple[list[int], ssl.SSLContext] | None = None
 
     def resolve(self, endpoint: str) -> str:
@@ -83,11 +99,19 @@ class Credentials:
         return f"{'http' if self._is_plaintext else 'https'}://{endpoint}"
 
     def context(self) -> ssl.SSLContext:
-        """Return the TLS context. Raises BadCredentials."""
+        """Return the TLS context. Raises BadCredentials if its files were never usable."""
+        try:
+            return self._current_context()
+        except BadCredentials:
+            if self._cached is None:
+                raise
+            return self._cached[1]
+
+    def _current_context(self) -> ssl.SSLContext:
         try:
             mtimes = [os.stat(file).st_mtime_ns for file in self._files]  # noqa: PTH116 - runs for every connection
         except OSError as error:
-            raise BadCredentials(f"{error.filename}: {_read_error(error)}") from None
+            raise BadCredentials(f"{error.filename}: {describe_read_failure(error)}") from None
         if self._cached is None or self._cached[0] != mtimes:
             self._cached = mtimes, self._create_context()
         return self._cached[1]
@@ -116,28 +140,24 @@ class Credentials:
                 raise _credentials_error(files, error, reason) from None
         return context
 
-    def auth_headers(self) -> dict[str, str]:
-        """Return the Authorization header, if there is a token. Raises BadCredentials."""
-        token = self._token
+    def authorization(self) -> Authorization:
+        """Return the authorization for a new connection. Raises BadCredentials."""
         if self._token_file:
-            try:
-                token = Path(self._token_file).read_text(encoding="ascii").strip()
-            except (OSError, ValueError) as error:
-                raise _credentials_error(self._token_file, error, "is not a valid token") from None
-        elif not token:
-            return {}
-        if not (token and token.isascii() and token.isprintable() and " " not in token):
-            raise BadCredentials(f"{self._token_file or 'the token'}: is not a valid token")
-        return {"Authorization": f"Bearer {token}"}
+            token = self._token_file.current()
+            return {"Authorization": f"Bearer {token.text}"}, token
+        if not self._token:
+            return {}, None
+        check_token(self._token, "the token")
+        return {"Authorization": f"Bearer {self._token}"}, None
 
-    def plaintext_headers(self) -> dict[str, str]:
-        """Return the Authorization header if the token may be sent without TLS."""
+    def plaintext_authorization(self) -> Authorization:
+        """Return the authorization if the token may be sent without TLS."""
         try:
-            headers = self.auth_headers()
+            headers, token = self.authorization()
         except BadCredentials:
-            return {}
+            return {}, None
         is_plaintext = headers.get("Authorization", "").startswith(f"Bearer {PLAINTEXT_PREFIX}")
-        return headers if is_plaintext else {}
+        return (headers, token) if is_plaintext else ({}, None)
 
     def describe_tls_error(self, error: ssl.SSLError, endpoint: str) -> str:
         """Return a one-line explanation of a failed TLS handshake."""
@@ -180,7 +200,7 @@ def find_credentials(
     directory = names.find_default_directory(os.environ)
     if not (settings or directory or any(each.startswith("https://") for each in endpoints)):
         return tuple(each.removeprefix("http://") for each in endpoints), None
-    credentials = Credentials(settings, directory)
+    credentials = Credentials(settings, directory, preload=True)
     return tuple(dict.fromkeys(map(credentials.resolve, endpoints))), credentials
 
 
@@ -188,23 +208,23 @@ async def open_connection(
     endpoint: str,
     credentials: Credentials | None,
     open_transport: Callable[[ssl.SSLContext | None], Awaitable[S]],
-) -> tuple[S, dict[str, str]]:
-    """Open a socket, with TLS if the endpoint uses it; return it and the auth headers.
+) -> tuple[S, dict[str, str], FileToken | None]:
+    """Open a socket, with TLS if the endpoint uses it; return it and its ``Authorization``.
 
     Raises NotSent or BadCredentials.
     """
     with connecting(endpoint):
         if credentials is None or endpoint.startswith("http://"):
-            headers = {} if credentials is None else credentials.plaintext_headers()
-            return await open_transport(None), headers
-        context, headers = credentials.context(), credentials.auth_headers()
+            headers, token = credentials.plaintext_authorization() if credentials else ({}, None)
+            return await open_transport(None), headers, token
+        context, (headers, token) = credentials.context(), credentials.authorization()
         try:
-            return await open_transport(context), headers
+            return await open_transport(context), headers, token
         except ssl.SSLError as error:
             if endpoint.startswith("https://") or not is_not_tls(error):
                 reason = credentials.describe_tls_error(error, endpoint)
                 raise NotSent(reason, certificate=_certificate_fault(error)) from None
-        return await open_transport(None), {}
+        return await open_transport(None), {}, None
 
 
 def _certificate_fault(error: ssl.SSLError) -> str:
@@ -235,9 +255,6 @@ def _is_loopback(endpoint: str) -> bool:
 
 def _credentials_error(files: str, error: Exception, fallback_reason: str) -> BadCredentials:
     is_os_error = isinstance(error, OSError) and not isinstance(error, ssl.SSLError)
-    return BadCredentials(f"{files}: {_read_error(error) if is_os_error else fallback_reason}")
-
-
-def _read_error(error: Exception) -> str:
-    text = getattr(error, "strerror", None) or str(error)
-    return f"cannot read the file: {text[:1].lower()}{text[1:]}"
+    return BadCredentials(
+        f"{files}: {describe_read_failure(error) if is_os_error else fallback_reason}"
+    )

@@ -113,6 +113,7 @@ class LockProtocol:
         self._acquiring = threading.Lock()  # never waited for
         self._session: Session | None = None
         self._lost_session: Session | None = None  # the last session that lost the lock
+        self.rejection: Refused | None = None  # the error response that ended the renewals
         reset_after_fork(self)
 
     def forked(self) -> None:
@@ -306,7 +307,8 @@ class LockProtocol:
         transaction = {"if": [Key(self._queue_key(session)).version != 0]}
         try:
             outcome = await self._transact(transaction, session, budget)
-        except ClientError:
+        except ClientError as error:
+            self.rejection = error if isinstance(error, Refused) else None
             raise QueueEntryLost from None
         if not outcome.succeeded:
             self._drop_session(session)

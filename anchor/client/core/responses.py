@@ -162,7 +162,11 @@ def check_response(request: Request, response: Response) -> Response:
             detail = "there is no such route; check the path of the endpoint"
             raise Refused("not_anchor", detail, 404)
         return response
-    raise _node_error(request, response, problem)
+    error, token = _node_error(request, response, problem), response.rejected_token
+    if token and isinstance(error, Refused) and error.effect is Effect.NONE:
+        reason = token.reason_to_retry(error)
+        raise error if reason is None else TryAgain(reason)
+    raise error
 
 
 def _node_error(request: Request, response: Response, problem: dict[str, Any]) -> Exception:

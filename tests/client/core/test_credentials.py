@@ -193,7 +193,7 @@ def test_explicit_credentials_override_the_defaults(
     def authorization(**settings: str) -> str:
         _, credentials = find_credentials(("https://a:1",), settings)
         assert credentials is not None
-        return credentials.auth_headers().get("Authorization", "")
+        return credentials.authorization()[0].get("Authorization", "")
 
     assert authorization() == ""
     names.set_default_directory(directory, os.environ)

@@ -169,3 +169,22 @@ def test_a_changed_token_is_used_at_once(pki, tls, serve, tmp_path):
         token.write_text(text)
         record.read()
     assert identities(server) == [("Bearer old", True), ("Bearer new", True)]
+
+
+def test_a_request_that_a_rotation_overtakes_is_repeated(pki, tls, serve, tmp_path):
+    token = tmp_path / "token"
+    token.write_text("old")
+
+    def respond(_):
+        if token.read_text() != "old":
+            return MISSING
+        token.write_text("newer")
+        return 401, {}, b""
+
+    server = serve(respond, tls)
+    credentials = replace(credentials_for(pki, server.origin), token_file=str(token))
+    record = backend(f"{server.origin}/key", credentials)
+    assert record.read() is None
+    token.write_text("")
+    assert record.sibling("-probe").read() is None
+    assert [each for each, _ in identities(server)] == ["Bearer old", *["Bearer newer"] * 2]

@@ -12,7 +12,7 @@ from anchor.client.core.log_index import DeletedCount, LogIndex
 from anchor.client.core.operations.base import BaseOperations, given
 from anchor.client.core.responses import json_object, mod_index_of, not_anchor, revision_of
 from anchor.client.entries import Entry, KeyPage, entry_of, page_of, path_of
-from anchor.client.errors import ClientError, CommitUnknown, PreconditionFailed
+from anchor.client.errors import ClientError, CommitUnknown, PreconditionFailed, Refused
 from anchor.client.history.points import to_point
 from anchor.client.history.reader import read_point, resolve
 from anchor.client.items import ItemReader
@@ -251,7 +251,21 @@ class KeyOperations(BaseOperations):
         """
         headers = {"Content-Type": "application/x-ndjson", **message_headers(message)}
         body = to_body(lines, "lines", accepts_list=True)
-        await self._call(Request("POST", "/kv", body, headers), timeout)
+        done = 0
+        while True:
+            try:
+                await self._call(Request("POST", "/kv", _blank_lines(body, done), headers), timeout)
+            except ClientError as error:
+                if isinstance(error, Refused):
+                    # The token was revoked midway. The next request uses its replacement, if any.
+                    is_interrupted = error.status == 401 and error.lines_done > done
+                    done = error.lines_done = max(done, error.lines_done)
+                    if is_interrupted and not error.details.get("lines_unknown"):
+                        continue
+                if done and error.effect is Effect.NONE:
+                    error.with_effect(Effect.PARTIAL)
+                raise
+            return
 
     async def _write(self, request: Request, timeout: float | None) -> Response:
         response = await self._send_write(request, self._budget(timeout))
@@ -287,6 +301,11 @@ class KeyOperations(BaseOperations):
             path = path_of(key, f"revision={await _revision_of(point, call)}")
         response = await call(Request("GET", path).with_headers(**headers))
         return None if response.status == 404 else response
+
+
+def _blank_lines(body: bytes, count: int) -> bytes:
+    """Empty the first lines, so that a node skips them and the others keep their numbers."""
+    return b"\n" * count + b"".join(body.split(b"\n", count)[count:])
 
 
 def _path(key: str | bytes, ttl_seconds: float | None = None) -> str:

@@ -39,6 +39,7 @@ class _Response(NamedTuple):
     status: int
     headers: http.client.HTTPMessage
     body: bytes
+    is_token_replaced: bool
 
     @property
     def fields(self) -> dict[str, Any]:
@@ -71,7 +72,7 @@ class ClusterBackend:
         sibling = ClusterBackend(
             self._location + suffix, self._files, self._cluster_id, self._seconds
         )
-        sibling._first = self._first
+        sibling._first, sibling._identified = self._first, self._identified
         return sibling
 
     def prepare(self) -> None:
@@ -145,16 +146,25 @@ class ClusterBackend:
         raise WitnessError("; ".join(sorted(failures)))
 
     def _exchange(self, origin: str, request: Request, seconds: float) -> _Response:
+        """Send a request, and once more if its token was replaced and revoked meanwhile."""
         deadline = clock() + seconds
+        response = self._exchange_once(origin, request, deadline)
+        if response.is_token_replaced:
+            return self._exchange_once(origin, request, deadline)
+        return response
+
+    def _exchange_once(self, origin: str, request: Request, deadline: float) -> _Response:
         credentials = self._identified if origin in self._files.origins else self._anonymous
         try:
-            with closing(connect(origin, seconds, credentials)) as connection:
+            with closing(connect(origin, deadline - clock(), credentials)) as connection:
                 connection.send_request(request, deadline)
                 with connection.getresponse() as raw:
                     body = raw.read(MAX_RECORD_BYTES)
                     if raw.length and len(body) < MAX_RECORD_BYTES:
                         raise _UnavailableError(f"{origin} sent an incomplete response")
-                    response = _Response(origin, raw.status, raw.headers, body)
+                    token = connection.token if raw.status == 401 else None
+                    is_replaced = token is not None and token.is_outdated
+                    response = _Response(origin, raw.status, raw.headers, body, is_replaced)
         except BadCredentials as error:
             raise WitnessError(str(error)) from None
         except NotSent as error:
