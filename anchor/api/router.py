@@ -103,10 +103,19 @@ class RawRouter:
             return self._fixed[path], {}
         for pattern, endpoint in self._patterns:
             if found := pattern.fullmatch(path):
-                decode = bytes if endpoint.path.endswith(":path}") else unquote_to_bytes
+                decode = _verbatim if endpoint.path.endswith(":path}") else _segment
                 groups = found.groupdict().items()
-                return endpoint, {name: decode(raw).decode("latin-1") for name, raw in groups}
+                return endpoint, {name: decode(raw) for name, raw in groups}
         return None
+
+
+def _verbatim(raw: bytes) -> str:
+    return raw.decode("latin-1")
+
+
+def _segment(raw: bytes) -> str:
+    """Decode a segment as UTF-8. Other bytes become NUL, which no name or ID contains."""
+    return unquote_to_bytes(raw).decode(errors="replace").replace("\ufffd", "\0")
 
 
 def _compile(path: str) -> re.Pattern[bytes]:

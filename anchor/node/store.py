@@ -23,6 +23,7 @@ from anchor.node.requests.request import BlockingCalls
 from anchor.replica.leader_clock import SESSIONS_PROTOCOL
 from anchor.security.access_policy import current_caller
 from anchor.settings import (
+    ANY_NAME_PROTOCOL,
     AUTH_AND_ALARMS_PROTOCOL,
     COMPACTION_PERMISSION_PROTOCOL,
     HISTORY_PROTOCOL,
@@ -176,6 +177,11 @@ class NodeState:
     def supports_unique_ids(self) -> bool:
         """Whether all members expect random session numbers."""
         return self._raft.cluster_supports(UNIQUE_IDS_PROTOCOL)
+
+    @property
+    def supports_any_name(self) -> bool:
+        """Whether all members accept logins of users with names such as ``system:node``."""
+        return self._raft.cluster_supports(ANY_NAME_PROTOCOL)
 
     @property
     def supports_protected_leases(self) -> bool:

@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING
 
 from anchor.security.expiry import ChainCertificate, cas_in, certificates_in, verified_chain
 from anchor.security.names import (
-    ACCOUNT_NAME,
     ANY_NODE,
     NODE_URI,
     USER_URI,
     canonical_host,
     common_name_in,
     covers_node,
+    is_valid_name,
     names_in,
     nodes_in,
     uris_in,
@@ -270,7 +270,7 @@ class Identities:
         if not self.rules.users_by_common_name or _has_identity(uris):
             return user_in(uris)
         name = common_name_in(certificate)
-        if not name or ACCOUNT_NAME.fullmatch(name):
+        if not name or is_valid_name(name):
             return name
         # With its quotes, an invalid name matches no user and is safe to log.
         return ascii(name[:_MAX_NAME_CHARACTERS])

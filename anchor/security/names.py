@@ -1,4 +1,4 @@
-"""The identities in certificates, and the file names in a node's certificate directory."""
+"""The names of users, the identities in certificates, and the files of a certificate directory."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import os
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING
+from urllib.parse import quote, unquote
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -15,8 +16,11 @@ NODE_URI = "urn:anchor:node:"
 USER_URI = "urn:anchor:user:"
 ANY_NODE = "*"
 """A node id that matches any node of the cluster."""
-ACCOUNT_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
-"""The valid names of users and roles."""
+MAX_NAME_BYTES = 128
+NAME_RULE = (
+    f"a name has up to {MAX_NAME_BYTES} bytes of printable text, "
+    "starts with a letter, a digit or _, and does not end with a space"
+)
 
 CA_FILE = "ca.crt"
 CA_KEY_FILE = "ca.key"
@@ -24,6 +28,24 @@ NODE_FILES = "node.crt", "node.key"
 USER_FILES = "client.crt", "client.key"
 ADMIN_TOKEN_FILE = "admin.token"  # noqa: S105 - a file name
 ADMIN_HASH_FILE = "admin.hash"
+
+
+def is_valid_name(text: str) -> bool:
+    """Return whether this is a valid user or role name.
+
+    Such a name is safe to log, and cannot be taken for a flag or for ``..`` in a URL.
+    """
+    return (
+        re.match(r"\w", text) is not None
+        and text.isprintable()
+        and not text.endswith(" ")
+        and len(text.encode()) <= MAX_NAME_BYTES
+    )
+
+
+def escape_name(name: str) -> str:
+    """Return a name as it appears in a URI, a file name or a login token."""
+    return quote(name, safe="@")
 
 
 def uris_in(certificate: Mapping[str, object] | None) -> list[str]:
@@ -62,7 +84,7 @@ def nodes_in(uris: Iterable[str]) -> frozenset[str]:
 def user_in(uris: Iterable[str]) -> str:
     """Return the user in these URIs, or "" if they name no user, several users or a node."""
     uris = list(uris)
-    users = [uri.removeprefix(USER_URI) for uri in uris if uri.startswith(USER_URI)]
+    users = [unquote(uri.removeprefix(USER_URI)) for uri in uris if uri.startswith(USER_URI)]
     return users[0] if len(users) == 1 and not nodes_in(uris) else ""
 
 

@@ -95,19 +95,24 @@ class Permissions:
     compacts: bool = False
 
     def may_read(self, key_range: KeyRange) -> bool:
-        """Return whether all keys in the range may be read.
-
-        As in etcd, only an administrator may use an empty range.
-        """
-        return self.administers or contains_range(self.reads, key_range)
+        """Return whether all keys in the range may be read."""
+        return self.administers or _allows(self.reads, key_range)
 
     def may_write(self, key_range: KeyRange) -> bool:
         """Return whether all keys in the range may be written and deleted."""
-        return self.administers or contains_range(self.writes, key_range)
+        return self.administers or _allows(self.writes, key_range)
 
     def prefixes(self) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
         """Return the readable and the writable prefixes, as tuples for ``bytes.startswith``."""
         return _prefixes_among(self.reads), _prefixes_among(self.writes)
+
+
+def _allows(grants: tuple[KeyRange, ...], requested: KeyRange) -> bool:
+    """As in etcd, an empty range needs the permission for the key at which it starts."""
+    start, end = requested
+    if end is not None and end <= start:
+        return contains_key(grants, start)
+    return contains_range(grants, requested)
 
 
 def _prefixes_among(key_ranges: tuple[KeyRange, ...]) -> tuple[bytes, ...]:

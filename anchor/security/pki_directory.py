@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from anchor.security import names
-from anchor.security.names import ANY_NODE, NODE_URI, USER_URI
+from anchor.security.names import ANY_NODE, NODE_URI, USER_URI, escape_name
 from anchor.security.users import hash_token, new_token
 
 if TYPE_CHECKING:
@@ -73,7 +73,9 @@ def add(
         ).read_bytes()
     for user in users:
         pair = ca.for_user(user)
-        new_files[directory / f"user-{user}"] = _certificate_files(ca, pair, names.USER_FILES)
+        new_files[directory / f"user-{escape_name(user)}"] = _certificate_files(
+            ca, pair, names.USER_FILES
+        )
     for subdirectory in new_files:
         if subdirectory.exists():
             raise PkiError(f"{subdirectory} already exists; renew it with secure renew {directory}")
@@ -273,8 +275,9 @@ class CertificateAuthority:
 
     def for_user(self, user: str, now: datetime | None = None) -> KeyPair:
         """Issue a client certificate for a user."""
-        names = [x509.UniformResourceIdentifier(f"{USER_URI}{user}")]
-        return self._issue(user, names, _USER_PURPOSES, now)
+        names = [x509.UniformResourceIdentifier(f"{USER_URI}{escape_name(user)}")]
+        common_name = user.encode()[:64].decode(errors="ignore")  # the limit of RFC 5280
+        return self._issue(common_name, names, _USER_PURPOSES, now)
 
     def renew(self, old: x509.Certificate) -> KeyPair:
         """Issue a certificate with the same names and purposes, and a new key."""

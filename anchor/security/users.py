@@ -6,6 +6,7 @@
 - ``entered/HASH``: this administrator token from a node's directory has been registered. It is
   registered only once, so that a revoked token does not return.
 - ``auth-enabled``: ``auth enable`` has closed the cluster to clients without credentials
+- ``implied-root``: the role ``root`` was created by granting it, so it can still be added
 - ``~open/ID``: this member is permissive
 - ``~logins``: the keys that sign login tokens, and when the newest was created
 
@@ -24,8 +25,9 @@ import secrets
 import time
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
+from urllib.parse import unquote
 
-from anchor.security.names import ACCOUNT_NAME
+from anchor.security.names import escape_name
 from anchor.security.permissions import NO_PERMISSIONS, Permissions, combine_permissions
 from anchor.security.tokens import PLAINTEXT_PREFIX, TOKEN_PREFIX
 
@@ -36,6 +38,7 @@ if TYPE_CHECKING:
 
 USER, ROLE, TOKEN, ENTERED, OPEN = b"user/", b"role/", b"token/", b"entered/", b"~open/"
 LOGINS, AUTH_ENABLED = b"~logins", b"auth-enabled"
+IMPLIED_ROOT = b"implied-root"
 
 ADMINISTRATOR = "admin"
 """The name of the first user, who owns the administrator token."""
@@ -45,11 +48,6 @@ NO_PASSWORD = "$"  # noqa: S105 - a hash that no password matches
 
 TOKEN_ID_DIGITS = 12
 """The number of hexadecimal digits of a token's hash that form its id."""
-
-
-def is_valid_name(text: str) -> bool:
-    """Return whether this is a valid user or role name."""
-    return ACCOUNT_NAME.fullmatch(text) is not None
 
 
 def new_token() -> str:
@@ -175,7 +173,7 @@ class Accounts:
     def login_user(self, token: bytes) -> str:
         """Return the user of a valid login token, or ""."""
         token = token.removeprefix(PLAINTEXT_PREFIX.encode())
-        name = token.removeprefix(LOGIN_PREFIX).partition(b":")[0].decode(errors="replace")
+        name = unquote(token.removeprefix(LOGIN_PREFIX).partition(b":")[0])
         user = self.users.get(name)
         if user is None or not is_login_token(token, name, user.password, self.logins.keys):
             return ""
@@ -325,7 +323,7 @@ def _digest(password: str, salt: bytes) -> bytes:
 def login_token(name: str, password_hash: str, key: bytes) -> bytes:
     """Return a user's login token. Changing the password invalidates it."""
     digest = hmac.digest(key, f"{name}\0{password_hash}".encode(), "sha256").hex()
-    return LOGIN_PREFIX + f"{name}:{digest}".encode()
+    return LOGIN_PREFIX + f"{escape_name(name)}:{digest}".encode()
 
 
 def is_login_token(token: bytes, name: str, password_hash: str, keys: Iterable[bytes]) -> bool:

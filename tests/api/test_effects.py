@@ -59,11 +59,14 @@ def import_lines(store: NodeStore, count: int, tail: str = "") -> Any:
 
 
 @pytest.mark.parametrize("operation", ["request_range", "request_delete_range"])
-@pytest.mark.parametrize(("user", "status"), [("admin", 200), ("writer", 403)])
+@pytest.mark.parametrize(
+    ("user", "start", "status"),
+    [("admin", "z", 200), ("writer", "app/b", 200), ("writer", "z", 403)],
+)
 def test_a_transaction_with_an_empty_range_succeeds_or_writes_nothing(
-    app: SecuredApp, operation: str, user: str, status: int
+    app: SecuredApp, operation: str, user: str, start: str, status: int
 ) -> None:
-    body = json.dumps({"success": [PUT, {operation: EMPTY}]})
+    body = json.dumps({"success": [PUT, {operation: {**EMPTY, "key": encoded(start)}}]})
     for _ in range(2):  # the second time with cached permissions
         assert app.request(user, "POST", "/v3/kv/txn", body).status_code == status
     assert (b"app/new" in app.store.values) == (status == 200)

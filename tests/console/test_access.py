@@ -1,6 +1,7 @@
 """The Access view: users, permissions and tokens."""
 
 import json
+from urllib.parse import quote
 
 from playwright.sync_api import expect
 
@@ -10,7 +11,7 @@ from tests.console.tabs import MARKUP, assert_fits
 
 
 def user_on(node, name):
-    status, _, body = node.request("GET", f"/users/{name}")
+    status, _, body = node.request("GET", f"/users/{quote(name, safe='')}")
     return json.loads(body) if status == 200 else None
 
 
@@ -51,9 +52,9 @@ def test_a_user_is_created_with_a_token_that_is_shown_once_and_is_deleted(tabs, 
     click(page, "New user")
     form = dialog(page, "New user")
     for name, rule, error in (
-        ("no spaces", "", "A name has up to 64 letters"),
+        ("..", "", "A name starts with a letter"),
         ("admin", "", "The user admin already exists"),
-        ("access@new", "access/*", "There are no wildcards"),
+        ("team/access:new", "access/*", "There are no wildcards"),
     ):
         form.get_by_label("Name").fill(name)
         fill_rule(form, "Prefix", rule)
@@ -65,8 +66,8 @@ def test_a_user_is_created_with_a_token_that_is_shown_once_and_is_deleted(tabs, 
     click(form, "Add a rule")  # A blank rule grants nothing.
     form.get_by_label("See the state").check()
     click(form, "Create user")
-    token = take_token(page, "access@new")
-    user, prefix = user_on(node, "access@new"), {"prefix": f"access/{MARKUP}"}
+    token = take_token(page, "team/access:new")
+    user, prefix = user_on(node, "team/access:new"), {"prefix": f"access/{MARKUP}"}
     assert user["read"] == [prefix, {"key": "YWNjZXNzL/8=", "encoding": "base64"}]
     assert (user["write"], user["state"], user["admin"]) == ([prefix], True, False)
     assert request_as(node, token, "GET", "/kv/access/%FF") == 404
@@ -76,7 +77,7 @@ def test_a_user_is_created_with_a_token_that_is_shown_once_and_is_deleted(tabs, 
 
     click(page, "New token")
     click(dialog(page, "New token"), "Create token")
-    second = take_token(page, "access@new")
+    second = take_token(page, "team/access:new")
     first_id = user["tokens"][0]["id"]
     click(page, f"Revoke {first_id}")
     page.keyboard.press("Enter")  # The focus starts on Cancel.
@@ -89,7 +90,7 @@ def test_a_user_is_created_with_a_token_that_is_shown_once_and_is_deleted(tabs, 
     click(page, "Delete user")
     expect(dialog(page, "Delete access@new?")).to_contain_text("revokes its 1 token")
     click(page, "Delete")
-    expect(page.get_by_role("link", name="access@new")).to_have_count(0)
+    expect(page.get_by_role("link", name="team/access:new")).to_have_count(0)
     assert request_as(node, second, "GET", "/status") == 401
 
 

@@ -115,6 +115,7 @@ def test_the_parts_of_a_range_stream_merge_into_the_range(service, options, is_s
         merged.MergeFrom(part)
     assert merged == expected
     assert not any(part.HasField("header") or part.count or part.more for part in parts[:-1])
+    assert parts[-1].kvs[-1:] == merged.kvs[-1:]
     assert max(part.ByteSize() for part in parts) < 200_000
 
 
@@ -445,3 +446,23 @@ def test_a_long_range_is_read_again_only_beyond_the_spare_budget(service, monkey
     assert [(each.key, each.value) for each in kvs] == [(key, value) for key in keys]
     cached = min(100, max(300_000, spare_bytes) // len(value))
     assert 0 < len(reads) <= (100 if cached == 100 else 210 - cached)
+
+
+@pytest.mark.parametrize("limit", [3, 700])
+def test_a_client_that_stops_reading_at_a_full_page_has_the_header(service, limit):
+    """Kubernetes 1.37 reads a range stream in this way."""
+    _fill(service)
+    request, page = pb.RangeRequest(key=ALL, range_end=ALL, limit=limit), pb.RangeResponse()
+
+    def send(message):
+        if isinstance(message, ChunkedMessage):
+            message = pb.RangeStreamResponse.FromString(b"".join(message.chunks))
+        page.MergeFrom(message.range_response)
+        if len(page.kvs) == limit:
+            raise ConnectionResetError
+
+    with pytest.raises(ConnectionResetError):
+        service.range_stream(iter([request]), send)
+    assert page.header.revision
+    assert page.more
+    assert page.count > limit

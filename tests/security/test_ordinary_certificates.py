@@ -10,7 +10,7 @@ import pytest
 from anchor.api.auth.certificate_monitor import CertificateMonitor
 from anchor.node.events import Events
 from anchor.security.credentials import Credentials, Identities, load
-from anchor.security.users import is_valid_name
+from anchor.security.names import is_valid_name
 from anchor.security.x509 import allows_server_authentication
 from anchor.settings import CredentialFiles, IdentityRules, TlsFiles
 from tests.security.ordinary import BOTH, CLIENT, SERVER, Issued
@@ -134,10 +134,12 @@ def test_a_common_name_is_a_user_only_on_request_and_without_an_anchor_uri():
     assert user("bob") == user("bob", uris=["spiffe://example/x"]) == "bob"
     assert user("admin", uris=["urn:anchor:user:bob"]) == "bob"
     assert user("admin", is_enabled=False) == user("admin", uris=["urn:anchor:node:admin"]) == ""
+    assert user("\u0430dmin") == "\u0430dmin"  # not "admin"
+    assert user("system:node") == user("x", uris=["urn:anchor:user:system%3Anode"]) == "system:node"
     assert user() == user("admin", "bob") == ""
 
 
-@pytest.mark.parametrize("name", ["admin\n", "admin\0x", "\u0430dmin", "a" * 5000])
+@pytest.mark.parametrize("name", ["admin\n", "admin\0x", "ad\u200bmin", "a" * 5000])
 def test_an_invalid_common_name_matches_no_user_and_is_safe_to_log(name):
     assert not is_valid_name(user(name))
     assert user(name).isprintable()

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from anchor.security.names import is_valid_name
 from anchor.security.permissions import ALL_PERMISSIONS, Permissions, prefix_range, single_key_range
 from anchor.security.users import (
     Accounts,
@@ -13,7 +14,6 @@ from anchor.security.users import (
     User,
     encode_role,
     hash_token,
-    is_valid_name,
     token_id,
     token_record_name,
 )
@@ -80,8 +80,8 @@ def test_a_token_id_is_a_prefix_of_its_hash() -> None:
 
 
 def test_names_are_safe_in_paths_and_certificates() -> None:
-    assert is_valid_name("billing-2.eu@corp")
-    assert not any(map(is_valid_name, ["", "a/b", "-x", "ä", "a b", "x" * 65]))
+    assert all(map(is_valid_name, ["billing-2.eu@corp", "system:node", "a/b", "ä", "a b"]))
+    assert not any(map(is_valid_name, ["", "..", "-x", "a\n", "a\u202e", "a ", "ä" * 65]))
 
 
 @pytest.mark.parametrize(

@@ -18,6 +18,7 @@ from anchor.api.http.request_headers import read_json_body
 from anchor.api.http.responses import Problem, bad_request, json_response, not_found, ok, send
 from anchor.api.kv.ndjson import text_to_bytes
 from anchor.security.access_policy import current_caller
+from anchor.security.names import NAME_RULE, is_valid_name
 from anchor.security.permissions import (
     NO_PERMISSIONS,
     Permissions,
@@ -30,7 +31,6 @@ from anchor.security.users import (
     Token,
     User,
     hash_token,
-    is_valid_name,
     new_token,
     token_id,
     token_record_name,
@@ -144,9 +144,7 @@ def revoke_token(
 
 def _check_name(name: str) -> None:
     if not is_valid_name(name):
-        raise bad_request(
-            "a user name has up to 64 letters, digits and . _ @ -, a letter or digit first"
-        )
+        raise bad_request(f"invalid user name {name[:64]!r}: {NAME_RULE}")
 
 
 def _get_user(accounts: Accounts, name: str) -> User:

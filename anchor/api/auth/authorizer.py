@@ -6,6 +6,7 @@ be newer than its local state.
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING
 
 from anchor.api.auth.audit import AuditLog
@@ -196,7 +197,9 @@ class Authorizer:
         if caller.permissions is None:
             self.audit.record_denial(Unauthenticated.code, action or description)
             if caller.cert_user and not caller.token_hash:
-                raise Unauthenticated(_UNKNOWN_CERTIFICATE_USER.format(caller.cert_user))
+                raise Unauthenticated(
+                    _UNKNOWN_CERTIFICATE_USER.format(shlex.quote(caller.cert_user))
+                )
             raise Unauthenticated(NO_TOKEN)
         if not allows(caller.permissions, *key_ranges):
             self.audit.record_denial(

@@ -24,6 +24,7 @@ from anchor.replica.errors import (
     UpgradeInProgress,
 )
 from anchor.security.access_policy import Requirement, current_caller, meets_requirement
+from anchor.security.names import escape_name
 from anchor.security.permissions import is_single_key
 from anchor.security.tokens import PLAINTEXT_PREFIX
 from anchor.security.users import AUTH_ENABLED, ROLE, USER, User
@@ -123,6 +124,8 @@ class UserAdmin:
             is_supported = self._store.state.supports_compaction_permission
             if not is_supported and accounts.changed(changes).grants_compaction:
                 raise UpgradeInProgress  # an older member would deny this user everything
+            if _adds_extended_name(accounts, changes) and not self._store.state.supports_any_name:
+                raise UpgradeInProgress  # an older member would reject this user's logins
             command = encode_command(SetAccess(accounts.version, tuple(changes.items())))
             try:
                 result = self._store.write(command, None, self._timeout)
@@ -160,6 +163,13 @@ class UserAdmin:
     def audit_failed_login(self, name: str) -> None:
         """Audit a login with a wrong password."""
         self._audit.record_denial("wrong_password", f"for the user {name}")
+
+
+def _adds_extended_name(accounts: Accounts, changes: dict[bytes, bytes]) -> bool:
+    """Return whether the changes create a user whose name is escaped in login tokens."""
+    added = (name for name, record in changes.items() if record and not accounts.records.get(name))
+    users = (name.removeprefix(USER).decode() for name in added if name.startswith(USER))
+    return any(escape_name(user) != user for user in users)
 
 
 def _describe_changes(before: Accounts, changes: dict[bytes, bytes]) -> str:

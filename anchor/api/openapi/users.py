@@ -20,11 +20,11 @@ from anchor.api.openapi.common import (
     strict,
     text,
 )
-from anchor.security.names import ACCOUNT_NAME
+from anchor.security.names import NAME_RULE
 from anchor.security.users import TOKEN_ID_DIGITS
 
 _NAME = parameter(
-    "path", "name", text("The user's name.", pattern=f"^{ACCOUNT_NAME.pattern}$"), "ann@example.com"
+    "path", "name", text(f"The user, percent-encoded; {NAME_RULE}."), "ann@example.com"
 )
 _TOKEN_ID = text("The token's public id.", pattern=f"^[0-9a-f]{{{TOKEN_ID_DIGITS},64}}$")
 _PERMISSIONS = {

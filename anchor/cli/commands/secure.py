@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -121,7 +122,7 @@ def _next_steps(plan: RunSecure) -> str:
     if not plan.nodes:
         return (
             "Copy the certificate and key to the client. Then grant the user permissions:\n"
-            f"  anchor.pyz user grant {plan.users[0]} --read PREFIX"
+            f"  anchor.pyz user grant {shlex.quote(plan.users[0])} --read PREFIX"
         )
     lines = [
         "Copy each node's directory to its machine, and add this flag to the node's options:",

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.durations import parse_milliseconds
-from anchor.security.names import canonical_host
+from anchor.security.names import NAME_RULE, canonical_host, is_valid_name
 from anchor.settings import (
     S3_SCHEME,
     is_wildcard,
@@ -212,7 +212,10 @@ def certificate_hosts(text: str) -> tuple[str, ...]:
 
 def user_names(text: str) -> tuple[str, ...]:
     """Parse comma-separated user names."""
-    return tuple(map(node_id, _items(text)))
+    names = tuple(_items(text))
+    if not all(map(is_valid_name, names)):
+        raise ValueError(NAME_RULE)
+    return names
 
 
 def keys(text: str) -> tuple[str, ...]:

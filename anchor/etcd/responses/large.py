@@ -36,7 +36,8 @@ _M = TypeVar("_M", bound="Message")
 
 MAX_RESPONSE_BYTES = 2**31 - 1  # protobuf's limit for one message
 _MAX_RECORDS_PER_STEP = 1000
-_RANGE_RESPONSE_TAG, _LENGTH_BYTES = b"\x0a", 4
+_RANGE_RESPONSE_TAG = b"\x0a"
+_MAX_FIELD_HEAD_BYTES = 6  # a tag and a length
 
 Position: TypeAlias = tuple[int, bytes]
 """How many records have been sent, and the key of the last one."""
@@ -245,35 +246,58 @@ def serialize(result: Message | LargeResponse) -> bytes | ChunkedMessage:
 
 
 def split_range(result: LargeResponse) -> Iterator[ChunkedMessage]:
-    """Yield a ``RangeStreamResponse`` for each block of a range, and one for its other fields.
+    """Yield a range as ``RangeStreamResponse`` messages. Send each before taking the next.
 
-    Send each before taking the next. They are cut from one stream, so that a slow client is
-    suspended like that of any other response.
+    As in etcd, the last keys come with the header, ``more`` and ``count``, because Kubernetes stops
+    reading once its page is full. The messages are cut from one stream, so that a slow client is
+    suspended like that of any other response. The cuts cannot follow the blocks, whose boundaries
+    may differ when they are read again after a suspension.
     """
     message, field, records = result.root
     assert isinstance(records, Records)  # noqa: S101 - narrows the type
-    tag = _tag_of(message, field)
+    blocks = partial(records.blocks, partial(with_tag, _tag_of(message, field)), b"")
+    stream, rest, unsent_bytes = ResponseStream(result.context, [blocks]), b"", records.size_bytes
 
-    def with_length(response: bytes) -> bytes:
-        head = _RANGE_RESPONSE_TAG + varint(len(response))
-        return (len(head) + len(response)).to_bytes(_LENGTH_BYTES) + head + response
-
-    blocks = partial(records.blocks, lambda block: with_length(with_tag(tag, block)), b"")
-    stream = ResponseStream(result.context, [blocks, with_length(message.SerializeToString())])
-    rest = b""
-
-    def take(size: int) -> Iterator[bytes]:
-        nonlocal rest
+    def read() -> bytes:
         try:
-            while size and (rest := rest or next(stream, b"")):
-                piece, rest = rest[:size], rest[size:]
-                size -= len(piece)
-                yield piece
+            if chunk := next(stream, b""):
+                return chunk
         except NodeError as error:
             raise to_etcd_error(error) from None
+        raise server_error(Code.UNAVAILABLE, "request timed out")
 
-    while length := int.from_bytes(b"".join(take(_LENGTH_BYTES))):
-        yield ChunkedMessage(length, take(length))
+    def take(head: bytes, size: int) -> Iterator[bytes]:
+        nonlocal rest
+        yield head
+        while size:
+            rest = rest or read()
+            piece, rest = rest[:size], rest[size:]
+            size -= len(piece)
+            yield piece
+
+    while unsent_bytes:
+        while len(rest) < min(unsent_bytes, _MAX_FIELD_HEAD_BYTES):
+            rest += read()
+        size = unsent_bytes if len(rest) == unsent_bytes else _end_of_fields(rest)
+        unsent_bytes -= size
+        others = b"" if unsent_bytes else message.SerializeToString()
+        head = _RANGE_RESPONSE_TAG + varint(len(others) + size) + others
+        yield ChunkedMessage(len(head) + size, take(head, size))
+
+
+def _end_of_fields(data: bytes) -> int:
+    """Return the end of the last field whose length is in ``data``. It may lie beyond ``data``."""
+    end, last_start = 0, len(data) - _MAX_FIELD_HEAD_BYTES
+    while end <= last_start:
+        end += 2
+        length = byte = data[end - 1]
+        shift = 7
+        while byte > 0x7F:
+            byte = data[end]
+            length += (byte - 1) << shift  # The 1 cancels the previous byte's continuation bit.
+            end, shift = end + 1, shift + 7
+        end += length
+    return end
 
 
 def _iter_chunks(stream: ResponseStream) -> Iterator[bytes]:

@@ -52,18 +52,13 @@ def descending_key(key: bytes, _record: bytes) -> bytes:
 
 
 def rank_function(request: pb.RangeRequest) -> Rank | None:
-    """Return the order that a request asks for, or None for ascending keys.
-
-    As in etcd 3.5, an unknown sort target is ignored.
-    """
+    """Return the order that a request asks for, or None for ascending keys."""
     target, is_descending = request.sort_target, request.sort_order == pb.RangeRequest.DESCEND
     if target == pb.RangeRequest.KEY:
         return descending_key if is_descending else None
     if target == pb.RangeRequest.VALUE:
         kind = _Descending if is_descending else bytes
         return lambda _, record: kind(value_of(record))
-    if target not in _HEADER_FIELDS:
-        return None
     field, sign = _HEADER_FIELDS[target], -1 if is_descending else 1
     return lambda _, record: sign * unpack_header(record)[field]
 

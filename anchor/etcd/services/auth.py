@@ -7,6 +7,8 @@ apply to nodes without ``--secure``; that flag enforces authorization whatever t
 
 from __future__ import annotations
 
+from base64 import b64decode
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Protocol
 
@@ -19,10 +21,13 @@ from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.permissions import ROOT, permission_range, to_permissions
 from anchor.replica.errors import NodeError
 from anchor.security.access_policy import current_caller
+from anchor.security.names import NAME_RULE, is_valid_name
 from anchor.security.permissions import (
     Permissions,
 )
 from anchor.security.users import (
+    IMPLIED_ROOT,
+    MAX_BCRYPT_COST,
     NO_PASSWORD,
     ROLE,
     USER,
@@ -30,7 +35,7 @@ from anchor.security.users import (
     encode_role,
     hash_password,
     hash_token,
-    is_valid_name,
+    is_bcrypt_hash,
     login_token,
     token_record_name,
     verify_password,
@@ -171,14 +176,12 @@ class AuthService:
     def user_add(self, request: pb.AuthUserAddRequest) -> pb.AuthResponse:
         """Create a user."""
         _check_name(request.name, "user")
-        has_password = bool(request.password) and not request.options.no_password
-        password_hash = self._run_in_thread(hash_password, request.password) if has_password else ""
+        password_hash = NO_PASSWORD if request.options.no_password else self._password_hash(request)
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
             if request.name in accounts.users:
                 raise server_error(Code.FAILED_PRECONDITION, "user name already exists")
-            stored = NO_PASSWORD if request.options.no_password else password_hash
-            return _user_record(request.name, User(password=stored))
+            return _user_record(request.name, User(password=password_hash))
 
         return self._change(change)
 
@@ -204,9 +207,7 @@ class AuthService:
 
     def user_change_password(self, request: pb.AuthUserChangePasswordRequest) -> pb.AuthResponse:
         """Change a user's password, which invalidates logins with the old one."""
-        password_hash = (
-            self._run_in_thread(hash_password, request.password) if request.password else ""
-        )
+        password_hash = self._password_hash(request)
 
         def change(user: User) -> User:
             # As in etcd, this succeeds without effect for a user added with ``no_password``.
@@ -222,6 +223,8 @@ class AuthService:
             new_roles = {}
             if request.role == ROOT:
                 new_roles = {ROLE + ROOT.encode(): encode_role(Permissions(administers=True))}
+                if ROOT not in accounts.roles:
+                    new_roles[IMPLIED_ROOT] = b"{}"
             else:
                 _get_role(accounts, request.role)
             roles = tuple(sorted({*user.roles, request.role}))
@@ -250,6 +253,8 @@ class AuthService:
         _check_name(request.name, "role")
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
+            if request.name == ROOT and accounts.records.get(IMPLIED_ROOT):
+                return {IMPLIED_ROOT: b"", **_role_record(ROOT, Permissions(administers=True))}
             if request.name in accounts.roles:
                 raise server_error(Code.FAILED_PRECONDITION, "role name already exists")
             return _role_record(request.name, Permissions(administers=request.name == ROOT))
@@ -283,6 +288,9 @@ class AuthService:
     def role_grant_permission(self, request: pb.AuthRoleGrantPermissionRequest) -> pb.AuthResponse:
         """Grant access to a key or prefix, replacing the role's earlier permission for it."""
         permission = request.perm
+        if permission.permType not in _READS | _WRITES:
+            text = f"unknown permission type {permission.permType}; use READ, WRITE or READWRITE"
+            raise EtcdError(Code.INVALID_ARGUMENT, text)
         key_range = permission_range(permission.key, permission.range_end)
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
@@ -342,6 +350,23 @@ class AuthService:
             raise to_etcd_error(error) from None
         return self._ok_response()
 
+    def _password_hash(
+        self, request: pb.AuthUserAddRequest | pb.AuthUserChangePasswordRequest
+    ) -> str:
+        """Return the hash to store, or "". As in etcd, a password takes precedence over a hash."""
+        if request.password:
+            return self._run_in_thread(hash_password, request.password)
+        if not request.hashedPassword:
+            return ""
+        with suppress(ValueError):
+            if is_bcrypt_hash(given := b64decode(request.hashedPassword).decode()):
+                return given
+        raise EtcdError(
+            Code.INVALID_ARGUMENT,
+            f"hashedPassword must be a bcrypt hash with a cost of at most {MAX_BCRYPT_COST}, "
+            "in base64; send such a hash, or the password",
+        )
+
     def _ok_response(self) -> pb.AuthResponse:
         return pb.AuthResponse(header=self._context.header())
 
@@ -394,5 +419,4 @@ def _check_name(name: str, kind: str) -> None:
     if not name:
         raise server_error(Code.INVALID_ARGUMENT, f"{kind} name is empty")
     if not is_valid_name(name):
-        message = "a name has up to 64 letters, digits, and . _ @ -, a letter or digit first"
-        raise EtcdError(Code.INVALID_ARGUMENT, message)
+        raise EtcdError(Code.INVALID_ARGUMENT, f"invalid {kind} name {name[:64]!r}: {NAME_RULE}")

@@ -50,8 +50,10 @@ class ClusterService:
         """Return this node's status."""
         context = self._context
         status = cast("Mapping[str, Any]", context.store.admin.status())
-        leader_id = status["leader_id"]
-        size_bytes = max(MIN_SIZE_BYTES, status["disk"]["used_bytes"])
+        leader_id, disk = status["leader_id"], status["disk"]
+        size_bytes = max(MIN_SIZE_BYTES, disk["used_bytes"])
+        # Clients divide by the quota. Without one, the disk is the limit.
+        room_bytes = max(0, (disk["free_bytes"] or 0) - disk["reserve_bytes"])
         errors = [] if leader_id else ["etcdserver: no leader"]
         errors += [
             f"memberID:{each.memberID} alarm:{pb.AlarmType.Name(each.alarm)} "
@@ -69,7 +71,7 @@ class ClusterService:
             errors=errors,
             isLearner=status["role"] == "learner",
             storageVersion=ETCD_CLUSTER_VERSION,
-            dbSizeQuota=status["disk"]["quota_bytes"],
+            dbSizeQuota=disk["quota_bytes"] or size_bytes + room_bytes,
             downgradeInfo=pb.DowngradeInfo(),
         )
 
@@ -78,6 +80,9 @@ class ClusterService:
 
         An alarm that a node raises by itself lasts exactly as long as its cause.
         """
+        if request.action not in pb.AlarmRequest.AlarmAction.values():
+            text = f"unknown alarm action {request.action}; use GET, ACTIVATE or DEACTIVATE"
+            raise EtcdError(Code.INVALID_ARGUMENT, text)
         named = pb.AlarmMember(memberID=request.memberID, alarm=request.alarm)
         try:
             if request.action == pb.AlarmRequest.GET:

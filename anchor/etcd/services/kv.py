@@ -35,7 +35,7 @@ from anchor.etcd.services.txn import (
     to_transaction,
     writes_with_prev_kv,
 )
-from anchor.etcd.services.watch_events import parse_watch_request
+from anchor.etcd.services.watch_events import scope_to_authorize
 from anchor.fsm import (
     AbortReason,
     Compact,
@@ -133,7 +133,7 @@ class KvService:
     def range_stream(
         self, requests: Iterator[pb.RangeRequest], send: Callable[[Message | ChunkedMessage], None]
     ) -> None:
-        """Send the response of ``range`` in parts. The last has its fields other than keys."""
+        """Send the response of ``range`` in parts. The last keys come with its other fields."""
         result = self.range(next(requests, pb.RangeRequest()))
         if not isinstance(result, LargeResponse):
             send(pb.RangeStreamResponse(range_response=result))
@@ -224,11 +224,7 @@ class KvService:
     def _check_previous(self, request: pb.PutRequest | pb.DeleteRangeRequest) -> None:
         """Raise a NodeError unless the caller may read the previous values, as a watch would."""
         range_end = request.range_end if isinstance(request, pb.DeleteRangeRequest) else b""
-        watch_scope = parse_watch_request(
-            pb.WatchCreateRequest(key=request.key, range_end=range_end)
-        )
-        if watch_scope is not None:
-            self._store.watches.authorize_watch(*watch_scope)
+        self._store.watches.authorize_watch(*scope_to_authorize(request.key, range_end))
 
     def delete_range(
         self, request: pb.DeleteRangeRequest

@@ -38,12 +38,16 @@ if TYPE_CHECKING:
     from anchor.node.reads.caches import RangeCache
 
 _NO_MAXIMUM = 2**64
+_SORT_ORDERS = frozenset(pb.RangeRequest.SortOrder.values())
+_SORT_TARGETS = frozenset(pb.RangeRequest.SortTarget.values())
 
 
 def check_range(request: pb.RangeRequest) -> None:
     """Raise an EtcdError if the request is invalid."""
     if not request.key:
         raise server_error(Code.INVALID_ARGUMENT, "key is not provided")
+    if request.sort_order not in _SORT_ORDERS or request.sort_target not in _SORT_TARGETS:
+        raise server_error(Code.INVALID_ARGUMENT, "invalid sort option")
 
 
 def build_range_response(

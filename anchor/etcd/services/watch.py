@@ -28,7 +28,7 @@ from anchor.client_limits import Holdings, LimitUse, client_name
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import cancel_reason, denial_to_etcd_error, to_etcd_error
 from anchor.etcd.require_leader import UNREACHABLE_REVISION
-from anchor.etcd.services.watch_events import batch_at, parse_watch_request
+from anchor.etcd.services.watch_events import batch_at, parse_watch_request, scope_to_authorize
 from anchor.etcd.services.watcher import (
     ALL_WATCHES,
     EventSender,
@@ -377,8 +377,11 @@ class _WatchStream:
         watch_id, start = request.watch_id, request.start_revision
         if start < 0:
             reason = _COMPACTED
+        elif parsed is None:
+            scope, event_format = scope_to_authorize(request.key, request.range_end)
+            reason = self._denial(scope, event_format) or _RANGE_EMPTY
         else:
-            reason = _RANGE_EMPTY if parsed is None else self._objection(watch_id, *parsed)
+            reason = self._objection(watch_id, *parsed)
         if parsed is None or reason:
             self._reject(reason)
             return
@@ -421,10 +424,8 @@ class _WatchStream:
         """Return the reason to reject a well-formed watch, or ""."""
         if watch_id and watch_id in self._watchers:
             return _DUPLICATE_ID
-        try:
-            self._store.watches.authorize_watch(scope, event_format)
-        except (Forbidden, Unauthenticated) as error:
-            return cancel_reason(denial_to_etcd_error(error, current_caller.get().token))
+        if denial := self._denial(scope, event_format):
+            return denial
         holdings = self._service.holdings
         if len(self._watchers) >= MAX_STREAM_WATCHES:
             problem = f"a stream allows {MAX_STREAM_WATCHES}"
@@ -434,6 +435,14 @@ class _WatchStream:
         else:
             return ""
         return f"etcdserver: too many watches: {problem}; cancel some, or watch a prefix"
+
+    def _denial(self, scope: WatchScope, event_format: EventFormat) -> str:
+        """Return the reason why the caller may not watch these keys, or ""."""
+        try:
+            self._store.watches.authorize_watch(scope, event_format)
+        except (Forbidden, Unauthenticated) as error:
+            return cancel_reason(denial_to_etcd_error(error, current_caller.get().token))
+        return ""
 
     def _allocate_watch_id(self) -> int:
         while self._next_watch_id in self._watchers:

@@ -134,6 +134,12 @@ def parse_watch_request(
     )
 
 
+def scope_to_authorize(key: bytes, range_end: bytes) -> tuple[WatchScope, EventFormat]:
+    """Return the watch whose permission a range needs. For an empty range, that is its start."""
+    parsed = parse_watch_request(pb.WatchCreateRequest(key=key, range_end=range_end))
+    return parsed or scope_to_authorize(key, b"")
+
+
 # --------------------------------------------------------------------- fragments
 # Groups encoded watch events into batches, each of which becomes one ``WatchResponse``.
 #

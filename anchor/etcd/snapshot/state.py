@@ -21,9 +21,11 @@ from anchor.etcd.snapshot.bbolt import quoted
 from anchor.fsm import KEY_PREFIX, Expiry, session_id
 from anchor.fsm.encoding import records, session_records
 from anchor.fsm.encoding.session_records import NO_KEYS, AttachedKeys, Session
+from anchor.security.names import NAME_RULE, is_valid_name
 from anchor.security.permissions import Permissions
 from anchor.security.users import (
     ADMINISTRATOR,
+    IMPLIED_ROOT,
     MAX_BCRYPT_COST,
     NO_PASSWORD,
     ROLE,
@@ -31,7 +33,6 @@ from anchor.security.users import (
     User,
     encode_role,
     is_bcrypt_hash,
-    is_valid_name,
 )
 
 if TYPE_CHECKING:
@@ -174,7 +175,6 @@ def _write_in_batches(store: StateStore, changes: Iterable[_Record]) -> None:
 # Maps etcd's users and roles to access records. A permission is never widened to fit.
 
 _Permission = pb.Role.Permission
-_BAD_NAME = "a name has up to 64 letters, digits, and . _ @ -, a letter or digit first"
 
 
 @dataclass(slots=True)
@@ -184,12 +184,13 @@ class MappedAccounts:
     users: dict[str, User] = field(default_factory=dict)
     roles: dict[str, Permissions] = field(default_factory=dict)
     omitted: list[str] = field(default_factory=list)
+    is_root_implied: bool = False
 
     def records(self) -> dict[bytes, bytes]:
         """Return the access records by name."""
         users = {USER + name.encode(): user.encode() for name, user in self.users.items()}
         roles = {ROLE + name.encode(): encode_role(role) for name, role in self.roles.items()}
-        return users | roles
+        return users | roles | ({IMPLIED_ROOT: b"{}"} if self.is_root_implied else {})
 
 
 def map_accounts(users: Iterable[pb.User], roles: Iterable[pb.Role]) -> MappedAccounts:
@@ -203,9 +204,9 @@ def map_accounts(users: Iterable[pb.User], roles: Iterable[pb.Role]) -> MappedAc
 
 
 def _add_role(accounts: MappedAccounts, role: pb.Role) -> None:
-    name = role.name.decode("latin-1")
+    name = role.name.decode(errors="surrogateescape")
     if not is_valid_name(name):
-        accounts.omitted.append(f"the role {quoted(role.name)}: {_BAD_NAME}")
+        accounts.omitted.append(f"the role {quoted(role.name)}: {NAME_RULE}")
         return
     if name == ROOT:
         accounts.roles[name] = Permissions(administers=True)
@@ -229,19 +230,20 @@ def _add_role(accounts: MappedAccounts, role: pb.Role) -> None:
 
 
 def _add_user(accounts: MappedAccounts, user: pb.User) -> None:
-    name, subject = user.name.decode("latin-1"), f"the user {quoted(user.name)}"
+    name, subject = user.name.decode(errors="surrogateescape"), f"the user {quoted(user.name)}"
     is_root = ROOT.encode() in user.roles
     if not is_valid_name(name):
-        accounts.omitted.append(f"{subject}: {_BAD_NAME}")
+        accounts.omitted.append(f"{subject}: {NAME_RULE}")
         return
     if name == ADMINISTRATOR and not is_root:  # a node with --secure would give it all permissions
         accounts.omitted.append(f"{subject}: this is the name of anchor's administrator")
         return
-    if is_root:  # etcd grants this role even if it was never created
+    if is_root and ROOT not in accounts.roles:  # etcd grants this role even if it was never created
+        accounts.is_root_implied = True
         accounts.roles[ROOT] = Permissions(administers=True)
     roles = set()
     for role in user.roles:
-        if role.decode("latin-1") in accounts.roles:
+        if role.decode(errors="surrogateescape") in accounts.roles:
             roles.add(role.decode())
         else:
             accounts.omitted.append(f"the role {quoted(role)} of {subject}: it was not restored")

@@ -119,7 +119,8 @@ def test_the_last_administrator_cannot_be_removed(app: SecuredApp) -> None:
 @pytest.mark.parametrize(
     ("path", "content", "detail"),
     [
-        ("/users/a%2Fb/tokens", {}, "letters, digits"),
+        ("/users/a%0Ab/tokens", {}, "printable text"),
+        ("/users/a%FF/tokens", {}, "printable text"),
         ("/users/a/tokens", {"read": ["app/"]}, "not a JSON object"),
         ("/users/a/tokens", {"read": [{"prefix": "a", "key": "b"}]}, "either"),
         ("/users/a/tokens", {"read": [{"key": ""}]}, "empty"),
@@ -238,4 +239,12 @@ def test_a_name_may_be_percent_encoded(app: SecuredApp) -> None:
     """Most HTTP clients encode an @ in a path segment."""
     assert as_admin(app, "POST", "/users/ann%40example.com", {}).json["name"] == "ann@example.com"
     assert as_admin(app, "GET", "/users/ann@example.com").status_code == 200
-    assert as_admin(app, "POST", "/users/ann%2Ftokens", {}).status_code == 400
+    user = as_admin(app, "POST", "/users/ann%2Ftokens", {}).json
+    assert (user["name"], user["tokens"]) == ("ann/tokens", [])
+
+
+def test_a_name_is_not_stored_while_a_member_would_reject_its_logins(app: SecuredApp) -> None:
+    app.store.state.supports_any_name = False
+    rejected = as_admin(app, "POST", "/users/system:node", {})
+    assert (rejected.status_code, rejected.json["code"]) == (503, "upgrade_in_progress")
+    assert as_admin(app, "POST", "/users/ann@example.com", {}).status_code == 200

@@ -108,6 +108,7 @@ UNRESTRICTED_STATE = {
     "seconds_left",
     "session",
     "session_use",
+    "supports_any_name",
     "supports_compaction_permission",
     "supports_history",
     "supports_auth_and_alarms",

@@ -7,7 +7,9 @@ from hashlib import sha256
 from typing import TYPE_CHECKING
 
 import pytest
+from cryptography import x509
 
+from anchor.security.names import user_in
 from tests.api.serving import serving
 from tests.cli.processes import run
 
@@ -177,3 +179,13 @@ def test_add_reports_a_directory_without_a_ca(tmp_path: Path) -> None:
     rejected = run("secure", "add", str(tmp_path), "--user", "bob")
     assert rejected.returncode == 1
     assert f"{tmp_path}/ca.crt is missing" in rejected.stderr.decode()
+
+
+def test_a_certificate_is_issued_for_a_name_with_a_slash(tmp_path):
+    directory, name = tmp_path / "pki", "team/system:nöde" + "x" * 60
+    assert run("secure", "new", str(directory), "--node=a=10.0.0.1").returncode == 0
+    assert run("secure", "add", str(directory), f"--user={name}").returncode == 0
+    (file,) = directory.glob("user-team%2F*/client.crt")
+    extensions = x509.load_pem_x509_certificate(file.read_bytes()).extensions
+    names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert user_in(names.get_values_for_type(x509.UniformResourceIdentifier)) == name

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import json
 import ssl
-from base64 import b64encode
-from contextlib import closing
 from http.client import HTTPConnection
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING
 
 import pytest
 
 from tests.cluster.processes import Cluster
+from tests.etcd.compatibility.json_calls import Fields, b, post
 from tests.etcd.servers import running_etcd
 from tests.security.pki import create_pki
 
@@ -19,14 +18,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 pytestmark = pytest.mark.system
-
-Fields: TypeAlias = "dict[str, Any]"
-
-
-def b(text: str) -> str:
-    """Encode as base64."""
-    return b64encode(text.encode()).decode()
-
 
 PASSWORD = "pw"  # noqa: S105 - a test password
 # The user "sender" may write the prefix app/ and read nothing.
@@ -55,20 +46,6 @@ DENIED: list[tuple[str, Fields]] = [
     ("kv/txn", {"success": [{"request_range": {"key": b("app/k")}}]}),
     ("watch", {"create_request": {"key": b("app/k")}}),
 ]
-
-
-def post(
-    connection: HTTPConnection, path: str, body: Fields, token: str | None
-) -> tuple[int, Fields]:
-    """Post a request. Return the status and the first response line without its header."""
-    with closing(connection):
-        fields = {} if token is None else {"Authorization": token}
-        connection.request("POST", f"/v3/{path}", json.dumps(body), fields)
-        response = connection.getresponse()
-        result: Fields = json.loads(response.readline())
-        result.pop("error", None)  # newer gateways omit it, but some clients read it
-        result.get("result", result).pop("header", None)
-        return response.status, result
 
 
 @pytest.fixture(scope="module")

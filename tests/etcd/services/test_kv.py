@@ -158,15 +158,14 @@ def test_empty_delete_with_prev_kv_needs_no_history(service: BufferingService) -
     assert response.header.revision == revision
 
 
-def test_unknown_sort_target_is_ignored(service: BufferingService) -> None:
-    """As in etcd 3.5."""
-    for key in (b"b", b"a"):
-        service.put(pb.PutRequest(key=key))
+def test_unknown_sort_target_is_refused(service: BufferingService) -> None:
+    """As in etcd 3.6."""
     range_request = pb.RangeRequest.FromString(
         pb.RangeRequest(key=ALL, range_end=ALL).SerializeToString() + b"\x30\x63"
     )
     assert range_request.sort_target == 0x63
-    assert [each.key for each in service.range(range_request).kvs] == [b"a", b"b"]
+    with pytest.raises(EtcdError, match="invalid sort option"):
+        service.range(range_request)
 
 
 @pytest.mark.system

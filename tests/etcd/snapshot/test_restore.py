@@ -144,6 +144,7 @@ def test_permissions_are_mapped_without_widening():
         "root": Permissions(administers=True),
     }
     assert list(accounts.users) == ["admin"]
+    assert accounts.records()[b"implied-root"]
     assert [line.partition(": ")[0] for line in accounts.omitted] == [
         r"the permission of the role 'app' from 'm' to '\x00'",
         r"the user '\xff\n'",

@@ -42,12 +42,14 @@ ACCOUNTS = [
     "role grant-permission app --prefix readwrite app/",
     "role grant-permission app read config",
     "role grant-permission app read m p",
-    "role add system:odd",
+    "role add system:nöde/a",
+    "role add .odd",
     "user add billing:pässword",
     "user grant-role billing app",
-    "user grant-role billing system:odd",
+    "user grant-role billing system:nöde/a",
+    "user grant-role billing .odd",
     "user add admin:secret",
-    "user add by-certificate --no-password",
+    "user add team/by:certificate --no-password",
     "auth enable",
 ]
 
@@ -196,14 +198,17 @@ def test_users_keep_their_passwords_and_permissions(source, tmp_path):
         assert etcdctl("billing:pässword", "get config") == ""
         assert "permission denied" in etcdctl("billing:pässword", "put config 1")
         assert "permission denied" in etcdctl("billing:pässword", "get negative")
-        for user in ("billing:password", "admin:secret", "by-certificate:x"):
+        for user in ("billing:password", "admin:secret", "team/by:certificate:x"):
             assert "authentication failed" in etcdctl(user, "get app/x")
-        assert {"billing", "by-certificate"} < {*etcdctl("root:rootpassword", "user list").split()}
+        assert "system:nöde/a" in etcdctl("root:rootpassword", "user get billing")
+        assert {"billing", "team/by:certificate"} < {
+            *etcdctl("root:rootpassword", "user list").split()
+        }
     assert [line.split(": ")[0] for line in report.splitlines()[2:]] == [
+        "Omitted the role '.odd'",
         "Omitted the permission of the role 'app' from 'm' to 'p'",
-        "Omitted the role 'system:odd'",
         "Omitted the user 'admin'",
-        "Omitted the role 'system:odd' of the user 'billing'",
+        "Omitted the role '.odd' of the user 'billing'",
         "Warning",
     ]
     assert "use --secure, or run `etcdctl auth enable` again" in report
@@ -218,7 +223,7 @@ def test_info_describes_the_snapshot(source):
         "keys": source.keys.count,
         "leases": len(source.leases),
         "users": 4,
-        "roles": 2,
+        "roles": 3,
         "auth_enabled": True,
         "hash_verified": True,
         "bytes": source.snapshot.stat().st_size,

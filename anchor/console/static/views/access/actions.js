@@ -12,8 +12,8 @@ import { plural } from "../../lib/format.js";
 import { permissionsEditor } from "./editor.js";
 import { NO_PERMISSIONS, difference, phrasesOf } from "./grants.js";
 
-const USER_NAME = /^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$/; // None of these needs escaping in a path.
-const NAME_RULE = "up to 64 letters, digits and . _ @ -, starting with a letter or digit";
+const USER_NAME = /^[\p{L}\p{N}_]/u; // The node checks the rest. This keeps ".." out of a path.
+const userPath = (name) => `/users/${encodeURIComponent(name)}`;
 
 /** The changes of the Access view. Each method opens a dialog, and calls `refresh` afterwards. */
 export class Actions {
@@ -33,14 +33,14 @@ export class Actions {
     let created;
     const action = async () => {
       name = nameInput.value.trim();
-      if (!USER_NAME.test(name)) throw new InputError(`a name has ${NAME_RULE}`);
+      if (!USER_NAME.test(name)) throw new InputError("a name starts with a letter, a digit or _");
       const grant = editor.value();
       const { users } = await this.#get("/users");
       if (users.some((user) => user.name === name)) {
         throw new InputError(`the user ${name} already exists; choose another name`);
       }
-      if (withToken.control.checked) created = await this.#post(`/users/${name}/tokens`, grant);
-      else await this.#post(`/users/${name}`, { grant });
+      if (withToken.control.checked) created = await this.#post(`${userPath(name)}/tokens`, grant);
+      else await this.#post(userPath(name), { grant });
     };
     const hint = "A client certificate with this name also logs in as this user.";
     const body = h(".access-form", field("Name", nameInput, hint), editor.element, withToken);
@@ -58,9 +58,9 @@ export class Actions {
       const wanted = editor.value();
       const [grant, removed] = [difference(wanted, user), difference(user, wanted)];
       if (!(await this.#confirmChange(user, grant, removed))) return false;
-      const current = await this.#get(`/users/${user.name}`);
+      const current = await this.#get(userPath(user.name));
       const revoke = difference(removed, difference(removed, current)); // what it still has
-      return this.#post(`/users/${user.name}`, { grant, revoke });
+      return this.#post(userPath(user.name), { grant, revoke });
     };
     const [title, body] = [`Permissions of ${user.name}`, h(".access-form", editor.element)];
     if (await dialog({ title, body, confirmLabel: "Save", action })) this.#done("Saved.");
@@ -88,8 +88,8 @@ export class Actions {
   async createToken({ name }) {
     let created;
     const action = async () => {
-      await this.#get(`/users/${name}`);
-      created = await this.#post(`/users/${name}/tokens`, {});
+      await this.#get(userPath(name));
+      created = await this.#post(`${userPath(name)}/tokens`, {});
     };
     const title = `New token for ${name}`;
     const body = `The token has all permissions of ${name}, and is valid until it is revoked.`;
@@ -117,7 +117,7 @@ export class Actions {
       h("p", "The user's keys remain, except those that expire with its sessions."),
       name === this.#ctx.user.name && notice("warn", "This is you. You will be logged out."),
     ];
-    const action = () => this.#delete(`/users/${name}`);
+    const action = () => this.#delete(userPath(name));
     const title = `Delete ${name}?`;
     if (!(await confirm({ title, body, confirmLabel: "Delete", action }))) return;
     this.#ctx.setParams({ user: "" }, { replace: true });
