@@ -182,7 +182,7 @@ class Accounts:
     def login_basis(self, name: str) -> tuple[str, bytes] | None:
         """Return what a user's logins depend on. Any change of it revokes them; expiry does not."""
         user = self.users.get(name)
-        return user and (user.password, self.records.get(AUTH_ENABLED, b""))
+        return None if user is None else (user.password, self.records.get(AUTH_ENABLED, b""))
 
     def with_auth(self, *, enabled: bool) -> dict[bytes, bytes]:
         """Return the records that enable or disable authentication, and revoke all logins."""
