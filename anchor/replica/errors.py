@@ -186,8 +186,12 @@ class Forbidden(Rejection):
     status = 403
 
 
+class NotSessionOwner(Forbidden):
+    """The caller may write all keys of a session, but the session belongs to another user."""
+
+
 class ForeignSession(Forbidden):
-    """A write used another user's session.
+    """A write used another user's session, or one with keys that the caller may not write.
 
     Clients react to this code by opening a new session, which is what a client must do after its
     token has changed to another user's.

@@ -153,6 +153,7 @@ class Caller:
     __slots__ = (
         "cert_user",
         "has_expired",
+        "identity",
         "login",
         "name",
         "permissions",
@@ -172,6 +173,7 @@ class Caller:
         self.name = ""
         self.login: tuple[str, object] | None = None
         self.has_expired = False
+        self.identity = b""  # see ``Accounts.identity_of``
         self.version = -1
         self.set_permissions(None)
 
@@ -259,7 +261,7 @@ class AccessPolicy:
         accounts = self.accounts
         caller.version = accounts.version
         if self.is_open:
-            caller.name = ""
+            caller.name, caller.identity = "", b""
             caller.set_permissions(ALL_PERMISSIONS)
             return
         if caller.token_hash:
@@ -270,6 +272,7 @@ class AccessPolicy:
             if not caller.cert_user:
                 caller.set_permissions(ALL_PERMISSIONS if self.is_permissive_cluster else None)
                 return
+        caller.identity = accounts.identity_of(caller.name)
         caller.set_permissions(accounts.permissions_of(caller.name))
 
 

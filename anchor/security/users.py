@@ -1,6 +1,8 @@
 """Users, roles and tokens, and their encoding as access records.
 
 - ``user/NAME``: the user's own grants, roles and password hash
+- ``identity/NAME``: a random id that distinguishes the user from earlier users with this name.
+  Users from before protocol 7 have none.
 - ``role/NAME``: the role's grants
 - ``token/HASH``: the token's user; HASH is the token's SHA-256 in hexadecimal
 - ``entered/HASH``: this administrator token from a node's directory has been registered. It is
@@ -39,6 +41,7 @@ if TYPE_CHECKING:
 USER, ROLE, TOKEN, ENTERED, OPEN = b"user/", b"role/", b"token/", b"entered/", b"~open/"
 LOGINS, AUTH_ENABLED = b"~logins", b"auth-enabled"
 IMPLIED_ROOT = b"implied-root"
+IDENTITY = b"identity/"
 
 ADMINISTRATOR = "admin"
 """The name of the first user, who owns the administrator token."""
@@ -156,6 +159,21 @@ class Accounts:
                 continue
         return replace(accounts, logins=logins)
 
+    def identity_of(self, name: str) -> bytes:
+        """Return what owns a user's sessions and idempotency keys: the name, a NUL and the id."""
+        record = self.records.get(IDENTITY + name.encode())
+        if not record:
+            return name.encode()
+        return b"%b\0%b" % (name.encode(), hashlib.blake2b(record, digest_size=8).digest())
+
+    def identity_changes(self, changes: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
+        """Return the identity records for the users that these changes create or delete."""
+        return {
+            IDENTITY + name.removeprefix(USER): record and _encode({"id": secrets.token_hex(8)})
+            for name, record in changes.items()
+            if name.startswith(USER) and not (record and self.records.get(name))
+        }
+
     def permissions_of(self, name: str) -> Permissions | None:
         """Return a user's effective permissions, or None if the user does not exist."""
         user = self.users.get(name)
@@ -202,6 +220,11 @@ class Accounts:
         return {
             token_hash: token for token_hash, token in self.tokens.items() if token.user == name
         }
+
+
+def name_of_identity(identity: bytes) -> str:
+    """Return the user name in a result of ``Accounts.identity_of``."""
+    return identity.partition(b"\0")[0].decode(errors="replace")
 
 
 def token_record_name(token_hash: bytes) -> bytes:

@@ -41,14 +41,15 @@ def test_a_session_is_listed_under_the_name_that_its_keys_show(app):
 
 
 def test_a_user_sees_its_own_sessions_and_cannot_count_unreadable_keys(app):
-    open_session(app, "writer")
+    own = open_session(app, "writer")
+    app.request("admin", "PUT", f"/kv/secret?session={own}")
     app.store.write(encode_command(OpenSession(5000, 7, 100)), None, 1)  # from before --secure
     app.grant("reader", Permissions((ALL_KEYS,)))
     for user, expected in {
-        "admin": [(None, 0), ("writer", 0)],  # derived numbers are below the random ones
-        "writer": [(None, None), ("writer", 0)],
+        "admin": [(None, 0), ("writer", 1)],  # derived numbers are below the random ones
+        "writer": [(None, 0), ("writer", None)],
         "reader": [(None, 0)],
-        "monitor": [(None, None)],
+        "monitor": [],
     }.items():
         assert [(s["owner"], s["keys"]) for s in listed(app, user)["sessions"]] == expected
 

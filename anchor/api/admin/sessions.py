@@ -17,6 +17,7 @@ from anchor.api.kv.collection import request_consistency
 from anchor.api.kv.listing import parse_limit
 from anchor.fsm import Expiry
 from anchor.fsm.commands import NUMBER_BYTES, SESSION_ID_BYTES
+from anchor.security.users import name_of_identity
 
 if TYPE_CHECKING:
     import falcon
@@ -46,7 +47,7 @@ def _describe(store: Store, listed: ListedSession) -> dict[str, object]:
     ttl_seconds = session.ttl_ms / 1000
     return {
         "session": session.id[:NUMBER_BYTES].hex(),
-        "owner": session.owner.decode(errors="replace") or None,
+        "owner": name_of_identity(session.owner) or None,
         "ttl_seconds": int(ttl_seconds) if ttl_seconds.is_integer() else ttl_seconds,
         "seconds_left": round(store.state.seconds_left(Expiry(session=session.id)), 1),
         "keys": listed.key_count,

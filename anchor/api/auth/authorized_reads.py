@@ -16,6 +16,7 @@ from anchor.security.permissions import (
     prefix_range,
     single_key_range,
 )
+from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -173,7 +174,12 @@ class AuthorizedReads(Reads):
         return self._reads.pin_state()
 
     def sessions(self) -> list[SessionInfo]:
-        return [item for item in self._reads.sessions() if self._ownership.is_visible(item)]
+        visible, yielder = [], Yielder()
+        for session in self._reads.sessions():
+            yielder.maybe_yield()
+            if self._ownership.is_visible(session):
+                visible.append(session)
+        return visible
 
     def sessions_from(self, start: bytes) -> Iterator[ListedSession]:
         return self._ownership.restrict(self._reads.sessions_from(start))
@@ -184,13 +190,9 @@ class AuthorizedReads(Reads):
         return self._reads.first_key_of_session(session, start)
 
     def keys_of_session(self, session: bytes, context: ReadContext) -> Iterator[bytes]:
-        """Yield the keys if the caller owns the session, or else as long as it may read them."""
-        is_owner = self._ownership.owns(session)
-        if not is_owner:
-            self._authorizer.check_reads()
+        """Yield the keys as long as the caller may read them, even if it owns the session."""
         for key in self._reads.keys_of_session(session, context):
-            if not is_owner:
-                self._authorizer.check_reads(single_key_range(key))
+            self._authorizer.check_reads(single_key_range(key))
             yield key
 
 

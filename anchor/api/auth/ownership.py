@@ -1,14 +1,17 @@
 """Ownership of sessions and idempotency keys.
 
-A session (an etcd lease) belongs to the user who opened it; the state machine stores the name. Only
-that user and administrators may renew it, write in it, attach keys to it or close it, whatever
-permissions others have on its keys.
+A session (an etcd lease) belongs to the user who opened it; the state machine stores the user's
+identity, which a later user with the same name does not share. Only that user and administrators
+may renew it, write in it, attach keys to it or close it, whatever permissions others have on its
+keys.
 
+- As in etcd, each of these uses also needs write permission on all attached keys, because it
+  decides how long they live. The check takes one seek per permitted range, not one per key.
 - The session that is checked must be the one that is used. A session named only by its number is
   rewritten to its full id, because the number may be reused before the command is applied.
-- A session opened before authentication was enabled has no owner. Any caller with its full id may
-  continue to use it. To use it by number, a caller needs write permission on all attached keys. If
-  it was opened over HTTP, where the rest of the id is a secret, only an administrator may.
+- A session opened before authentication was enabled has no owner, so its keys alone decide. If it
+  was opened over HTTP, where the rest of the id is a secret, only an administrator may use it by
+  number.
 - Idempotency keys are scoped to their user, so different users may choose the same key. While the
   cluster is permissive they are global, as without authentication. Each write therefore also
   carries the digest for the other mode, under which an earlier attempt may have been recorded.
@@ -17,6 +20,9 @@ permissions others have on its keys.
 from __future__ import annotations
 
 import os
+from bisect import bisect_right
+from operator import itemgetter
+from time import monotonic
 from typing import TYPE_CHECKING
 
 from anchor.api.sessions import is_http_session
@@ -40,9 +46,9 @@ from anchor.fsm import (
     session_of_options,
     write_options_offset,
 )
-from anchor.replica.errors import Forbidden, ForeignSession
+from anchor.replica.errors import Forbidden, ForeignSession, NodeError, NotSessionOwner
 from anchor.security.access_policy import current_caller
-from anchor.security.permissions import ALL_KEYS, contains_key
+from anchor.security.permissions import ALL_KEYS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -56,51 +62,76 @@ if TYPE_CHECKING:
 
 _NUMBER_BYTES = 8
 _ANY_TOKEN = bytes(8)
-_MAX_CACHED_OWNERS = 10_000
+_MAX_CACHED_SESSIONS = 10_000
+
+RECHECK_SECONDS = 1.0
+"""How long numbered writes may overlook a key that another user has attached to their session."""
 
 
 class SessionOwnership:
-    """Caches session owners, and creates a ``RequestCheck`` for each request."""
+    """Decides who may see a session, and creates a ``RequestCheck`` for each request."""
 
     def __init__(self, store: Store, authorizer: Authorizer) -> None:
         self._store = store
         self._authorizer = authorizer
-        self._owner_cache: dict[bytes, str] = {}  # owner by full session id; neither ever changes
+        # By full session id: who was allowed, under which version of the records, and until when.
+        self._allowed: dict[bytes, tuple[bytes, int, float]] = {}
 
     def is_known_allowed(self, caller: Caller, options: bytes) -> bool:
-        """Return whether a write's encoded options are known to be allowed without a lookup.
+        """Return whether a write's encoded options are known to be allowed without waiting.
 
         That is so if there are none, or only a sequence number in a session that the caller may
-        use.
+        use. Such a write renews the session. The caller's permissions must be current.
         """
         if not options:
             return True
         session = session_of_options(options)
         if not session or caller.permissions is None:
             return False
-        return caller.permissions.administers or self._owner_cache.get(session) in {"", caller.name}
+        if caller.permissions.administers:
+            return True
+        identity, version, until = self._allowed.get(session, (b"", -1, 0.0))
+        if identity == caller.identity and version == caller.version and monotonic() < until:
+            return True
+        try:
+            known = _find_session(self._store, session)
+            is_allowed = (
+                known is not None
+                and known.id == session
+                and known.owner in {b"", caller.identity}
+                and _has_keys_only_in(self._store, session, caller.permissions.writes)
+            )
+        except NodeError:
+            return False  # The full check reports it.
+        if is_allowed:
+            if len(self._allowed) >= _MAX_CACHED_SESSIONS:
+                self._allowed.clear()
+            self._allowed[session] = caller.identity, caller.version, monotonic() + RECHECK_SECONDS
+        return is_allowed
 
     def begin_request(self) -> RequestCheck:
         """Start checking a request of the current caller."""
-        return RequestCheck(self._store, self._authorizer, self._owner_cache)
-
-    def owns(self, session: bytes) -> bool:
-        """Return whether the current caller owns this session."""
-        known, name = _find_session(self._store, session), current_caller.get().name.encode()
-        return known is not None and known.owner == name != b""
+        return RequestCheck(self._store, self._authorizer)
 
     def is_visible(self, session: SessionInfo) -> bool:
-        """Return whether the caller may list the session: as its owner or an admin, or unowned."""
+        """Return whether the caller may list the session.
+
+        One without an owner is visible to those who may read some keys, including all of its own.
+        """
         permissions = self._authorizer.permissions()
-        is_admin = permissions is not None and permissions.administers
-        return is_admin or session.owner in {b"", current_caller.get().name.encode()}
+        if permissions is None:
+            return False
+        if session.owner:
+            return permissions.administers or session.owner == current_caller.get().identity
+        reads = permissions.reads
+        return bool(reads) and _has_keys_only_in(self._store, session.id, reads)
 
     def restrict(self, sessions: Iterable[ListedSession]) -> Iterator[ListedSession]:
-        """Yield the visible sessions, without key counts that may include unreadable keys."""
+        """Yield the visible sessions, without key counts that include unreadable keys."""
         for listed in sessions:
             permissions = self._authorizer.permissions()
             if permissions is not None and self.is_visible(listed.session):
-                may_count = listed.session.owner or permissions.may_read(ALL_KEYS)
+                may_count = _has_keys_only_in(self._store, listed.session.id, permissions.reads)
                 yield listed if may_count else listed._replace(key_count=None)
 
 
@@ -113,10 +144,10 @@ class RequestCheck:
     ``resolved_locally`` is True if a session number was resolved to a full id without catching up.
     """
 
-    def __init__(self, store: Store, authorizer: Authorizer, owner_cache: dict[bytes, str]) -> None:
+    def __init__(self, store: Store, authorizer: Authorizer) -> None:
         self._store = store
         self._authorizer = authorizer
-        self._owner_cache = owner_cache
+        self._full_ids: dict[bytes, bytes] = {}  # of the sessions that have passed the check
         self._has_caught_up = False
         self.resolved_locally = False
 
@@ -136,7 +167,7 @@ class RequestCheck:
         if isinstance(command, Transaction):
             return self._check_transaction(command)
         if isinstance(command, OpenSession):
-            return command._replace(owner=current_caller.get().name.encode())
+            return command._replace(owner=current_caller.get().identity)
         if isinstance(command, KeepAlive | CloseSession):
             full_id = self._resolve_session(
                 session_id(*command), closes=isinstance(command, CloseSession)
@@ -173,11 +204,11 @@ class RequestCheck:
             except Forbidden as error:
                 raise ForeignSession(str(error)) from None
             return idempotency
-        name = current_caller.get().name
-        if idempotency is None or not name:
+        identity = current_caller.get().identity
+        if idempotency is None or not identity:
             return idempotency
         # keys contain no NUL
-        user_digest = idempotency_digest(b"%b\0%b" % (name.encode(), idempotency.digest))
+        user_digest = idempotency_digest(b"%b\0%b" % (identity, idempotency.digest))
         digests = (
             (idempotency.digest, user_digest)
             if self._authorizer.access.is_permissive_cluster
@@ -187,52 +218,60 @@ class RequestCheck:
 
     def _resolve_session(self, session: bytes, *, closes: bool = False) -> bytes:
         """Return the full id of a session that the caller may use; raises NodeError otherwise."""
-        permissions, name = self._authorizer.permissions(), current_caller.get().name
+        permissions = self._authorizer.permissions()
         if permissions is None:
             self._authorizer.check_authenticated()
         elif permissions.administers:
             return session
-        owner = self._owner_cache.get(session)
-        if owner is not None and (owner == name or not (owner or closes)):
-            return session
+        if session in self._full_ids:
+            return self._full_ids[session]
         known = _find_session(self._store, session)
-        if not self._has_caught_up and (known is None or known.owner != name.encode()):
-            self._authorizer.catch_up()  # this node may not have applied its creation or expiry yet
+        is_own = known is not None and known.owner == current_caller.get().identity
+        is_unowned = known is not None and not known.owner and known.id == session
+        # This node may not have applied its creation, its expiry, or a key that closing deletes.
+        if not self._has_caught_up and (closes or not (is_own or is_unowned)):
+            self._authorizer.catch_up()  # at most once for each request
             self._has_caught_up = True
             known = _find_session(self._store, session)
         if known is None:
             return _unmatchable_id(session)
         by_number = session != known.id
         self.resolved_locally |= by_number and not self._has_caught_up
-        self._check(known, closes=closes, by_number=by_number)
-        if len(self._owner_cache) >= _MAX_CACHED_OWNERS:
-            self._owner_cache.clear()
-        self._owner_cache[known.id] = known.owner.decode()
+        self._check(known, by_number=by_number)
+        self._full_ids[session] = known.id
         return known.id
 
-    def _check(self, known: SessionInfo, *, closes: bool, by_number: bool) -> None:
+    def _check(self, known: SessionInfo, *, by_number: bool) -> None:
         """Raise NodeError if the current caller may not use this session."""
-        if known.owner == current_caller.get().name.encode():
+        self._authorizer.check(
+            lambda permissions: _has_keys_only_in(self._store, known.id, permissions.writes),
+            "to use a session that has keys attached which it may not write",
+        )
+        if known.owner == current_caller.get().identity:
             return
         if known.owner or (by_number and is_http_session(known.id, self._store.state.cluster_id)):
-            self._authorizer.check(_is_admin, "to use a session that is not its own")
-        elif closes or by_number:
-            self._authorizer.check(
-                lambda permissions: self._has_keys_only_in(known.id, permissions.writes),
-                "to use a session that has keys attached which it may not write",
-            )
+            try:
+                self._authorizer.check(_is_admin, "to use a session that is not its own")
+            except Forbidden as error:
+                raise NotSessionOwner(str(error)) from None
 
-    def _has_keys_only_in(self, session: bytes, key_ranges: tuple[KeyRange, ...]) -> bool:
-        """Return whether the ranges contain all keys of a session. Takes one seek per range."""
-        start = b""
-        while (key := self._store.reads.first_key_of_session(session, start)) is not None:
-            around = next((each for each in key_ranges if contains_key((each,), key)), None)
-            if around is None:
-                return False
-            if around[1] is None:
-                break
-            start = around[1]
+
+def _has_keys_only_in(store: Store, session: bytes, key_ranges: tuple[KeyRange, ...]) -> bool:
+    """Return whether merged ranges contain all keys of a session. Takes one seek per range."""
+    if key_ranges == (ALL_KEYS,):
         return True
+    start = b""
+    while (key := store.reads.first_key_of_session(session, start)) is not None:
+        following = bisect_right(key_ranges, key, key=itemgetter(0))
+        if not following:
+            return False
+        end = key_ranges[following - 1][1]
+        if end is None:
+            break
+        if key >= end:
+            return False
+        start = end
+    return True
 
 
 def uses_sessions(transaction: Transaction) -> bool:

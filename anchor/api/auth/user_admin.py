@@ -126,6 +126,8 @@ class UserAdmin:
                 raise UpgradeInProgress  # an older member would deny this user everything
             if _adds_extended_name(accounts, changes) and not self._store.state.supports_any_name:
                 raise UpgradeInProgress  # an older member would reject this user's logins
+            if self._store.state.supports_unique_ids:  # an older member knows owners only by name
+                changes = changes | accounts.identity_changes(changes)
             command = encode_command(SetAccess(accounts.version, tuple(changes.items())))
             try:
                 result = self._store.write(command, None, self._timeout)

@@ -20,7 +20,7 @@ ERRORS = {
     },
     403: {
         "forbidden": "The user lacks the permission that `detail` names.",
-        "session_foreign": "The write's session belongs to another user. Open a new one.",
+        "session_foreign": "The user may not use the write's session. Open a new one.",
         "foreign_page": "A web page from another origin sent the request.",
     },
     404: {

@@ -45,7 +45,7 @@ PATHS = {
         "get": operation(
             "listSessions",
             "List sessions and etcd leases. An administrator sees all of them, and other users see "
-            "their own and those without an owner.",
+            "their own, and unowned ones whose keys they may read.",
             {
                 200: response(
                     "A page of sessions, ordered by id.",

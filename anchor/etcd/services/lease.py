@@ -40,7 +40,7 @@ from anchor.node.consistency import Consistency
 from anchor.node.diskspace.alarms import NOSPACE
 from anchor.node.reads.context import ReadContext
 from anchor.node.store import session_client
-from anchor.replica.errors import NodeError
+from anchor.replica.errors import NodeError, NotSessionOwner
 from anchor.system.request_trace import Trace, current_trace, spawn_with_context, stream_reporter
 
 if TYPE_CHECKING:
@@ -174,17 +174,12 @@ class LeaseService:
         """Reset a lease's TTL. An unknown lease gets a TTL of 0.
 
         So does another user's lease, because an error would end the stream and stop the renewal of
-        the client's own leases.
+        the client's own leases. As in etcd, it is an error if the caller may not write its keys.
         """
         # Take the header first, so that an expiry right after the renewal has a later revision.
         self._context.require_revisions()
         header = self._context.header()
-        try:
-            ttl_ms = self._execute(KeepAlive(_session_number(request.ID))).ttl_ms
-        except EtcdError as error:
-            if error.code is not Code.PERMISSION_DENIED:
-                raise
-            ttl_ms = 0
+        ttl_ms = self._execute(KeepAlive(_session_number(request.ID))).ttl_ms
         return pb.LeaseKeepAliveResponse(header=header, ID=request.ID, TTL=ttl_ms // 1000)
 
     def time_to_live(
@@ -228,9 +223,12 @@ class LeaseService:
         return response
 
     def list(self, _request: pb.LeaseLeasesRequest) -> pb.LeaseLeasesResponse:
-        """Return all leases, ordered by expiry."""
+        """Return the leases that the caller may see, ordered by expiry."""
         self._read_barrier()
-        leases = [lease_id(Expiry(session=each.id)) for each in self._store.reads.sessions()]
+        try:
+            leases = [lease_id(Expiry(session=each.id)) for each in self._store.reads.sessions()]
+        except NodeError as error:
+            raise to_etcd_error(error) from None
         statuses = [pb.LeaseStatus(ID=lease) for lease in leases]
         return pb.LeaseLeasesResponse(header=self._context.header(), leases=statuses)
 
@@ -240,6 +238,8 @@ class LeaseService:
         try:
             result = self._store.write(encode_command(command), None, self._context.timeout_seconds)
         except NodeError as error:
+            if isinstance(error, NotSessionOwner) and isinstance(command, KeepAlive):
+                return SessionResult(command.session, 0, Status.NO_SESSION)
             raise to_etcd_error(error) from None
         if not isinstance(result, SessionResult):
             raise TypeError(f"unexpected result of a session command: {result}")

@@ -9,10 +9,12 @@ from unittest.mock import Mock
 import pytest
 
 from anchor.api.app import etcd_service
+from anchor.api.auth import ownership
 from anchor.api.limits import Limits
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from anchor.fsm import CloseSession, KeepAlive, OpenSession, SessionResult, encode_command
+from anchor.etcd.services.lease import lease_expiry
+from anchor.fsm import CloseSession, KeepAlive, OpenSession, SessionResult, Write, encode_command
 from anchor.node.requests.request import Read, Request
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.permissions import Permissions, prefix_range
@@ -53,6 +55,28 @@ class TwoApiApp(SecuredApp):
         requests = iter((pb.LeaseKeepAliveRequest(ID=lease),))
         self.etcd.lease_keep_alive(requests, responses.append)
         return responses[0].TTL
+
+    def is_denied(self, user: str, name: str, lease: int) -> bool:
+        """Return whether a keepalive, or one of ``CALLS``, fails for lack of permission."""
+        if name != "keepalive":
+            response = self.call(user, name, CALLS[name](lease))
+        else:
+            try:
+                response = self.renew(user, lease)
+            except EtcdError as error:
+                response = error.code
+            else:
+                assert response == 60
+        assert response is Code.PERMISSION_DENIED or not isinstance(response, Code)
+        return response is Code.PERMISSION_DENIED
+
+    def recreate(self, user: str) -> None:
+        """Delete a user, and create one with the same name, permissions and token."""
+        prefixes = [{"prefix": "app/"}, {"prefix": "own/"}]
+        body = json.dumps({"grant": {"read": prefixes, "write": prefixes}})
+        assert self.request("admin", "DELETE", f"/users/{user}").status_code == 200
+        assert self.request("admin", "POST", f"/users/{user}", body).status_code == 200
+        self.add_user(user, Permissions(BOTH, BOTH))
 
     def grant_lease(self, user: str, lease: int = 0) -> int:
         """Grant a lease and return its id."""
@@ -163,9 +187,7 @@ def test_a_keepalive_for_a_foreign_lease_has_no_effect_and_keeps_the_stream(app:
     assert app.renew("writer", lease) == app.renew("admin", lease) == 60
 
 
-def test_any_user_sees_a_lease_ttl_but_its_keys_need_ownership_or_read_permission(
-    app: TwoApiApp,
-) -> None:
+def test_any_user_sees_a_lease_ttl_but_its_keys_need_read_permission(app: TwoApiApp) -> None:
     """The TTL is public because DNS servers request it, and readers see it on the key."""
     app.add_user("writer", Permissions((), (BOTH[0],)))
     lease = app.grant_lease("writer")
@@ -181,16 +203,18 @@ def test_any_user_sees_a_lease_ttl_but_its_keys_need_ownership_or_read_permissio
                 else [*getattr(response, "keys", ()), getattr(response, "grantedTTL", 0)]
             )
     assert {results[user, False][0] for user, _ in results} == {60}  # type: ignore[index]
-    assert results["writer", True] == results["admin", True] == [b"app/secret", 60]
-    assert results["other", True] == [b"app/secret", 60]  # it has read permission
-    assert results["outsider", True] is Code.PERMISSION_DENIED
+    assert results["other", True] == results["admin", True] == [b"app/secret", 60]
+    assert results["writer", True] is results["outsider", True] is Code.PERMISSION_DENIED
 
 
-def test_users_list_their_own_and_unowned_leases(app: TwoApiApp) -> None:
+def test_users_list_their_own_leases_and_unowned_ones_whose_keys_they_may_read(
+    app: TwoApiApp,
+) -> None:
     """An administrator lists all."""
     leases = {user: app.grant_lease(user) for user in ("writer", "other")}
     unowned = OpenSession(60_000, 5, 100, 9)
     app.store.write(encode_command(unowned), None, 1)
+    app.add_user("nobody", Permissions())
 
     def listed(user: str) -> set[int]:
         response = app.call(user, "lease_leases", pb.LeaseLeasesRequest())
@@ -199,17 +223,125 @@ def test_users_list_their_own_and_unowned_leases(app: TwoApiApp) -> None:
 
     assert listed("writer") == {leases["writer"], 9}
     assert listed("outsider") == {9}
+    assert listed("nobody") == set()
+    app.call("admin", "put", pb.PutRequest(key=b"app/k", lease=9))
+    assert listed("writer") == {leases["writer"], 9}
+    assert listed("outsider") == listed("nobody") == set()
     assert listed("admin") == {*leases.values(), 9}
 
 
-def test_an_owner_may_revoke_a_lease_with_keys_that_it_may_not_write(app: TwoApiApp) -> None:
+# ----------------------------------------------------------------- the keys of a session
+
+
+@pytest.mark.parametrize("name", [*CALLS, "keepalive"])
+@pytest.mark.parametrize("key", [b"admins", b"app0", b"own", b"secret/x"])
+def test_an_owner_needs_write_permission_on_all_keys_of_its_lease(
+    app: TwoApiApp, name: str, key: bytes
+) -> None:
     lease = app.grant_lease("writer")
-    app.call("writer", "put", pb.PutRequest(key=b"app/w", lease=lease))
-    app.call("admin", "put", pb.PutRequest(key=b"admins", lease=lease))
-    app.add_user("writer", Permissions())
-    request = pb.LeaseRevokeRequest(ID=lease)
-    assert isinstance(app.call("writer", "lease_revoke", request), pb.LeaseRevokeResponse)
-    assert {b"app/w", b"admins"}.isdisjoint(app.store.values)
+    for own in (b"app/w", b"own/w"):
+        app.call("writer", "put", pb.PutRequest(key=own, lease=lease))
+    app.call("admin", "put", pb.PutRequest(key=key, lease=lease))
+    before = app.store.content()
+    assert app.is_denied("writer", name, lease)
+    assert app.store.content() == before
+    app.call("admin", "put", pb.PutRequest(key=key))
+    assert not app.is_denied("writer", name, lease)
+
+
+@pytest.mark.parametrize("how", IN_SESSION)
+def test_an_owner_cannot_use_its_session_after_losing_permission_on_a_key(
+    app: TwoApiApp, how: str
+) -> None:
+    """Otherwise it would keep its locks. A numbered write also renews the session."""
+    session = app.open("writer")
+    assert app.request("writer", "PUT", f"/kv/app/lock?session={session}", "x").status_code == 200
+    assert IN_SESSION["a numbered write"](app, "writer", session).status_code == 200
+    app.grant("writer", Permissions(BOTH, (BOTH[1],)))
+    before = app.store.content()
+    response = IN_SESSION[how](app, "writer", session)
+    assert response.status_code == 403
+    assert "keys attached which it may not write" in response.json["detail"]
+    assert "app/lock" not in response.text
+    assert app.store.content() == before
+
+
+def test_numbered_writes_notice_a_key_that_another_user_attached(
+    app: TwoApiApp, monkeypatch
+) -> None:
+    clock = Mock(return_value=0.0)
+    monkeypatch.setattr(ownership, "monotonic", clock)
+    session = app.open("writer")
+    assert IN_SESSION["a numbered write"](app, "writer", session).status_code == 200
+    assert app.request("admin", "PUT", f"/kv/secret?session={session}", "x").status_code == 200
+    assert IN_SESSION["keepalive"](app, "writer", session).status_code == 403
+    clock.return_value = ownership.RECHECK_SECONDS
+    assert IN_SESSION["a numbered write"](app, "writer", session).status_code == 403
+
+
+def test_a_renewal_takes_one_seek_per_permitted_range(app: TwoApiApp, monkeypatch) -> None:
+    lease = app.grant_lease("writer")
+    for number in range(50):
+        app.call(
+            "writer", "put", pb.PutRequest(key=BOTH[number % 2][0] + b"%d" % number, lease=lease)
+        )
+    seek = Mock(wraps=app.store.reads.first_key_of_session)
+    monkeypatch.setattr(app.store.reads, "first_key_of_session", seek)
+    app.store.calls.clear()
+    assert app.renew("writer", lease) == 60
+    assert seek.call_count == len(BOTH) + 1
+    assert "read" not in [asked[0] for asked in app.store.calls]
+
+
+def test_a_lagging_node_sees_all_keys_before_it_revokes_a_lease(app: TwoApiApp) -> None:
+    lease = app.grant_lease("writer")
+
+    def attached_meanwhile(_key: bytes) -> None:
+        app.store.before = lambda _: None
+        app.store.commit(encode_command(Write(b"secret", b"x", lifetime=lease_expiry(lease))))
+
+    app.store.before = attached_meanwhile
+    assert app.is_denied("writer", "lease_revoke", lease)
+    assert b"secret" in app.store.values
+
+
+# ----------------------------------------------------------------- a reused user name
+
+
+@pytest.mark.parametrize("how", IN_SESSION)
+def test_a_new_user_does_not_inherit_the_sessions_of_a_deleted_one(
+    app: TwoApiApp, how: str
+) -> None:
+    """The first user is from before protocol 7 and has no id. The later ones have."""
+    for _ in range(2):
+        session = app.open("writer")
+        assert IN_SESSION["a numbered write"](app, "writer", session).status_code == 200
+        app.recreate("writer")
+        assert IN_SESSION[how](app, "writer", session).status_code == 403
+        assert app.request("writer", "GET", "/sessions").json["sessions"] == []
+    assert IN_SESSION[how](app, "writer", app.open("writer")).status_code == 200
+    listed = app.request("admin", "GET", "/sessions").json["sessions"]
+    assert {each["owner"] for each in listed} == {"writer"}
+
+
+def test_a_user_keeps_its_sessions_when_it_is_changed_and_leaves_no_record(app: TwoApiApp) -> None:
+    app.recreate("writer")
+    session = app.open("writer")
+    body = json.dumps({"grant": {"read": [{"prefix": "more/"}]}})
+    assert app.request("admin", "POST", "/users/writer", body).status_code == 200
+    assert IN_SESSION["keepalive"](app, "writer", session).status_code == 200
+    app.request("admin", "DELETE", "/users/writer")
+    assert not [name for name in app.store.machine.access() if name.endswith(b"/writer")]
+
+
+def test_users_get_no_id_while_a_member_knows_owners_only_by_name(
+    app: TwoApiApp, monkeypatch
+) -> None:
+    monkeypatch.setattr(app.store.state, "supports_unique_ids", False)
+    app.recreate("writer")
+    session = app.store.machine.session(app.grant_lease("writer"))
+    assert session is not None
+    assert session.owner == b"writer"
 
 
 # ----------------------------------------------------------------- sessions without an owner
@@ -222,7 +354,8 @@ def test_an_unowned_session_is_usable_with_its_full_id(store: NodeStore) -> None
     assert app.request(None, "PUT", f"/kv/app/lock?session={session}", "x").status_code == 200
     app.authorizer.access.policy = Policy()
     for how in ("keepalive", "put", "a numbered write"):
-        assert IN_SESSION[how](app, "outsider", session).status_code == 200, how
+        assert IN_SESSION[how](app, "writer", session).status_code == 200, how
+        assert IN_SESSION[how](app, "outsider", session).status_code == 403, how
     denied = IN_SESSION["delete"](app, "outsider", session)
     assert denied.status_code == 403
     assert "app/lock" not in denied.text  # the error must not reveal its keys
@@ -240,14 +373,8 @@ def test_an_unowned_lease_needs_write_permission_on_all_its_keys(
     lease = app.etcd.lease_grant(pb.LeaseGrantRequest(TTL=60)).ID
     app.etcd.put(pb.PutRequest(key=b"app/lock", lease=lease))
     app.authorizer.access.policy = Policy()
-
-    def is_allowed(user: str) -> bool:
-        if name == "keepalive":
-            return app.renew(user, lease) == 60
-        return not isinstance(app.call(user, name, CALLS[name](lease)), Code)
-
-    assert not is_allowed("outsider")
-    assert is_allowed("writer")
+    assert app.is_denied("outsider", name, lease)
+    assert not app.is_denied("writer", name, lease)
 
 
 def test_attaching_to_an_unowned_lease_does_not_read_all_its_keys(
@@ -393,6 +520,16 @@ def test_an_idempotency_key_is_scoped_to_its_user(app: TwoApiApp, how: str) -> N
         assert is_replay(send(app, user, value))
         assert send(app, user, "3").status_code == 422
     assert app.store.values[b"own/k"].version == 4
+
+
+@pytest.mark.parametrize("how", BY_KEY)
+def test_a_new_user_does_not_inherit_the_idempotency_keys_of_a_deleted_one(
+    app: TwoApiApp, how: str
+) -> None:
+    app.request("writer", "PUT", "/kv/own/k", "0")
+    for _ in range(3):
+        assert [is_replay(BY_KEY[how](app, "writer", "1")) for _ in range(2)] == [False, True]
+        app.recreate("writer")
 
 
 @pytest.mark.parametrize("how", BY_KEY)

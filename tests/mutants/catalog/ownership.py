@@ -16,6 +16,22 @@ OWNERSHIP = (
         Tested(_TESTS + "test_only_the_owner_or_an_admin_may_use_a_lease"),
     ),
     Mutant(
+        "owner-bypasses-key-permissions",
+        "a lease's owner can renew and delete keys that it may not write",
+        "api/auth/ownership.py",
+        "_has_keys_only_in(self._store, known.id, permissions.writes),",
+        "True,",
+        Tested(_TESTS + "test_an_owner_needs_write_permission_on_all_keys_of_its_lease"),
+    ),
+    Mutant(
+        "sessions-inherited-by-name",
+        "a new user inherits the sessions of a deleted user with the same name",
+        "api/auth/user_admin.py",
+        "changes | accounts.identity_changes(changes)",
+        "changes",
+        Tested(_TESTS + "test_a_new_user_does_not_inherit_the_sessions_of_a_deleted_one"),
+    ),
+    Mutant(
         "write-options-unauthorized",
         "the options of a write, such as its session, are not authorized",
         "api/auth/authorized_requests.py",
