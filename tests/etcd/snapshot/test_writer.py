@@ -19,6 +19,7 @@ from anchor.etcd.snapshot.bbolt import Database
 from anchor.etcd.snapshot.reader import SnapshotReader
 from anchor.etcd.snapshot.snapshot_pb2 import Role
 from anchor.etcd.snapshot.snapshot_pb2 import User as EtcdUser
+from anchor.etcd.snapshot.state import map_accounts
 from anchor.etcd.snapshot.writer import auth_buckets
 from anchor.fsm import StateMachine, no_history_suffix
 from anchor.fsm.apply.expiry import MAX_DELETED_AT_ONCE
@@ -243,3 +244,10 @@ def test_no_user_gains_permissions_in_etcd():
         b"user-ann": [],
         b"user-ann_": [(Role.Permission.WRITE, b"k", b"")],
     }
+
+
+def test_a_user_that_may_have_no_password_stays_one_through_restore_and_save():
+    users = [EtcdUser(name=b"never", options={"no_password": True}), EtcdUser(name=b"not-yet")]
+    restored = Accounts(users=map_accounts(users, []).users)
+    saved = auth_buckets(restored, lambda: None)[b"authUsers"]
+    assert [EtcdUser.FromString(record) for _, record in saved] == users
