@@ -60,7 +60,7 @@ from anchor.api.admin.users import (
 from anchor.api.console import get_file, redirect_to_console
 from anchor.api.etcd_gateway import GatewayHandler, UnaryGateway, reject_v2
 from anchor.api.kv.collection import BulkImporter, delete_keys, get_keys, import_keys
-from anchor.api.kv.history import compact, list_changes, list_differences, resolve_point
+from anchor.api.kv.history import compact, erase, list_changes, list_differences, resolve_point
 from anchor.api.kv.locks import get_holders, list_locks, wait_for_lock
 from anchor.api.kv.queries import KeyHandler, KeyQueries
 from anchor.api.kv.transactions import apply_transaction
@@ -123,6 +123,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("GET", "/diff", _USER, partial(list_differences, store, limits), _KEYS),
         Route("GET", "/revision", _USER, partial(resolve_point, store, limits), _TIMED),
         Route("POST", "/compact", Requirement.COMPACTION, partial(compact, store, limits), _TIMED),
+        Route("POST", "/erase", _ADMIN, partial(erase, store, limits)),
         # Sessions and locks
         Route("GET", "/sessions", _USER, partial(list_sessions, store, limits), _PROMPT),
         Route("POST", "/sessions", _USER, sessions.serve_open, _PROMPT),

@@ -51,7 +51,7 @@ Manual (read a page with: {program} help NAME; 'help flags' has all flags)
 _TASKS = {
     "Read and write": "get put edit del ls watch txn",
     "Load and save": "import export",
-    "See and undo changes": "log diff undo revert",
+    "See and undo changes": "log diff undo revert compact",
     "Coordinate": "lock elect cron",
     "Monitor": "dashboard status ready doctor top du slow bench",
     "Change the cluster": "members member leader witness",

@@ -23,6 +23,7 @@ The files
 ``log_sync.py``      syncs the log without blocking the event loop
 ``consistency.py``   the consistency levels of a read
 ``inspection.py``    collects a report from every member
+``erasure.py``       erases compacted values from all members' disks
 ``events.py``        the node's event log
 ``sync.py``          synchronization between greenlets
 ``requests/``        the request pipeline, group commit, and forwarding to the leader

@@ -34,6 +34,7 @@ import gevent
 from anchor.backup.continuous.archiver import Archiver
 from anchor.backup.continuous.timeline import Peers
 from anchor.backup.scheduled.scheduler import BackupScheduler
+from anchor.node import erasure
 from anchor.node.black_holes import BlackHoleGuard
 from anchor.node.diskspace.alarms import alarms_in
 from anchor.node.diskspace.manager import DiskSpaceManager
@@ -215,13 +216,15 @@ class Node:
             renewals=self.forwarding.renewals,
             metrics=self.stats.requests,
         )
-        read = BlockingCalls(pipeline.submit).read
+        calls = BlockingCalls(pipeline.submit)
+        read = calls.read
         self.scanner = Scanner(loop, deps.machine, deps.directory)
         self.reads = Reads(loop, deps, self.scanner, self.watches, read)
         admin = Admin(
             membership=self.membership,
             change_witness=self.change_witness,
             defragment=self._disk_space.defragment,
+            erase=erasure.ClusterEraser(deps, calls, self.inspection).erase,
             stop=self.stop,
             status=self.status,
             health=self.health,
@@ -250,6 +253,15 @@ class Node:
         self._archiver = Archiver(deps.backup_host, self.backup_scheduler, peers)
         self.snapshots.archived_index = self._archiver.held_index
         self.backup_scheduler.archive = self._archiver if self._archiver.is_enabled else None
+        eraser = erasure.MemberEraser(
+            deps,
+            calls,
+            self.snapshots,
+            self._disk_space.reclaimer,
+            self._archiver,
+            partial(gevent.spawn, loop.guard),
+        )
+        self.inspection.register(erasure.TOPIC, eraser.report)
         self._register_topics()
         self._view = NodeView(
             self.raft,

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from anchor.fsm import Expiry
     from anchor.node.dependencies import NodeDependencies
     from anchor.node.diskspace.alarms import Alarm
+    from anchor.node.erasure import Erasure
     from anchor.node.events import Events
     from anchor.node.inspection import Inspection
     from anchor.node.membership.membership import Membership
@@ -61,6 +62,12 @@ class ChangeWitness(Protocol):
     ) -> None: ...
 
 
+class Erase(Protocol):
+    """Starts an erasure up to a revision, or follows the one with this log index."""
+
+    def __call__(self, *, revision: int = 0, log_index: int = 0) -> Erasure: ...
+
+
 @dataclass(eq=False, kw_only=True)
 class Admin:
     """What operators use. The functions may block and raise NodeError.
@@ -71,6 +78,7 @@ class Admin:
     membership: Membership
     change_witness: ChangeWitness
     defragment: Callable[[], None]
+    erase: Erase
     stop: Callable[[float], None]
     status: Callable[[], Mapping[str, object]]
     health: Callable[[], Sequence[Check]]

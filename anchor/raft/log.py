@@ -261,6 +261,12 @@ class Log:
         max_evictable = min(self.persisted_index, self._next_unwritten - 1)
         while self._cached_bytes > self._max_cache_bytes and self._offset <= max_evictable:
             count = min(len(self._entries) // 4 + 1, max_evictable - self._offset + 1)
+            self.evict(self._offset + count - 1)
+
+    def evict(self, index: int) -> None:
+        """Remove the entries up to ``index``, which must be durable, from memory."""
+        count = index - self._offset + 1
+        if count > 0:
             last = self._entries[count - 1]
             self._cached_bytes -= size_of(self._entries[:count])
             del self._entries[:count]

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE
-from anchor.storage import formats, inspection
+from anchor.storage import formats, inspection, rocks
 from anchor.storage.directory_lock import (
     FILE_SYSTEM_ENTRIES,
     HOLDER_FILE,
@@ -251,6 +251,24 @@ class DataDirectory:
     def spare_bytes(self) -> int:
         """Return the free space above the reserve, which may be negative. Non-blocking."""
         return self.free_bytes() - self.reserve_bytes()
+
+    def flushed_tables(self) -> set[Path]:
+        """Flush the state, and return its tables. Blocking."""
+        state = self.state
+        state.flush()
+        return rocks.live_tables(state.family(), state.path)
+
+    def live_tables(self) -> set[Path]:
+        """Return the tables that the state and the log use. Takes a few µs per table."""
+        state, database = self.state, self._database
+        log_tables = rocks.live_tables(database.families()[0], database.path)
+        return log_tables | rocks.live_tables(state.family(), state.path)
+
+    def unused_files(self) -> set[Path]:
+        """Return the other tables, and the generations that are not live. Blocking."""
+        tables = {*self.state.path.glob("*.sst"), *self._database.path.glob("*.sst")}
+        generations = set((self.path / STATE).iterdir()) - {self.state.path}
+        return (tables - self.live_tables()) | generations
 
     def scrub(self) -> Scrub:
         """Return a new scrub of both databases. Close it before the directory."""

@@ -22,7 +22,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from rocksdict import (
     AccessType,
     BlockBasedOptions,
+    BottommostLevelCompaction,
     Cache,
+    CompactOptions,
     DataBlockIndexType,
     DBCompressionType,
     DBRecoveryMode,
@@ -297,6 +299,24 @@ def flush(family: Rdict, path: Path) -> None:
         family.flush()
     except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
         raise translate(error, path) from None
+
+
+def rewrite(family: Rdict, path: Path, start: bytes | None, end: bytes | None) -> None:
+    """Replace every table in the key range. Blocking, GIL released.
+
+    An ordinary compaction may only move a table, or skip it in the last level, with its dead data.
+    """
+    options = CompactOptions()
+    options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
+    try:
+        family.compact_range(start, end, options)
+    except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
+        raise translate(error, path) from None
+
+
+def live_tables(family: Rdict, path: Path) -> set[Path]:
+    """Return the tables that the database uses, in all its families. Takes a few µs per table."""
+    return {path / table["name"].lstrip("/") for table in family.live_files()}
 
 
 def check_writable(family: Rdict, path: Path) -> None:

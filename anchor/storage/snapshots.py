@@ -253,20 +253,25 @@ class SnapshotStore:
         except OSError as error:
             raise translate_os(error, self.path) from None
 
-    def set_aside(self, newest: SnapshotMetadata) -> list[Path]:
+    def set_aside(self, newest: SnapshotMetadata, among: set[Path] | None = None) -> list[Path]:
         """Rename the unheld snapshots up to ``newest``; return the paths for the caller to delete.
 
         This never yields to the event loop, so no ``hold`` can intervene. A thread may be creating
-        a newer snapshot. Raises StorageError.
+        a newer snapshot. ``among`` limits the choice. Raises StorageError.
         """
         try:
             return [
                 self._rename_for_removal(path)
                 for path in self._paths()
                 if path.name <= _name(newest) and not self._holds[path]
+                if among is None or path in among
             ]
         except OSError as error:
             raise translate_os(error, self.path) from None
+
+    def directories(self) -> set[Path]:
+        """Return the directories of all snapshots, including those that are being deleted."""
+        return {*self._paths(), *self.path.glob(f"{_REMOVING}*")}
 
     def pinned_bytes(self, state: Path) -> int:
         """Return the size of the tables that only unheld snapshots link, and not ``state``.

@@ -65,3 +65,16 @@ def test_entries_that_wait_to_be_applied_leave_the_cache() -> None:
     from_storage, from_cache = log.take_committed(1 << 20), log.take_committed(1 << 20)
     assert [*from_storage, *from_cache] == entries
     assert len(from_cache) <= 2
+
+
+def test_evicted_entries_are_read_from_the_storage() -> None:
+    storage = MemoryLog()
+    log = Log(storage, 0, max_cache_bytes=1 << 20)
+    entries = [Entry(index, 1, EntryKind.COMMAND, bytes(100)) for index in range(1, 4)]
+    log.append(entries)
+    storage.append(log.take_unwritten(), HardState(1))
+    log.evict(2)
+    log.evict(1)
+    assert (log.entries(3, 1 << 20), log.read_bytes) == (entries[2:], 0)
+    assert log.entries(1, 1 << 20) == entries[:2]
+    assert log.read_bytes

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from anchor.api.auth.authorizer import Authorizer
     from anchor.api.auth.certificate_monitor import CertificateMonitor
     from anchor.node.consistency import Consistency
+    from anchor.node.erasure import Erasure
     from anchor.node.monitoring.health import Check
     from anchor.node.monitoring.metrics import Family
     from anchor.node.reads.usage import Usage, UsageQuery
@@ -26,6 +27,10 @@ def authorized_admin(
     def defragment() -> None:
         authorizer.check_admin()
         admin.defragment()
+
+    def erase(*, revision: int = 0, log_index: int = 0) -> Erasure:
+        authorizer.check_admin()
+        return admin.erase(revision=revision, log_index=log_index)
 
     def health() -> Sequence[Check]:
         """Return the health checks. Reasons name members, so unknown callers do not get them."""
@@ -56,6 +61,7 @@ def authorized_admin(
 
     return Admin(
         defragment=defragment,
+        erase=erase,
         health=health,
         measure_usage=measure_usage,
         # The requirement of a route or an etcd call authorizes these.

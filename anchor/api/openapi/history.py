@@ -1,4 +1,4 @@
-"""Describes ``/watch``, ``/history``, ``/diff``, ``/revision`` and ``/compact``."""
+"""Describes ``/watch``, ``/history``, ``/diff``, ``/revision``, ``/compact`` and ``/erase``."""
 
 from __future__ import annotations
 
@@ -147,6 +147,41 @@ _COMPACT = operation(
         content(strict({"revision": common.revision("The oldest one to keep.")}), {"revision": 1})
     ),
 )
+_ERASE = operation(
+    "erase",
+    "Discard the history up to a revision, and remove its values from all members' disks.",
+    {
+        200: response(
+            "The progress. The erasure is complete once `pending` and `missing` are empty.",
+            content(
+                record(
+                    {
+                        "index": count(),
+                        "oldest_revision": count(),
+                        "erased": array(text()),
+                        "pending": array(record({"id": text(), "waiting_for": text()})),
+                        "missing": common.MISSING,
+                    }
+                )
+            ),
+        ),
+        **common.BODY_ERRORS,
+        **common.WRITE_ERRORS,
+    },
+    request_body=body(
+        content(
+            strict(
+                {
+                    "revision?": common.revision("Starts an erasure up to this one."),
+                    "index?": common.revision("Follows the erasure that returned this `index`."),
+                },
+                minProperties=1,
+                maxProperties=1,
+            ),
+            {"revision": 1},
+        )
+    ),
+)
 
 PATHS = {
     "/watch": {"get": _WATCH},
@@ -154,6 +189,7 @@ PATHS = {
     "/diff": {"get": _DIFF},
     "/revision": {"get": _REVISION},
     "/compact": {"post": _COMPACT},
+    "/erase": {"post": _ERASE},
 }
 
 _CHANGE = {

@@ -78,7 +78,7 @@ class Archiver:
         self._incomplete_since: float | None = clock()  # None while a backup precedes the head
         self._retry_seconds = 0.0  # not 0 from an error until the next successful write
         self._is_unreachable = True  # until the first survey
-        self._initial_index = directory.log.last_index()
+        self._urgent_index = directory.log.last_index()  # entries up to here are due at once
         self._final_index = 0  # the last applied entry when the shutdown began
         self._finishing, self._finished = Event(), Event()
 
@@ -157,6 +157,10 @@ class Archiver:
                 if is_in_log and directory.log.sizes.bytes_after(held) <= max_bytes:
                     return held
         return directory.log.last_index()
+
+    def upload_soon(self) -> None:
+        """Make the entries applied so far due, even if they change nothing. Non-blocking."""
+        self._urgent_index = max(self._urgent_index, self._backlog.mark().log_index)
 
     def prepare_backup(self, index: int) -> str:
         """Return the timeline of a full backup up to this entry. Raises BackupError.
@@ -239,7 +243,7 @@ class Archiver:
             return math.inf
         # Entries from before a restart may be changes, and have waited for an unknown time.
         planned = self.restore_check.planned
-        if self.head.log_index < max(self._initial_index, planned.log_index if planned else 0):
+        if self.head.log_index < max(self._urgent_index, planned.log_index if planned else 0):
             return entry_age_seconds
         return max(self._change_age_seconds - CHANGE_SECONDS, entry_age_seconds - QUIET_SECONDS)
 
@@ -388,7 +392,7 @@ class Archiver:
         now_ms, quiet = math.floor(time.time() * 1000), {}
         if not self._peers.is_caught_up():
             return False
-        if self._change_age_seconds < 0 and self.head.log_index >= self._initial_index:
+        if self._change_age_seconds < 0 and self.head.log_index >= self._urgent_index:
             if not self._peers.catch_up():
                 return False
             self._backlog.mark()

@@ -60,6 +60,7 @@ SUBCOMMANDS = _by_name(
     Entry("history", "diff [PREFIX] --from POINT", "compare keys at two points in history"),
     Entry("undo", "undo REVISION|FIRST-LAST", "take back a change"),
     Entry("undo", "revert PREFIX --to POINT", "return a prefix to an earlier state"),
+    Entry("compact", "compact [--to POINT] [--erase]", "discard history, or erase old values"),
     Entry("watch", "watch KEY [-- COMMAND...]", "print changes, or run a command"),
     Entry("lock", "lock NAME -- COMMAND...", "run a command while holding a lock"),
     Entry("lock", "elect NAME -- COMMAND...", "run a command while elected"),

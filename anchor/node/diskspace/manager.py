@@ -66,7 +66,7 @@ class DiskSpaceManager:
         self._grace_seconds = deps.election_timeout_seconds
         self._history_trimmer = HistoryTrimmer(machine, self.space, writes)
         self._compactor = StateCompactor(deps.directory, self.space, snapshots, machine)
-        self._reclaimer = SpaceReclaimer(deps.directory, snapshots, self._compactor, machine)
+        self.reclaimer = SpaceReclaimer(deps.directory, snapshots, self._compactor, machine)
         self._directory_size = DirectorySize(deps.directory.path, self.space)
         self._is_transferring = False
         self._is_cleaning_up = False
@@ -98,8 +98,8 @@ class DiskSpaceManager:
             self._spawn(lambda: self._compactor.free_space(applied_index))
         elif self._compactor.is_history_due():
             self._spawn(self._compactor.compact_history_range)
-        elif self._reclaimer.is_due():
-            self._spawn(self._reclaimer.check)
+        elif self.reclaimer.is_due():
+            self._spawn(self.reclaimer.check)
 
     def defragment(self) -> None:
         """Reclaim all dead space now, and wait for that. Raises a NodeError.
@@ -116,7 +116,7 @@ class DiskSpaceManager:
         with self._defragmenting:
             self._next_defragmentation = None
             try:
-                is_complete = self._reclaimer.reclaim_now()
+                is_complete = self.reclaimer.reclaim_now()
                 self.space.poll()
                 result.set(is_complete)
             except DiskFullError:

@@ -84,14 +84,14 @@ class SpaceReclaimer:
         finally:
             self._check_at = self._clock() + CHECK_SECONDS
 
-    def reclaim_now(self) -> bool:
+    def reclaim_now(self, *, rewrite: bool = False) -> bool:
         """Run a pass however little it gains; return False if the disk is too full for it.
 
-        Blocks this greenlet, possibly for minutes.
+        With ``rewrite``, no table of the state remains. Blocks this greenlet, possibly for minutes.
         """
         self._await_trimming()
         removed_bytes, _ = self._machine.trimmed_history()
-        if not self._compactor.compact_now():
+        if not self._compactor.compact_now(rewrite=rewrite):
             return False
         self._finish_pass(self._directory.state.path, removed_bytes)
         return True
@@ -289,18 +289,20 @@ class StateCompactor:
         finally:
             self._is_running = False
 
-    def compact_now(self) -> bool:
+    def compact_now(self, *, rewrite: bool = False) -> bool:
         """Compact the whole state after any running compaction; return whether it completed."""
         while self._is_running:
             gevent.sleep(_POLL_SECONDS)
         self._is_running = True
         try:
             self._machine.flush()
-            return self._compact_slices() or self._compact_all(self._machine.applied_index)
+            return self._compact_slices(rewrite=rewrite) or self._compact_all(
+                self._machine.applied_index, rewrite=rewrite
+            )
         finally:
             self._is_running = False
 
-    def _compact_all(self, applied_index: int) -> bool:
+    def _compact_all(self, applied_index: int, *, rewrite: bool = False) -> bool:
         """Compact the whole state at once if no slice fits but the live data does; True if done."""
         state, spare_bytes = self._directory.state, self._directory.full_compaction_limit_bytes()
         if not spare_bytes or self._can_compact_slices():
@@ -314,20 +316,26 @@ class StateCompactor:
             return False
         if state.has_stopped_compacting() and not self._snapshots.reopen_state():
             return False
-        self._snapshots.run_exclusive(state.compact)
+        self._snapshots.run_exclusive(state.rewrite if rewrite else state.compact)
         return not state.has_stopped_compacting()
 
-    def _compact_slices(self) -> bool:
+    def _compact_slices(self, *, rewrite: bool = False) -> bool:
         """Compact slice by slice, releasing the file lock in between; return True if complete."""
         state = self._directory.state
-        self._snapshots.run_exclusive(state.flush)
+        compact = state.rewrite if rewrite else state.compact
+
+        def unless_replaced(call: Callable[[], None]) -> None:
+            if self._directory.state is state:  # It may be closed during the wait for the lock.
+                call()
+
+        self._snapshots.run_exclusive(partial(unless_replaced, state.flush))
         start = None
         while slice_bytes := self._directory.slice_bytes():
             if self._directory.state is not state:
                 break
             end = state.end_of_slice(start, slice_bytes)
-            self._snapshots.run_exclusive(partial(state.compact, start, end))
+            self._snapshots.run_exclusive(partial(unless_replaced, partial(compact, start, end)))
             if end is None:
-                return not state.has_stopped_compacting()
+                return self._directory.state is state and not state.has_stopped_compacting()
             start = end
         return False

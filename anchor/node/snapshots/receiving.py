@@ -55,6 +55,7 @@ class SnapshotInbox:
             if not self._has_space(needed):
                 self.discard()
                 raise self._no_space_error(needed)
+            sink.is_suspended = False
             return sink
         self.discard()
         needed = parsed.size_bytes + snapshots.install_bytes(parsed)
@@ -111,6 +112,18 @@ class SnapshotInbox:
         if sink is not None:
             sink.discard()
 
+    @property
+    def has_files(self) -> bool:
+        """Whether files have been received that are neither installed nor discarded."""
+        return self._sink is not None and self._sink.is_usable
+
+    def discard_if_interrupted(self) -> bool:
+        """Delete a transfer that waits to be resumed; True if none is left. Blocks the greenlet."""
+        sink = self._sink
+        if sink is not None and sink.is_suspended and sink.installation is None:
+            self.discard()
+        return not self.has_files
+
     def discard_if_overtaken(self, applied_index: int) -> None:
         """Delete a prepared snapshot that the applied log has overtaken. Blocks this greenlet."""
         sink = self._sink
@@ -129,6 +142,7 @@ class IncomingSnapshot:
         self.manifest = manifest
         self.installation: Installation | None = None
         self.is_usable = True
+        self.is_suspended = False
         self._directory = directory
         self._unchecked_bytes = 0  # written since free space was last checked
         self._published: SnapshotMetadata | None = None  # the snapshot that this transfer created
@@ -182,6 +196,7 @@ class IncomingSnapshot:
 
     def suspend(self) -> None:
         """Keep the received data, so that the transfer can be resumed."""
+        self.is_suspended = True
 
     def discard(self) -> None:
         """Delete everything of a transfer that will not be installed. Blocks this greenlet."""

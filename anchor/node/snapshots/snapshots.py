@@ -28,6 +28,7 @@ from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from pathlib import Path
 
     from anchor.node.events import Events
     from anchor.raft import Configuration, Raft, SnapshotMetadata
@@ -320,6 +321,18 @@ class SnapshotManager:
         tail_bytes = max(MIN_TAIL_BYTES, self._directory.state.table_bytes())
         self._drop_prefix(at_least=1, max_tail_bytes=tail_bytes)
 
+    def drop_log(self, index: int) -> None:
+        """Drop the entries up to ``index``, even if a member needs them. Non-blocking.
+
+        Call ``shorten_log`` first, once that entry is applied. Raises Stopping on a removed member.
+        """
+        newest = self.newest
+        if newest is None or newest.last_included_index < index:
+            raise Stopping("the node was removed from the cluster")
+        self._raft.log.evict(index)  # The cache would pass them on to a member that joins later.
+        if index >= self._directory.log.first_index():
+            self._directory.log.drop_prefix(index)
+
     def _drop_prefix(self, *, at_least: int, max_tail_bytes: int = sys.maxsize) -> None:
         """Drop the entries that no member needs, if there are at least ``at_least`` of them."""
         log, thresholds, newest = self._directory.log, self._thresholds, self.newest
@@ -348,6 +361,19 @@ class SnapshotManager:
         if newest is not None and not self._is_in_demand():
             for path in directory.snapshots.set_aside(newest):
                 gevent.get_hub().threadpool.apply(shutil.rmtree, (path,), {"ignore_errors": True})
+
+    def remove(self, paths: set[Path]) -> bool:
+        """Remove these snapshots unless they are held; True once all are gone. Blocks the greenlet.
+
+        Those that are gone are taken out of ``paths``, because a new one may get the same name.
+        """
+        newest = self.newest
+        removed = self._directory.snapshots.set_aside(newest, paths) if newest else []
+        paths.update(removed)
+        paths.intersection_update([path for path in paths if path.exists()])
+        for path in removed:
+            gevent.get_hub().threadpool.apply(shutil.rmtree, (path,), {"ignore_errors": True})
+        return not paths
 
     def _is_in_demand(self) -> bool:
         return bool(self._retained_after) or time.monotonic() < self._demand_until
@@ -413,6 +439,11 @@ class SnapshotManager:
     def _scrub_slice(self) -> bool:
         return self._scrubber.step()
 
+    def check_running(self) -> None:
+        """Raise Stopping after ``halt``."""
+        if self._stopped:
+            raise Stopping("the node is stopping")
+
     def halt(self) -> None:
         """Start no further file operations."""
         self._stopped = True
@@ -431,8 +462,7 @@ class SnapshotManager:
         # The previous job may still be running if the greenlet that waited for it was killed.
         if self._thread_job is not None:
             self._thread_job.wait()
-        if self._stopped:
-            raise Stopping("the node is stopping")
+        self.check_running()
         self._thread_job = gevent.get_hub().threadpool.spawn(call)
         result: _T = self._thread_job.get()
         return result

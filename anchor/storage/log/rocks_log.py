@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 from bisect import bisect_left, bisect_right
 from collections import deque
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from anchor.raft import Compacted, Entry, EntryKind, HardState, LogError, Unavailable
@@ -17,6 +18,7 @@ from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
+    from pathlib import Path
 
     from anchor.raft import SnapshotMetadata
     from anchor.storage.log.sync_mark import SyncMark
@@ -228,6 +230,24 @@ class RocksLog:
         rocks.flush(self._database.families()[1], self._database.path)
         self._database.compact_entries(self._compacted[0])
         point("reclaim.after")
+
+    def rewrite(self) -> set[Path]:
+        """Replace all files that may have dropped or overwritten entries, and return them.
+
+        Blocking. RocksDB deletes them in the background.
+        """
+        path = self._database.path
+        entries, records = self._database.families()
+        replaced = rocks.live_tables(entries, path)
+        for file in path.glob("*.log"):
+            with suppress(FileNotFoundError):
+                if file.stat().st_size:  # A flush keeps an empty write-ahead log.
+                    replaced.add(file)
+        for family in (records, entries):
+            rocks.flush(family, path)
+        for family in (records, entries):
+            rocks.rewrite(family, path, None, None)
+        return replaced
 
     def install(
         self, snapshot: SnapshotMetadata, generation: int, hard_state: HardState | None = None

@@ -244,6 +244,10 @@ class RocksState:
         except Exception as error:  # noqa: BLE001 - as above
             raise translate(error, self.path) from None
 
+    def rewrite(self, start: bytes | None = None, end: bytes | None = None) -> None:
+        """Like ``compact``, but leave none of the range's tables. Blocking, GIL released."""
+        rocks.rewrite(self._rocks, self.path, start, end)
+
     def has_stopped_compacting(self) -> bool:
         """Return whether RocksDB has silently stopped compacting. Non-blocking.
 

@@ -135,6 +135,7 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("POST", "/txn", TXN, {}, {*WRITERS}),
     ("POST", "/txn", json.dumps({"then": PUT}), {}, {*SENDERS}),
     ("POST", "/compact", '{"revision":2}', {}, {*ADMINS, "compactor"}),
+    ("POST", "/erase", '{"index":1}', {}, {*ADMINS}),
     ("GET", "/status", "", {}, {*STATE}),
     ("GET", "/cluster", "", {}, {*STATE}),
     ("GET", "/doctor", "", {}, {*STATE}),

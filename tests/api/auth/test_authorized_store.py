@@ -65,6 +65,7 @@ KEY_OPERATIONS: dict[str, Callable[[ApiStore], object]] = {
     "history_changes": lambda store: store.reads.history_changes(HISTORY, NEWEST, 1.0),
     "history_differences": lambda store: store.reads.history_differences(HISTORY, NEWEST, 1.0),
     "defragment": lambda store: store.admin.defragment(),
+    "erase": lambda store: store.admin.erase(log_index=1),
     "write": lambda store: store.write(encode_put(KEY, b"x"), KEY, 1.0),
     "write_all": lambda store: store.write_all([encode_put(KEY, b"x")], 1.0),
     "transact": lambda store: store.transact(
