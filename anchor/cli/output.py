@@ -42,7 +42,7 @@ def describe_error(error: ClientError) -> str:
     if error.code == "unauthenticated":
         return (
             "authentication failed: the request had no valid token and no certificate of a known "
-            "user; see --token-file and 'user grant'"
+            "user; see --token-file and 'user grant', and 'token list' for a token's expiry"
         )
     is_too_early = error.details.get("before_cluster")  # Its code, compacted, would mislead.
     outcome = "failed" if error.effect in {Effect.UNKNOWN, Effect.APPLIED} else "rejected"

@@ -225,6 +225,7 @@ def _with_authorization(
 ) -> ApiStore:
     """Wrap the store in authorization, and start the background tasks that it needs."""
     from anchor.api.auth.access_reconciler import AccessReconciler
+    from anchor.api.auth.token_expiry import TokenExpiry
     from anchor.api.store import with_authorization
     from anchor.security.access_policy import Policy
     from anchor.system import permanent
@@ -239,6 +240,8 @@ def _with_authorization(
     reconciler = AccessReconciler(node_store, store.user_admin, lambda: _read_admin_hash(settings))
     store.authorizer.on_unknown_token = reconciler.register_if_admin
     permanent.spawn(reconciler.run)
+    expiry = TokenExpiry(store.authorizer.access, node_store.state.access_change_callbacks)
+    permanent.spawn(expiry.run)
     return store
 
 

@@ -14,7 +14,8 @@ import gevent
 
 from anchor.node.monitoring.timeout_advice import ADVISED_ROUND_TRIPS
 from anchor.security.names import CA_KEY_FILE
-from anchor.security.users import AUTH_ENABLED
+from anchor.security.token_review import describe_token, expiring_tokens, untrusted_tokens
+from anchor.security.users import AUTH_ENABLED, Accounts
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.system import fsync
 
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from anchor.transport import Transport
 
 TOPIC = "doctor"
+MAX_REPORTED_TOKENS = 20  # of each kind
 
 
 class Reporter:
@@ -77,11 +79,31 @@ class Reporter:
             "history": self._history(),
             "limits": [use._asdict() for use in node.limits.uses()],
             "certificate": self._certificate(),
+            "tokens": self._tokens(),
             "backup": self._backup(),
             "is_witness_local": self._is_witness_local(),
             "launch": self._launch,
             "received_at": received_at,
             "responded_at": time.time(),
+        }
+
+    def _tokens(self) -> dict[str, object] | None:
+        """Return the tokens that need attention, or None if this node ignores tokens."""
+        records, now = self._node.state.access_records, time.time()
+        accounts = Accounts.load(records.access_version, records.access())
+        if self._credentials is None and not accounts.is_auth_enabled:
+            return None
+
+        def describe(hashes: list[bytes]) -> dict[str, object]:
+            first = {each: accounts.tokens[each] for each in hashes[:MAX_REPORTED_TOKENS]}
+            tokens = [
+                {"user": each.user, **describe_token(key, each)} for key, each in first.items()
+            ]
+            return {"count": len(hashes), "first": tokens}
+
+        return {
+            "untrusted": describe(untrusted_tokens(accounts, now)),
+            "expiring": describe(expiring_tokens(accounts, now)),
         }
 
     def _round_trips(self) -> dict[str, float]:

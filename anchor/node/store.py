@@ -28,6 +28,7 @@ from anchor.settings import (
     COMPACTION_PERMISSION_PROTOCOL,
     HISTORY_PROTOCOL,
     PROTECTED_LEASES_PROTOCOL,
+    TOKEN_DETAILS_PROTOCOL,
     UNIQUE_IDS_PROTOCOL,
 )
 from anchor.system.request_trace import client_address
@@ -180,6 +181,11 @@ class NodeState:
     def supports_auth_and_alarms(self) -> bool:
         """Whether all members obey ``auth enable`` and activated alarms."""
         return self._raft.cluster_supports(AUTH_AND_ALARMS_PROTOCOL)
+
+    @property
+    def supports_token_details(self) -> bool:
+        """Whether all members can read a token's expiry, label and origin."""
+        return self._raft.cluster_supports(TOKEN_DETAILS_PROTOCOL)
 
     @property
     def supports_unique_ids(self) -> bool:

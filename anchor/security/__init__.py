@@ -5,7 +5,7 @@
   nodes or user a certificate identifies.
 - Connections: ``tls.py`` establishes them, and makes them look like sockets.
 - Users: ``users.py`` defines the replicated records, and ``access_policy.py`` identifies callers
-  and defines what each route requires.
+  and defines what each route requires. ``token_review.py`` finds tokens that need attention.
 """
 
 from __future__ import annotations

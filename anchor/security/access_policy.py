@@ -14,6 +14,7 @@ from __future__ import annotations
 from contextvars import ContextVar
 from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple, Protocol
+from weakref import WeakSet
 
 from anchor.security.permissions import ALL_PERMISSIONS, Permissions
 from anchor.security.users import Accounts, hash_token
@@ -151,6 +152,7 @@ class Caller:
     """
 
     __slots__ = (
+        "__weakref__",
         "cert_user",
         "has_expired",
         "identity",
@@ -205,6 +207,8 @@ class AccessPolicy:
         self._accounts = Accounts(-1)
         self.open_version = -1  # the last version of the records that left this node open
         self._callers: dict[tuple[bytes | None, str], Caller] = {}
+        # The callers whose tokens will expire. An expiry does not change the records' version.
+        self.expiring_callers: WeakSet[Caller] = WeakSet()
 
     @property
     def accounts(self) -> Accounts:
@@ -266,7 +270,12 @@ class AccessPolicy:
             return
         if caller.token_hash:
             token = accounts.tokens.get(caller.token_hash)
-            caller.name = _login_user(caller, accounts) if token is None else token.user
+            if token is None:
+                caller.name = _login_user(caller, accounts)
+            else:
+                caller.name = accounts.token_user(caller.token_hash)
+                if caller.name and token.expires:
+                    self.expiring_callers.add(caller)
         else:
             caller.name = caller.cert_user
             if not caller.cert_user:

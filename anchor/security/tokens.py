@@ -7,6 +7,9 @@ TOKEN_PREFIX = "anchor_"  # noqa: S105 - makes a leaked token recognizable
 PLAINTEXT_PREFIX = "plain_"
 """Starts the tokens from a node without ``--secure``. Clients send only these without TLS."""
 
+MAX_TTL_DAYS = 3650
+MAX_LABEL_LENGTH = 100
+
 
 def parse_authorization(authorization: bytes | None) -> bytes | None:
     """Return the token in an Authorization header, or b"" if the scheme is not Bearer."""

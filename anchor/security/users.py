@@ -25,7 +25,7 @@ import json
 import re
 import secrets
 import time
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
@@ -48,6 +48,9 @@ ADMINISTRATOR = "admin"
 
 NO_PASSWORD = "$"  # noqa: S105 - a hash that no password matches
 """The password hash of a user that was added with ``--no-password``, and can never get one."""
+
+BY_ADMINISTRATOR, BY_ANYBODY = "administrator", "open"
+"""The origins of a token. While a cluster is open, anybody can create one."""
 
 TOKEN_ID_DIGITS = 12
 """The number of hexadecimal digits of a token's hash that form its id."""
@@ -84,13 +87,23 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A token that authenticates as ``user``. ``created`` is in seconds since 1970."""
+    """A token that authenticates as ``user``. Times are in seconds since 1970.
+
+    The fields after ``created`` need protocol 7. An older node cannot read a record that has one,
+    so it rejects the token.
+    """
 
     user: str
     created: int = 0
+    expires: int = 0  # 0 means never
+    label: str = ""
+    origin: str = ""  # BY_ADMINISTRATOR, BY_ANYBODY, or "" if that was not recorded
+
+    def has_expired(self, now: float) -> bool:
+        return 0 < self.expires <= now
 
     def encode(self) -> bytes:
-        return _encode({"user": self.user, "created": self.created})
+        return _encode(asdict(self))
 
 
 def encode_role(grants: Permissions) -> bytes:
@@ -215,6 +228,11 @@ class Accounts:
         keys = secrets.token_bytes(32), *self.logins.keys[:1]
         return {LOGINS: LoginKeys(keys, int(time.time())).encode()}
 
+    def token_user(self, token_hash: bytes) -> str:
+        """Return the user of a token, or "" if the token is unknown or has expired."""
+        token = self.tokens.get(token_hash)
+        return "" if token is None or token.has_expired(time.time()) else token.user
+
     def tokens_of(self, name: str) -> dict[bytes, Token]:
         """Return a user's tokens by hash."""
         return {
@@ -258,7 +276,7 @@ _ROLE_FIELDS = {
     "compacts": bool,
 }
 _USER_FIELDS = {**_ROLE_FIELDS, "roles": list, "password": str}
-_TOKEN_FIELDS = {"user": str, "created": int}
+_TOKEN_FIELDS = {"user": str, "created": int, "expires": int, "label": str, "origin": str}
 _LOGIN_FIELDS = {"keys": list, "since": int}
 
 

@@ -1,6 +1,7 @@
 """The Access view: users, permissions and tokens."""
 
 import json
+import re
 from urllib.parse import quote
 
 from playwright.sync_api import expect
@@ -76,8 +77,12 @@ def test_a_user_is_created_with_a_token_that_is_shown_once_and_is_deleted(tabs, 
     expect(rules).to_have_text([f"access/{MARKUP}*YesYes", r"access/\xffYesNo"])
 
     click(page, "New token")
+    dialog(page, "New token").get_by_label("Label").fill(MARKUP)
+    dialog(page, "New token").get_by_label("Expires after").fill("30d")
     click(dialog(page, "New token"), "Create token")
     second = take_token(page, "team/access:new")
+    tokens = page.get_by_role("table", name="Tokens").locator("tbody tr")
+    expect(tokens.filter(has_text=MARKUP)).to_contain_text(re.compile(r"in (29|30) d"))
     first_id = user["tokens"][0]["id"]
     click(page, f"Revoke {first_id}")
     page.keyboard.press("Enter")  # The focus starts on Cancel.

@@ -16,7 +16,9 @@ from anchor.api.http.body import check_object, parse_object
 from anchor.api.http.key_json import bytes_field
 from anchor.api.http.request_headers import read_json_body
 from anchor.api.http.responses import Problem, bad_request, json_response, not_found, ok, send
+from anchor.api.http.target import parse_duration
 from anchor.api.kv.ndjson import text_to_bytes
+from anchor.replica.errors import UpgradeInProgress
 from anchor.security.access_policy import current_caller
 from anchor.security.names import NAME_RULE, is_valid_name
 from anchor.security.permissions import (
@@ -25,14 +27,17 @@ from anchor.security.permissions import (
     prefix_range,
     single_key_range,
 )
+from anchor.security.token_review import NOTICE_SECONDS, describe_token
+from anchor.security.tokens import MAX_LABEL_LENGTH, MAX_TTL_DAYS
 from anchor.security.users import (
+    BY_ADMINISTRATOR,
+    BY_ANYBODY,
     TOKEN_ID_DIGITS,
     USER,
     Token,
     User,
     hash_token,
     new_token,
-    token_id,
     token_record_name,
 )
 
@@ -99,15 +104,26 @@ def delete_user(
 def create_token(
     user_admin: UserAdmin, limits: Limits, req: falcon.Request, resp: falcon.Response, name: str
 ) -> None:
-    """Create a token, and the user if it does not exist."""
+    """Create a token, and the user if it does not exist. Delete tokens that expired long ago."""
     body = read_json_body(req, limits.max_json_bytes)
-    grants = parse_grants(parse_object(body, GRANT_FIELDS) if body else {}, "the body")
+    fields = parse_object(body, {**GRANT_FIELDS, "ttl": str, "label": str}) if body else {}
+    ttl_seconds = _parse_ttl(str(fields.pop("ttl"))) if "ttl" in fields else 0
+    label = _check_label(str(fields.pop("label", "")))
+    grants = parse_grants(fields, "the body")
     _check_name(name)
     token = user_admin.token_prefix + new_token()
     token_hash = hash_token(token.encode())
+    record = Token(name)
 
     def change(accounts: Accounts) -> dict[bytes, bytes]:
-        records = {token_record_name(token_hash): Token(name, int(time.time())).encode()}
+        nonlocal record
+        record = _new_token_record(user_admin, name, ttl_seconds, label)
+        records = {
+            token_record_name(old_hash): b""
+            for old_hash, old in accounts.tokens.items()
+            if old.has_expired(record.created - NOTICE_SECONDS)
+        }
+        records[token_record_name(token_hash)] = record.encode()
         user = accounts.users.get(name)
         if user is None:
             return {USER + name.encode(): User(grants).encode(), **records}
@@ -121,8 +137,36 @@ def create_token(
         return records
 
     user_admin.change(change)
-    content = {"user": name, "id": token_id(token_hash), "token": token}
+    content = {"user": name, **describe_token(token_hash, record), "token": token}
     send(json_response(content)._replace(status=201), resp)
+
+
+def _new_token_record(user_admin: UserAdmin, name: str, ttl_seconds: int, label: str) -> Token:
+    now = int(time.time())
+    if user_admin.supports_token_details:
+        origin = BY_ANYBODY if user_admin.access.is_open else BY_ADMINISTRATOR
+        return Token(name, now, ttl_seconds and now + ttl_seconds, label, origin)
+    if ttl_seconds or label:
+        raise UpgradeInProgress  # an older member would reject the token
+    return Token(name, now)
+
+
+def _parse_ttl(text: str) -> int:
+    seconds = parse_duration(text.encode(errors="replace"), '"ttl"')
+    if not 1 <= seconds <= MAX_TTL_DAYS * 86_400 or seconds != int(seconds):
+        raise bad_request(
+            f"a token's TTL is whole seconds from 1s to {MAX_TTL_DAYS}d, not {text[:40]!r}; "
+            "omit it for a token that never expires"
+        )
+    return int(seconds)
+
+
+def _check_label(label: str) -> str:
+    if len(label) > MAX_LABEL_LENGTH or not label.isprintable():
+        raise bad_request(
+            f"a label has up to {MAX_LABEL_LENGTH} printable characters, unlike {label[:40]!r}"
+        )
+    return label
 
 
 def revoke_token(
@@ -178,7 +222,7 @@ def _require_administrator(
 def _describe_user(accounts: Accounts, name: str) -> dict[str, object]:
     user = _get_user(accounts, name)
     by_age = sorted(accounts.tokens_of(name).items(), key=lambda item: item[1].created)
-    tokens = [{"id": token_id(digest), "created": token.created} for digest, token in by_age]
+    tokens = [describe_token(digest, token) for digest, token in by_age]
     grants = describe_permissions(user.grants)
     return {"name": name, **grants, "roles": [*user.roles], "tokens": tokens}
 

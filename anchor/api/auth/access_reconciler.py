@@ -15,6 +15,7 @@ import gevent
 from anchor.api.auth.user_admin import has_admin, member_ids
 from anchor.replica.errors import NodeError
 from anchor.security.permissions import Permissions
+from anchor.security.token_review import untrusted_tokens
 from anchor.security.users import (
     ADMINISTRATOR,
     ENTERED,
@@ -61,6 +62,7 @@ class AccessReconciler:
         self._policy = user_admin.access.policy
         self._was_permissive: bool | None = None  # None until the first poll
         self._polls_without_admin = 0
+        self._has_reviewed_tokens = False
 
     def run(self) -> None:
         """Poll forever."""
@@ -71,8 +73,12 @@ class AccessReconciler:
     def poll(self) -> None:
         """Write any missing records. After a NodeError, the next poll tries again."""
         access = self._user_admin.access
+        self._has_reviewed_tokens &= not access.is_open
         if self._store.state.leader_id is None or access.is_open:
             return
+        if not self._has_reviewed_tokens:
+            self._has_reviewed_tokens = True
+            self._warn_about_untrusted_tokens()
         if self._was_permissive is None:  # if this was the last permissive node, log it below
             self._was_permissive = access.accounts.permissive_nodes == {self._store.state.member_id}
             self._was_permissive &= not self._policy.is_permissive
@@ -86,6 +92,15 @@ class AccessReconciler:
             return  # retried by the next poll
         accounts = access.accounts
         self._log_enforcement([] if accounts.is_auth_enabled else sorted(accounts.permissive_nodes))
+
+    def _warn_about_untrusted_tokens(self) -> None:
+        """Warn in the log, because the response to ``auth enable`` cannot carry a warning."""
+        if count := len(untrusted_tokens(self._user_admin.access.accounts, time.time())):
+            message = (
+                f"tokens that anybody may have created while the cluster was open are still valid "
+                f"({count}): anchor.pyz doctor names them"
+            )
+            self._store.admin.events.emit("node", message, logging.WARNING)
 
     def _warn_if_no_admin(self) -> None:
         """Warn once if there is still no administrator after several polls."""

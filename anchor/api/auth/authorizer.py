@@ -30,6 +30,7 @@ from anchor.security.permissions import (
     is_single_key,
     prefix_range,
 )
+from anchor.security.users import token_id
 from anchor.system.request_trace import client_address
 
 if TYPE_CHECKING:
@@ -200,6 +201,9 @@ class Authorizer:
                 raise Unauthenticated(
                     _UNKNOWN_CERTIFICATE_USER.format(shlex.quote(caller.cert_user))
                 )
+            token = self.access.accounts.tokens.get(caller.token_hash)
+            if token is not None and token.expires:
+                raise Unauthenticated(f"the token {token_id(caller.token_hash)} has expired")
             raise Unauthenticated(NO_TOKEN)
         if not allows(caller.permissions, *key_ranges):
             self.audit.record_denial(

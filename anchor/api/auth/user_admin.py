@@ -62,6 +62,11 @@ class UserAdmin:
         return self.access.policy.is_secure
 
     @property
+    def supports_token_details(self) -> bool:
+        """Whether all members can read a token's expiry, label and origin."""
+        return self._store.state.supports_token_details
+
+    @property
     def token_prefix(self) -> str:
         """What precedes the tokens that this node issues."""
         return "" if self.is_secure else PLAINTEXT_PREFIX
@@ -203,19 +208,15 @@ def _describe_change(name: bytes, before: Accounts, after: Accounts) -> str:
 
 def _root_can_log_in(accounts: Accounts) -> bool:
     root = accounts.users.get(ROOT)
-    return (
-        root is not None
-        and ROOT in root.roles
-        and bool(root.has_password or accounts.tokens_of(ROOT))
-    )
+    # Without --secure, nothing could replace root's last token once it has expired.
+    has_token = any(not token.expires for token in accounts.tokens_of(ROOT).values())
+    return root is not None and ROOT in root.roles and (root.has_password or has_token)
 
 
 def has_admin(accounts: Accounts) -> bool:
-    """Return whether any administrator has a token."""
-    permissions = {
-        token.user: accounts.permissions_of(token.user) for token in accounts.tokens.values()
-    }
-    return any(granted is not None and granted.administers for granted in permissions.values())
+    """Return whether any administrator has a token that has not expired."""
+    permissions = map(accounts.permissions_of, set(map(accounts.token_user, accounts.tokens)))
+    return any(granted is not None and granted.administers for granted in permissions)
 
 
 def member_ids(store: Store) -> frozenset[str]:

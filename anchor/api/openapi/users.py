@@ -21,12 +21,26 @@ from anchor.api.openapi.common import (
     text,
 )
 from anchor.security.names import NAME_RULE
+from anchor.security.tokens import MAX_LABEL_LENGTH, MAX_TTL_DAYS
 from anchor.security.users import TOKEN_ID_DIGITS
 
 _NAME = parameter(
     "path", "name", text(f"The user, percent-encoded; {NAME_RULE}."), "ann@example.com"
 )
 _TOKEN_ID = text("The token's public id.", pattern=f"^[0-9a-f]{{{TOKEN_ID_DIGITS},64}}$")
+_TOKEN_FIELDS = {
+    "id": _TOKEN_ID,
+    "created": count("In seconds since 1970."),
+    "expires": nullable(count("In seconds since 1970; null means never.")),
+    "label": text(),
+    "origin": nullable(
+        text("`administrator`, or `open` if anybody could create it. Null if it was not recorded.")
+    ),
+}
+_TOKEN_OPTIONS = {
+    "ttl": text(f"A duration such as `30d`, in whole seconds up to `{MAX_TTL_DAYS}d`."),
+    "label": text("What the token is for.", maxLength=MAX_LABEL_LENGTH),
+}
 _PERMISSIONS = {
     "read": array(ref("Grant"), "The keys that may be read."),
     "write": array(ref("Grant"), "The keys that may be written and deleted."),
@@ -36,7 +50,13 @@ _PERMISSIONS = {
 }
 _APP = {"read": [{"prefix": "app/"}], "write": [{"key": "app/flag"}]}
 _GRANTED = {**_APP, "state": False, "compact": False, "admin": False}
-_TOKEN = {"id": "3f2a41c5a1d0", "created": 1772357400}
+_TOKEN = {
+    "id": "3f2a41c5a1d0",
+    "created": 1772357400,
+    "expires": None,
+    "label": "CI",
+    "origin": "administrator",
+}
 _USER = content(ref("User"), {"name": "ann", **_GRANTED, "roles": [], "tokens": [_TOKEN]})
 _UNKNOWN = {404: problem("`not_found`: it does not exist.")}
 _LAST = {409: problem("`last_administrator`: no administrator would remain.")}
@@ -112,8 +132,8 @@ PATHS = {
                 201: response(
                     "The token, which is never shown again.",
                     content(
-                        record({"user": text(), "id": _TOKEN_ID, "token": text("The secret.")}),
-                        {"user": "ann", "id": _TOKEN["id"], "token": "anchor_…"},
+                        record({"user": text(), **_TOKEN_FIELDS, "token": text("The secret.")}),
+                        {"user": "ann", **_TOKEN, "token": "anchor_…"},
                     ),
                 )
                 | {"links": _LINKS},
@@ -122,7 +142,7 @@ PATHS = {
                 **common.WRITE_ERRORS,
             },
             (_NAME,),
-            body(content(ref("Grants"), _APP), required=False),
+            body(content(ref("NewToken"), _APP | {"ttl": "30d", "label": "CI"}), required=False),
         )
     },
     "/tokens/{token_id}": {
@@ -144,13 +164,17 @@ SCHEMAS = {
         ],
     },
     "Grants": strict(common.optional(_PERMISSIONS), "Permissions, with at most 1,000 grants."),
+    "NewToken": strict(
+        common.optional(_PERMISSIONS | _TOKEN_OPTIONS),
+        "A new user's permissions, and the token's TTL and label, which need protocol 7.",
+    ),
     "Permissions": record(_PERMISSIONS),
     "User": record(
         {
             "name": text(),
             **_PERMISSIONS,
             "roles": array(text(), "Its etcd roles, which add further permissions."),
-            "tokens": array(record({"id": _TOKEN_ID, "created": count("In seconds since 1970.")})),
+            "tokens": array(record(_TOKEN_FIELDS)),
         }
     ),
     "Caller": record(

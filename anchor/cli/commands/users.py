@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import shlex
+import time
 from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
-from anchor.cli.errors import fail, print_error
+from anchor.cli.errors import INFO, fail, print_error, print_line
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
-from anchor.cli.output import ERROR, OK, USAGE, print_ok, table, write
+from anchor.cli.output import ERROR, OK, USAGE, print_ok, table, write, write_json
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.streams import OutputError
 from anchor.client import Client, Refused
+from anchor.security.tokens import MAX_TTL_DAYS
 from anchor.system.text import printable
+from anchor.system.units import format_exact_duration
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -37,31 +40,64 @@ GRANT_SWITCHES = (
     switch("admin", "all permissions"),
 )
 
+_TOKEN_OPTIONS = (
+    Option("ttl", "TIME", value_types.milliseconds(1000, MAX_TTL_DAYS * 86_400_000, 1000), OWN,
+           "let the token expire after this time, such as 30d"),
+    Option("label", "TEXT", str, OWN, "what the token is for, shown by 'token list'"),
+)  # fmt: skip
+
 _ACTIONS = ("read", "write")
 
 
 def new_token(client: Client, plan: RunSubcommand) -> int:
-    """Create a token and print only the token, so that scripts can capture it."""
+    """Create a token and print only the token on stdout, so that scripts can capture it."""
     (name,) = plan.operands
     grants = requested_grants(plan)
-    response = client.administer("POST", f"{_user_path(name)}/tokens", grants or None)
+    body = dict(grants)
+    if "ttl" in plan.options:
+        body["ttl"] = format_exact_duration(plan.options["ttl"])
+    if "label" in plan.options:
+        body["label"] = plan.options["label"]
+    response = client.administer("POST", f"{_user_path(name)}/tokens", body or None)
     try:
         write(f"{response['token']}\n".encode())
     except OutputError as error:
         reason = f"{error}; revoke the lost token with 'token revoke {response['id']}'"
         return fail(f"token new {name}", reason, ERROR)
+    expires = response.get("expires")
+    expiry = f"expires at {_format_time(expires)}" if expires else "never expires"
+    print_line(f"the token has the ID {response['id']} and {expiry}", INFO)
+    if response.get("origin") == "open":
+        print_error(
+            "warning: the cluster is open, so anybody can create tokens; after 'etcdctl auth "
+            "enable', 'doctor' asks you to replace this one"
+        )
     _warn_about_wildcards(grants)
     return OK
 
 
-def tokens(client: Client, plan: RunSubcommand) -> int:  # noqa: ARG001 - common handler signature
+def tokens(client: Client, plan: RunSubcommand) -> int:
     """Print one row per token."""
-    rows = [
-        (token["id"], user["name"], _format_date(token["created"]))
+    absent = {"expires": None, "label": "", "origin": None}  # older nodes omit them
+    listed = [
+        {"id": token["id"], "user": user["name"], **absent, **token}
         for user in client.administer("GET", "/users")["users"]
         for token in user["tokens"]
     ]
-    write(table(("ID", "USER", "CREATED"), rows).encode())
+    if plan.as_json:
+        write_json({"tokens": listed})
+        return OK
+    rows = [
+        (
+            token["id"],
+            token["user"],
+            _format_date(token["created"]),
+            _format_expiry(token["expires"]),
+            token["label"],
+        )
+        for token in listed
+    ]
+    write(table(("ID", "USER", "CREATED", "EXPIRES", "LABEL"), rows).encode())
     return OK
 
 
@@ -198,6 +234,16 @@ def _format_date(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).date().isoformat()
 
 
+def _format_time(seconds: float) -> str:
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def _format_expiry(expires: int | None) -> str:
+    if expires is None:
+        return "never"
+    return _format_time(expires) if expires > time.time() else "expired"
+
+
 _subcommand = partial(
     Subcommand,
     no_route_reason="this node has users only with --secure; upgrade it (see 'help security')",
@@ -206,10 +252,10 @@ _subcommand = partial(
 SUBCOMMANDS = {
     "token new": _subcommand(
         new_token, (1, 1),
-        "Prints only the token, which cannot be retrieved later. A new user is created with the "
-        "given permissions. An existing user gets an additional token with its current "
-        "permissions.",
-        options=GRANT_OPTIONS, switches=GRANT_SWITCHES,
+        "Prints the token, which cannot be retrieved later, and its ID on stderr. A new user is "
+        "created with the given permissions. An existing user gets an additional token with its "
+        "current permissions.",
+        options=(*GRANT_OPTIONS, *_TOKEN_OPTIONS), switches=GRANT_SWITCHES,
     ),
     "token list": _subcommand(tokens, (0, 0)),
     "token revoke": _subcommand(

@@ -87,7 +87,7 @@ SUBCOMMANDS = _by_name(
     Entry("witness", "witness remove", "remove the witness"),
     Entry("backup", "backup confirm", "accept an emptied or replaced backup location"),
     Entry("users", "token new NAME", "create an authentication token for a user"),
-    Entry("users", "token list", "list tokens with their user and creation time"),
+    Entry("users", "token list", "list tokens with their user, expiry and label"),
     Entry("users", "token revoke ID", "revoke a token immediately on all nodes"),
     Entry("users", "user list", "list users and their permissions"),
     Entry("users", "user show NAME", "print a user's permissions, one per line"),
@@ -111,7 +111,7 @@ ALL_SUBCOMMANDS = SUBCOMMANDS | LOCAL_SUBCOMMANDS
 
 # The client subcommands that take --json. Usage errors list them in this order.
 WITH_JSON = ("get", "log", "diff", "du", "top", "slow", "doctor", "bench", "witness status",
-             "status", "members", "leader")  # fmt: skip
+             "status", "members", "leader", "token list")  # fmt: skip
 JSON_SUBCOMMANDS = f"{', '.join(WITH_JSON[:-1])} and {WITH_JSON[-1]}"
 
 

@@ -38,6 +38,7 @@ CHECKS: Mapping[str, Callable[[Cluster], list[Finding]]] = {
     "versions": configuration.check_versions,
     "tls": security.check_tls,
     "certificates": security.check_certificates,
+    "tokens": security.check_tokens,
     "backups": backups.check_backups,
     "archive": backups.check_archive,
     "restore": backups.check_restore,

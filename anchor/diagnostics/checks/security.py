@@ -1,14 +1,14 @@
-"""Checks that every port requires TLS, and that no certificate is about to expire."""
+"""Checks that every port requires TLS, and that no certificate or token needs replacing."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from anchor.diagnostics.deployments import deployment_of
 from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
 from anchor.settings import split_address
 from anchor.system.listening import is_loopback
-from anchor.system.units import format_duration
+from anchor.system.units import format_duration, format_exact_duration
 
 if TYPE_CHECKING:
     from anchor.diagnostics.findings import Cluster
@@ -81,6 +81,53 @@ def check_certificates(cluster: Cluster) -> list[Finding]:
         problems.append(Finding(result, message, [member_id], Fix(advice, command)))
     days = min(certificate["days_left"] for certificate in certificates.values())
     return problems or passed(f"the first one expires in {days:.0f} days")
+
+
+def check_tokens(cluster: Cluster) -> list[Finding]:
+    """Warn about tokens that anybody may have created, and about those near their expiry."""
+    reports = (each.get("tokens") for each in (cluster.local, *cluster.documents.values()))
+    if (tokens := next(filter(None, reports), None)) is None:
+        return passed("clients need no tokens")
+    problems = [
+        *(_untrusted_token(cluster, token) for token in tokens["untrusted"]["first"]),
+        *(_expiring_token(cluster, token) for token in tokens["expiring"]["first"]),
+    ]
+    if more := sum(each["count"] - len(each["first"]) for each in tokens.values()):
+        fix = Fix(
+            "To see all tokens, run", deployment_of(cluster).subcommand("token", "list", "--json")
+        )
+        problems.append(Finding(Result.WARN, f"further tokens have such problems: {more}", (), fix))
+    return problems or passed("none expires soon, or is known to date from an open cluster")
+
+
+def _untrusted_token(cluster: Cluster, token: dict[str, Any]) -> Finding:
+    created = "was created" if token["origin"] else "may have been created"
+    message = f"{_token_name(token)} {created} while anybody could create tokens"
+    advice = "If it is yours, give its clients a new one first. To revoke it, run"
+    command = deployment_of(cluster).subcommand("token", "revoke", token["id"])
+    return Finding(Result.WARN, message, (), Fix(advice, command))
+
+
+def _expiring_token(cluster: Cluster, token: dict[str, Any]) -> Finding:
+    seconds = token["expires"] - cluster.local["responded_at"]
+    time = format_duration(abs(seconds))
+    message = (
+        f"{_token_name(token)} {f'expires in {time}' if seconds > 0 else f'expired {time} ago'}"
+    )
+    ttl = format_exact_duration(1000 * (token["expires"] - token["created"]))
+    label = [f"--label={token['label']}"] if token["label"] else []
+    advice = (
+        f"Give its clients a new one, and then run 'token revoke {token['id']}'. To create one, run"
+    )
+    command = deployment_of(cluster).subcommand(
+        "token", "new", token["user"], f"--ttl={ttl}", *label
+    )
+    return Finding(Result.WARN, message, (), Fix(advice, command))
+
+
+def _token_name(token: dict[str, Any]) -> str:
+    label = f" ({token['label']})" if token["label"] else ""
+    return f"the token {token['id']}{label} of the user {token['user']}"
 
 
 def _ca_directory(cluster: Cluster) -> str | None:

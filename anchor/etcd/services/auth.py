@@ -116,8 +116,7 @@ class AuthService:
         if not name:
             raise server_error(Code.INVALID_ARGUMENT, "user name is empty")
         accounts = self._read_accounts()
-        api_token = accounts.tokens.get(hash_token(password.encode()))
-        if api_token is not None and api_token.user == name:
+        if accounts.token_user(hash_token(password.encode())) == name:
             return pb.AuthenticateResponse(header=self._context.header(), token=password)
         user = accounts.users.get(name, User())
         if not self._run_in_thread(verify_password, password, user.password):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from typing import TYPE_CHECKING
 
 import pytest
@@ -11,7 +12,7 @@ from anchor.api.auth.access_reconciler import AccessReconciler
 from anchor.node.events import Events
 from anchor.node.requests.request import Request, Write
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
-from anchor.security.users import OPEN, USER, hash_token
+from anchor.security.users import OPEN, USER, Token, hash_token, token_record_name
 from tests.api.auth.secured_app import SecuredApp
 
 if TYPE_CHECKING:
@@ -124,6 +125,11 @@ def test_the_last_administrator_cannot_be_removed(app: SecuredApp) -> None:
         ("/users/a/tokens", {"read": ["app/"]}, "not a JSON object"),
         ("/users/a/tokens", {"read": [{"prefix": "a", "key": "b"}]}, "either"),
         ("/users/a/tokens", {"read": [{"key": ""}]}, "empty"),
+        ("/users/a/tokens", {"ttl": "0"}, "from 1s to 3650d"),
+        ("/users/a/tokens", {"ttl": "3651d"}, "from 1s to 3650d"),
+        ("/users/a/tokens", {"ttl": ""}, "not a duration"),
+        ("/users/a/tokens", {"label": "a\nb"}, "printable"),
+        ("/users/a/tokens", {"label": "a" * 101}, "up to 100"),
         ("/users/a/tokens", {"reads": []}, "there is no field"),
         ("/users/a", {"grant": 5}, "not a JSON object"),
         (
@@ -233,6 +239,27 @@ def test_the_compaction_permission_is_not_stored_while_a_member_could_not_read_i
         assert (rejected.status_code, rejected.json["code"]) == (503, "upgrade_in_progress")
     assert as_admin(app, "POST", "/users/writer", {"grant": {"state": True}}).status_code == 200
     assert not any(b"compacts" in record for record in app.store.machine.access().values())
+
+
+def test_a_token_has_no_details_while_a_member_could_not_read_them(app: SecuredApp) -> None:
+    app.store.state.supports_token_details = False
+    for body in ({"ttl": "1d"}, {"label": "CI"}):
+        rejected = as_admin(app, "POST", "/users/reader/tokens", body)
+        assert (rejected.status_code, rejected.json["code"]) == (503, "upgrade_in_progress")
+    token = as_admin(app, "POST", "/users/reader/tokens").json["token"]
+    record = app.store.machine.access()[token_record_name(hash_token(token.encode()))]
+    assert json.loads(record).keys() == {"user", "created"}
+
+
+def test_an_expired_token_is_no_administrator_and_is_deleted_after_a_week(app: SecuredApp) -> None:
+    for days in (6, 8):
+        token = Token("admin", 1, int(time.time()) - days * 86_400, f"{days} days")
+        app.set_access(token_record_name(hash_token(b"%d" % days)), token.encode())
+        assert app.request(str(days), "GET", "/users").status_code == 401
+    assert as_admin(app, "DELETE", f"/tokens/{hash_token(b'admin').hex()}").status_code == 409
+    as_admin(app, "POST", "/users/reader/tokens")
+    tokens = as_admin(app, "GET", "/users/admin").json["tokens"]
+    assert {each["label"] for each in tokens} == {"", "6 days"}
 
 
 def test_a_name_may_be_percent_encoded(app: SecuredApp) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import time
 from typing import TYPE_CHECKING
 
 import pytest
@@ -39,7 +41,7 @@ def test_token_can_be_created_used_listed_and_revoked(
     anchor: Callable[..., CompletedProcess[bytes]],
 ) -> None:
     created = anchor("token", "new", "billing", "--read", "app/", "--write", "app/billing/")
-    assert (created.returncode, created.stderr) == (0, b"")
+    assert created.returncode == 0
     token = created.stdout.decode().removesuffix("\n")
     assert len(token) == 50
     assert anchor("put", "app/billing/k", "v", token=token).returncode == 0
@@ -53,8 +55,21 @@ def test_token_can_be_created_used_listed_and_revoked(
     listed = anchor("token", "list").stdout.decode().splitlines()
     (line,) = [line for line in listed if " billing " in line]
     assert token not in line
+    announced = f"anchor: the token has the ID {line.split()[0]} and never expires\n"
+    assert created.stderr.decode() == announced
     assert anchor("token", "revoke", line.split()[0]).stdout == b"OK\n"
     assert anchor("get", "app/billing/k", token=token).returncode == 1
+
+
+def test_the_list_shows_a_tokens_label_and_expiry(anchor):
+    created = anchor("token", "new", "ci", "--ttl", "30d", "--label", "nightly build")
+    listed = json.loads(anchor("token", "list", "--json").stdout)["tokens"]
+    (token,) = [each for each in listed if each["user"] == "ci"]
+    assert (token["label"], token["expires"] - token["created"]) == ("nightly build", 30 * 86_400)
+    expiry = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(token["expires"]))
+    assert f"ID {token['id']} and expires at {expiry}" in created.stderr.decode()
+    assert f"{expiry}  nightly build\n" in anchor("token", "list").stdout.decode()
+    assert anchor("token", "new", "ci", "--ttl", "0").returncode == 2
 
 
 def test_user_can_be_granted_permissions_and_removed(
@@ -91,7 +106,7 @@ def test_a_wildcard_causes_a_warning_that_names_the_prefix(
     anchor, command, flag, pattern, intended
 ):
     result = anchor(*command.split(), flag, pattern)
-    (line,) = result.stderr.decode().splitlines()
+    (line,) = [each for each in result.stderr.decode().splitlines() if " the ID " not in each]
     assert (result.returncode, len(result.stdout.split())) == (0, 1)
     assert line.startswith(f"anchor: warning: {flag} '{pattern}': ")
     assert line.endswith(f"use {intended}")

@@ -36,6 +36,15 @@ SHORT_HISTORY = {
     "seconds": 60.0, "wanted_seconds": 86_400.0, "limit_bytes": 1 << 30, "is_disk_low": False,
     "key": b"it's\n\xff".hex(), "share": 0.9,
 }  # fmt: skip
+TOKEN = {
+    "id": "3f2a41c5a1d0",
+    "user": "ci",
+    "created": 1,
+    "expires": 61,
+    "label": "-it's",
+    "origin": None,
+}
+TOKENS = {"count": 30, "first": [TOKEN]}
 PROBLEMS = [
     ("quorum", "FAIL", {"node2": "unreachable", "node3": "unreachable"}),
     ("quorum", "FAIL", {"*.status.leader_id": None}),
@@ -78,6 +87,7 @@ PROBLEMS = [
     ("quota", "FAIL", {"node2.alarms": ["NOSPACE"]}),
     ("certificates", "WARN", {"node2.certificate.days_left": 30, "node2.certificate.is_ca": True}),
     ("certificates", "FAIL", {"node2.certificate.days_left": -1}),
+    ("tokens", "WARN", {"node2.tokens": {"untrusted": TOKENS, "expiring": TOKENS}}),
     ("backups", "WARN", {"*.backup": None}),
     ("backups", "WARN", {"*.backup.age_seconds": 7201}),
     ("backups", "WARN", {"*.backup.age_seconds": None, "node1.status.uptime_seconds": 601}),

@@ -86,13 +86,22 @@ export class Actions {
 
   /** Create a further token, and show it once. */
   async createToken({ name }) {
+    const [label, ttl] = [input({ autofocus: true }), input({ placeholder: "never" })];
     let created;
     const action = async () => {
       await this.#get(userPath(name));
-      created = await this.#post(`${userPath(name)}/tokens`, {});
+      created = await this.#post(`${userPath(name)}/tokens`, {
+        label: label.value.trim() || undefined,
+        ttl: ttl.value.replaceAll(" ", "") || undefined,
+      });
     };
     const title = `New token for ${name}`;
-    const body = `The token has all permissions of ${name}, and is valid until it is revoked.`;
+    const body = h(
+      ".access-form",
+      h("p", `The token has all permissions of ${name}.`),
+      field("Label", label, "What the token is for."),
+      field("Expires after", ttl, "Such as 12h or 30d."),
+    );
     if (!(await dialog({ title, body, confirmLabel: "Create token", action }))) return;
     this.#refresh();
     showToken(created);

@@ -5,7 +5,7 @@ import { badge, card, timestamp, toneIcon } from "../../components/display.js";
 import { emptyState } from "../../components/states.js";
 import { table } from "../../components/table.js";
 import { h } from "../../lib/dom.js";
-import { formatAgo } from "../../lib/format.js";
+import { formatAgo, formatDuration } from "../../lib/format.js";
 import { spell } from "../../lib/keys.js";
 import { href } from "../../lib/links.js";
 import { FLAGS, rulesOf, scopeOf } from "./grants.js";
@@ -60,6 +60,13 @@ function rulesTable(rules) {
   return table({ label: "Permissions on keys", columns, rows: rules });
 }
 
+function expiry({ expires }) {
+  if (!expires) return "never";
+  const seconds = expires - Date.now() / 1000;
+  if (seconds <= 0) return badge("expired", "warn");
+  return timestamp(1000 * expires, () => `in ${formatDuration(seconds)}`);
+}
+
 function tokensCard(user, tokenId, actions) {
   const onclick = () => actions.createToken(user);
   const create = button("New token", { icon: "plus", small: true, onclick });
@@ -72,8 +79,10 @@ function tokensCard(user, tokenId, actions) {
   const name = ({ id }) => h(".row", h("code", id), id === tokenId && badge("this login", "info"));
   const age = ({ created }) => (created ? timestamp(1000 * created, formatAgo) : "unknown");
   const columns = [
-    { label: "ID", cell: name, grow: true },
+    { label: "ID", cell: name },
+    { label: "Label", cell: ({ label }) => h("span.wrap", label ?? ""), grow: true },
     { label: "Created", cell: age },
+    { label: "Expires", cell: expiry },
     { label: "Actions", cell: revoke, hideLabel: true },
   ];
   const empty = emptyState({
