@@ -57,11 +57,14 @@ def run(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
         raise DeclinedError
     host, port = [_parse_endpoint(each) for each in endpoints.split(",")][0]  # noqa: RUF015 - checks all
     node = _Node(host, port, _token(environ))
-    if name == "get":
-        return _get(node, key)
-    if name == "ls":
-        return _list(node, key)
-    return _write(node, b"PUT" if value else b"DELETE", key, b"".join(value))
+    try:
+        if name == "get":
+            return _get(node, key)
+        if name == "ls":
+            return _list(node, key)
+        return _write(node, b"PUT" if value else b"DELETE", key, b"".join(value))
+    finally:
+        node.close()
 
 
 def _split(arguments: Sequence[str], endpoints: str) -> tuple[list[str], str]:
@@ -218,6 +221,9 @@ class _Node:
                 continue
             return
         raise DeclinedError
+
+    def close(self) -> None:
+        self._connection.close()
 
     def request(
         self, method: bytes, target: bytes, headers: bytes = b"", body: bytes = b""

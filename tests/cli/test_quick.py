@@ -1,6 +1,7 @@
 """The fast path of the command line prints what the full program does, and imports little."""
 
 import json
+import os
 import socket
 import subprocess
 import sys
@@ -108,7 +109,10 @@ def key_after(status, body):
     error = Reply(status, body=body, headers={"Content-Type": "application/problem+json"})
     with FakeNode(lambda seen: error if seen.method == "PUT" else Reply(200)) as fake:
         with pytest.raises(quick.DeclinedError) as declined:
-            quick.run(["put", "k", "v"], {"ANCHOR_ENDPOINTS": fake.endpoint})
+            quick.run(
+                ["put", "k", "v"],
+                {"ANCHOR_ENDPOINTS": fake.endpoint, "XDG_CONFIG_HOME": os.devnull},
+            )
         assert "PUT" in fake.methods
     return declined.value.idempotency_key
 
