@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import itertools
+import json
 import queue
+from base64 import b64encode
 from contextlib import closing
 from http.client import HTTPConnection
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 import grpc
 import pytest
@@ -14,21 +16,27 @@ import pytest
 from anchor.etcd import election_pb2, lock_pb2
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.methods import AUTH_METHODS, METHODS
-from tests.etcd.compatibility.test_auth_errors import PASSWORD, b, post
 from tests.etcd.servers import running_anchor, running_etcd
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from tests.etcd.compatibility.test_auth_errors import Fields
     from tests.etcd.servers import Stubs
 
 pytestmark = pytest.mark.system
 
+Fields: TypeAlias = "dict[str, Any]"
+
+PASSWORD = "pw"  # noqa: S105 - a test password
 DENIED = "etcdserver: permission denied"
 EARLY_LEASE = 1  # from before ``auth enable``
 _NUMBERS = itertools.count(2)
 _PATHS = {call.request_type: path for path, call in (METHODS | AUTH_METHODS).items()}
+
+
+def b(text: str) -> str:
+    """Encode as base64."""
+    return b64encode(text.encode()).decode()
 
 
 class Server:
@@ -59,8 +67,11 @@ class Server:
 
     def post(self, user: str, path: str, **fields: object) -> Fields:
         """Send a request to the JSON gateway, and return the response or the error."""
-        connection = HTTPConnection(self._address, timeout=60)
-        return post(connection, path, fields, self.tokens.get(user))[1]
+        headers = {"Authorization": self.tokens[user]} if user in self.tokens else {}
+        with closing(HTTPConnection(self._address, timeout=60)) as connection:
+            connection.request("POST", f"/v3/{path}", json.dumps(fields), headers)
+            response: Fields = json.loads(connection.getresponse().readline())
+        return response
 
     def as_root(self, path: str, **fields: object) -> Fields:
         response = self.post("root", path, **fields)
