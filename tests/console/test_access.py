@@ -93,7 +93,7 @@ def test_a_user_is_created_with_a_token_that_is_shown_once_and_is_deleted(tabs, 
     assert [request_as(node, each, "GET", "/status") for each in (token, second)] == [401, 200]
 
     click(page, "Delete user")
-    expect(dialog(page, "Delete access@new?")).to_contain_text("revokes its 1 token")
+    expect(dialog(page, "Delete team/access:new?")).to_contain_text("revokes its 1 token")
     click(page, "Delete")
     expect(page.get_by_role("link", name="team/access:new")).to_have_count(0)
     assert request_as(node, second, "GET", "/status") == 401
