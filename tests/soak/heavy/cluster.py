@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -59,7 +60,10 @@ class HeavyHosts(Hosts):
         secure = self.directory / "secure"
         nodes = [f"--node={host.node_id}={host.host}" for host in self.all]
         subprocess.run(
-            [*command(), "secure", "new", secure, *nodes], check=True, capture_output=True
+            [*command(), "secure", "new", secure, *nodes],
+            env=os.environ | {"XDG_CONFIG_HOME": str(self.directory)},  # not the user's own
+            check=True,
+            capture_output=True,
         )
         for host in self.all:
             make_secure(host, secure)
