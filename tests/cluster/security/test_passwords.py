@@ -1,7 +1,5 @@
 """etcd's recipe for users and passwords, on a cluster without ``--secure``."""
 
-import json
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 
@@ -9,33 +7,8 @@ import pytest
 
 from anchor.client import Client, Refused
 from tests.cli import processes
+from tests.cluster.harness.passwords import RECIPE, etcdctl, log_in, provision
 from tests.cluster.processes import running_cluster
-from tests.etcd.servers import program
-
-RECIPE = (
-    "user add root:pw",
-    "user grant-role root root",
-    "role add app",
-    "role grant-permission app --prefix readwrite app/",
-    "user add app:pw",
-    "user grant-role app app",
-)
-
-
-def etcdctl(node, line):
-    command = [program("etcdctl"), f"--endpoints={node.url}", *line.split()]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    return done.stdout if done.returncode == 0 else f"failed: {done.stderr}"
-
-
-def provision(node, *lines):
-    for line in lines:
-        assert not etcdctl(node, line).startswith("failed"), line
-
-
-def log_in(node, name):
-    body = json.dumps({"name": name, "password": "pw"}).encode()
-    return json.loads(node.request("POST", "/v3/auth/authenticate", body)[2])["token"]
 
 
 def test_auth_enable_closes_every_api_on_every_node_until_auth_disable(tmp_path):

@@ -12,8 +12,8 @@ from anchor.client import Client, Refused
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd import lock_pb2
 from tests.cluster.harness.clocks import HostClock
+from tests.cluster.harness.passwords import RECIPE, etcdctl, log_in, provision
 from tests.cluster.processes import Cluster
-from tests.cluster.security.test_passwords import RECIPE, etcdctl, log_in, provision
 from tests.cluster.shims import compile_shim
 from tests.waiting import eventually
 

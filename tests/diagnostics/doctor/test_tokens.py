@@ -8,9 +8,9 @@ import pytest
 from anchor.security.token_review import untrusted_tokens
 from anchor.security.users import AUTH_ENABLED, ENTERED, Accounts, Token, token_record_name
 from tests.cli.processes import run
+from tests.cluster.harness.passwords import RECIPE, log_in, provision
 from tests.cluster.harness.secure import new_token, request_as
 from tests.cluster.processes import running_cluster
-from tests.cluster.security.test_passwords import RECIPE, log_in, provision
 from tests.diagnostics.doctor.fixing import commands_in, wait_for
 from tests.waiting import eventually
 
