@@ -18,7 +18,6 @@ Cached results of writes hold no values. RocksDB's manifests and info logs hold 
 
 from __future__ import annotations
 
-import os
 import time
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
@@ -26,9 +25,10 @@ from typing import TYPE_CHECKING, NamedTuple
 import gevent
 
 from anchor.backup.continuous.timeline import FINGERPRINT_ENTRIES
-from anchor.fsm import Compact, encode_command, encode_delete, encode_put
+from anchor.fsm import Compact, encode_command, encode_delete
 from anchor.fsm.encoding.records import HISTORY_PREFIX
 from anchor.fsm.mvcc.records import history_key, last_revision_of
+from anchor.node.diskspace.alarms import ERASURE_KEY, ERASURE_PUT
 from anchor.node.inspection import FAILED, UNSUPPORTED, Report
 from anchor.replica.errors import DiskFull, NodeError
 from anchor.storage import DiskFullError
@@ -103,9 +103,8 @@ class ClusterEraser:
             revision = next((last_revision_of(key) + 1 for key, _ in records), revision)
             del records  # An iterator pins tables.
         if revision > machine.revision:
-            key = b"anchor-erase-" + os.urandom(8).hex().encode()
-            write(encode_put(key, b""), key, TIMEOUT_SECONDS)
-            write(encode_delete(key), key, TIMEOUT_SECONDS)
+            write(ERASURE_PUT, ERASURE_KEY, TIMEOUT_SECONDS)
+            write(encode_delete(ERASURE_KEY), ERASURE_KEY, TIMEOUT_SECONDS)
         write(encode_command(Compact(revision)), None, TIMEOUT_SECONDS)
 
 
@@ -139,14 +138,13 @@ class MemberEraser:
         self._spawn = spawn
         self._erased_index = self._erased_generation = 0
         self._waiting_for = ""  # empty unless an erasure is running
-        self._failure = ""  # until it has been reported
+        self._failed_index, self._failure = 0, ""  # A new erasure has a higher index, and retries.
 
     def report(self, parameters: Document) -> Document:
         """Return the progress for an index, and start erasing if necessary. Non-blocking."""
         index, directory = int(parameters["index"]), self._directory
-        if self._failure:
-            failure, self._failure = self._failure, ""
-            return {"failure": failure}
+        if index <= self._failed_index:
+            return {"failure": self._failure}
         if self._waiting_for:
             return {"waiting_for": self._waiting_for}
         if self._machine.applied_index < index:
@@ -154,16 +152,16 @@ class MemberEraser:
         is_erased = self._erased_index >= index and self._erased_generation == directory.generation
         if not is_erased or self._inbox.has_files:
             self._waiting_for = _REWRITING
-            self._spawn(self._run)
+            self._spawn(partial(self._run, index))
             return {"waiting_for": _REWRITING}
         is_checking = (directory.path / RESTORE_CHECK_DIRECTORY).exists()
         return {"waiting_for": "the restore check to end" if is_checking else ""}
 
-    def _run(self) -> None:
+    def _run(self, index: int) -> None:
         try:
             self._erase()
         except (NodeError, DiskFullError) as error:
-            self._failure = str(error)
+            self._failed_index, self._failure = index, str(error)
         finally:
             self._waiting_for = ""
 

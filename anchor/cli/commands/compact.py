@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from anchor.cli.errors import fail, print_note
+from anchor.cli.errors import fail, print_error, print_note
 from anchor.cli.history import history_errors, point_option
 from anchor.cli.options.options import YES_SWITCH, switch
 from anchor.cli.output import ERROR, OK, USAGE, ask, may_ask
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.routes import reading
-from anchor.client import Compacted
+from anchor.client import ClientError, CommitUnknown, Compacted, NoLeader, Unreachable
 from anchor.effects import Effect
 from anchor.system.text import joined, printable
 
@@ -20,11 +21,23 @@ if TYPE_CHECKING:
     from anchor.client import Client
 
 _REQUEST_SECONDS = 30.0
+_DIAGNOSIS_SECONDS = 5.0
 _BACKUPS = "backups, archives and the disks of removed members still have the values"
 
 
 def compact(client: Client, plan: RunSubcommand) -> int:
     """Discard the history before a point, and optionally erase its values from all members."""
+    try:
+        return _compact(client, plan)
+    except (NoLeader, Unreachable, CommitUnknown):
+        seconds = min(client.timeout, _DIAGNOSIS_SECONDS)
+        with suppress(ClientError), reading("/cluster"):  # It needs no quorum.
+            for member in client.administer("GET", "/cluster", timeout=seconds)["missing"]:
+                print_error(f"compact: cannot reach {member['id']}: {member['detail']}")
+        raise
+
+
+def _compact(client: Client, plan: RunSubcommand) -> int:
     seconds = min(client.timeout, _REQUEST_SECONDS)
     point = plan.options.get("to")
     try:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.fsm import Compact, KeepAlive, SetAccess, decode_command, takes_space
+from anchor.fsm import Compact, KeepAlive, SetAccess, decode_command, encode_put, takes_space
 from anchor.replica.errors import CorruptAlarm, QuotaExceeded
 
 if TYPE_CHECKING:
@@ -17,6 +17,10 @@ if TYPE_CHECKING:
 NOSPACE, CORRUPT = "NOSPACE", "CORRUPT"
 _PREFIX = b"~alarm/"
 _ADVICE = "end it with `etcdctl alarm disarm`"
+
+ERASURE_KEY = b"anchor-erase-5f0c9a7e41d3b286"
+ERASURE_PUT = encode_put(ERASURE_KEY, b"")
+"""The change that an erasure makes in an idle store, and undoes at once."""
 
 
 class Alarm(NamedTuple):
@@ -36,6 +40,11 @@ def alarms_in(records: Mapping[bytes, bytes]) -> list[Alarm]:
     return sorted(Alarm(kind, int(member_id)) for _, kind, member_id in names)
 
 
+def needs_quota(command: bytes) -> bool:
+    """Return whether the quota applies to a command. A store that exceeds it can be erased."""
+    return takes_space(command) and command != ERASURE_PUT
+
+
 def alarm_rejection(alarms: Iterable[Alarm], encoded: bytes) -> QuotaExceeded | None:
     """Return the error with which the alarms reject a command, or None.
 
@@ -46,6 +55,6 @@ def alarm_rejection(alarms: Iterable[Alarm], encoded: bytes) -> QuotaExceeded | 
         return None
     if any(alarm.kind == CORRUPT for alarm in alarms):
         return CorruptAlarm(f"a client has activated the {CORRUPT} alarm; {_ADVICE}")
-    if takes_space(encoded):
+    if needs_quota(encoded):
         return QuotaExceeded(f"a client has activated the {NOSPACE} alarm; {_ADVICE}")
     return None

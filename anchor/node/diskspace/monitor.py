@@ -29,7 +29,7 @@ import gevent
 from gevent.event import Event
 
 from anchor.fsm import takes_space
-from anchor.node.diskspace.alarms import Alarm, alarm_rejection
+from anchor.node.diskspace.alarms import Alarm, alarm_rejection, needs_quota
 from anchor.raft import FreeSpace
 from anchor.replica.errors import DiskFull, NodeError, QuotaExceeded
 from anchor.storage.disk_space import Inodes
@@ -132,7 +132,7 @@ class DiskSpaceMonitor:
         """Return the error with which to reject the command, or None to accept it."""
         if self.is_full and (not self.accepts_deletions or takes_space(command)):
             return self._disk_full()
-        if self.is_over_quota and takes_space(command):
+        if self.is_over_quota and needs_quota(command):
             return QuotaExceeded(
                 f"the data uses {format_size(self.used_bytes)}, and the quota is "
                 f"{format_size(self.quota_bytes)}; delete some keys"

@@ -217,12 +217,15 @@ def test_subcommands_and_their_commands_outlast_a_rotation(secret, tmp_path):
         cron = start("cron", name + "cron", "@every 1s", "--", "sh", "-c", show)
         runner = start("watch", name + "k", f"--since={since - 1}", "--", "sh", "-c", show)
         assert {shown(each) for each in (*holders, cron, runner)} == {secret.token["token"]}
+        printer = start("watch", name + "k", f"--since={since - 1}")
+        assert json.loads(shown(printer))["value"] == "0"
         waiter = start("lock", name + "lock", "--", "sh", "-c", show)
         eventually("it waits", lambda: len(list(client.items(name + "lock/"))) == 2)
         secret.rotate()
         new = secret.token["token"]
         client.put(name + "k", "1")
         assert shown(runner) == new
+        assert json.loads(shown(printer))["value"] == "1"
         assert new in iter(lambda: shown(cron), "")
         for process in (*holders, waiter):
             assert (process.communicate("\n", timeout=60)[0], process.returncode) == (new + "\n", 0)

@@ -7,6 +7,7 @@ import os
 from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from itertools import count
 from typing import TYPE_CHECKING
 
 from tests.cluster.processes import NodeProcess, placements, running_cluster
@@ -170,3 +171,43 @@ def test_the_values_of_a_large_session_are_erased_while_clients_write(tmp_path: 
                 write(node, "PUT", "busy", os.urandom(100))
             erasure.result()
         assert not places(node)
+
+
+def test_a_store_that_accepts_only_deletions_is_erased(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, "--quota-bytes", str(1 << 20), *FLAGS) as cluster:
+        node = cluster.leader()
+        write(node, "PUT", "key", SECRET)
+        assert node.request("PUT", "/kv/expiring?ttl=1", SECRET)[0] == 200
+        numbers = count()
+
+        def is_over_quota() -> bool:
+            return node.request("PUT", f"/kv/{next(numbers)}", os.urandom(300_000))[0] == 507
+
+        eventually("it is over its quota", is_over_quota)
+        alarm = json.dumps({"action": "ACTIVATE", "alarm": "NOSPACE"}).encode()
+        assert node.request("POST", "/v3/maintenance/alarm", alarm)[0] == 200
+        eventually("it has expired", lambda: node.request("GET", "/kv/expiring")[0] == 404)
+        write(node, "DELETE", "key")
+        erase(node)
+        assert not places(node)
+
+
+def test_a_learner_erases_and_a_lost_majority_is_named(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 2, *FLAGS) as cluster:
+        leader = cluster.leader()
+        follower = next(node for node in cluster.nodes if node is not leader)
+        write(leader, "PUT", "key", SECRET)
+        write(leader, "DELETE", "key")
+        [(_, ports)] = placements(1)
+        learner = NodeProcess("learner", ports, tmp_path / "l", [leader.address], "--learner")
+        cluster.nodes.append(learner)
+        learner.start()
+        eventually("it has the secret", lambda: places(learner))
+        assert "erased on learner, node1 and node2" in erase(leader)
+        assert not places(learner)
+
+        follower.kill()
+        eventually("it has stepped down", lambda: status_of(leader)["role"] != "leader")
+        done = compact(leader, "--erase", "--yes", "--timeout", "2s")
+        assert done.returncode != 0
+        assert f"cannot reach {follower.node_id}: " in done.stderr
