@@ -101,7 +101,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
     key = KeyHandler(key_values, KeyQueries(store, limits, key_values, watch_limit), limits)
     sessions = Sessions(store, limits)
     readiness = partial(report_checks, store.admin.health)
-    subscribers = Subscribers(store.admin.events)
+    subscribers = Subscribers(store.admin.events, store.authorizer.permissions)
     metrics = MetricsHandler(store, accounting, subscribers, store.authorizer.audit.denials)
     session_use = partial(store.state.session_use, limits.max_sessions)
     store.admin.limits.register(session_use, watch_limit.use, subscribers.use)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import select
 import time
 from contextlib import contextmanager
+from contextvars import copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 
     from anchor.client_limits import LimitUse
     from anchor.node.events import Event, Events
+    from anchor.security.permissions import Permissions
 
 MAX_SUBSCRIBERS = 1000
 DISCONNECT_POLL_SECONDS = 2.0  # how often to check whether a client is still connected
@@ -33,10 +35,14 @@ _PEER_CLOSED = getattr(select, "POLLRDHUP", 0)  # Linux only; elsewhere this rel
 
 
 class Subscribers:
-    """Counts the clients that wait for a node's events."""
+    """Counts the clients that wait for a node's events.
 
-    def __init__(self, events: Events) -> None:
+    ``permissions`` returns those of the current caller, or None if it is no longer authenticated.
+    """
+
+    def __init__(self, events: Events, permissions: Callable[[], Permissions | None]) -> None:
         self.events = events
+        self.permissions = permissions
         self.holdings = Holdings()
 
     @property
@@ -58,6 +64,7 @@ class Subscriber:
             raise Problem(503, "overloaded", "too many clients wait for events", retryable=True)
         subscribers.holdings.add(self._client)
         self._subscribers = subscribers
+        self._context = copy_context()  # it has the caller
         self._closed = False
         self._sock: socket.socket | None = environ.get("gunicorn.socket")
 
@@ -75,13 +82,20 @@ class Subscriber:
             new_events = self._subscribers.events.await_after(
                 since, min(remaining, DISCONNECT_POLL_SECONDS)
             )
+            if not self._is_allowed():
+                return []
             if new_events or remaining <= DISCONNECT_POLL_SECONDS or self.is_done:
                 return new_events
 
     @property
     def is_done(self) -> bool:
-        """Whether the event log has ended or the client has disconnected."""
-        return self._subscribers.events.has_ended or has_hung_up(self._sock)
+        """Whether the event log has ended, or the client has disconnected or lost access."""
+        has_ended = self._subscribers.events.has_ended
+        return has_ended or has_hung_up(self._sock) or not self._is_allowed()
+
+    def _is_allowed(self) -> bool:
+        permissions = self._context.run(self._subscribers.permissions)
+        return permissions is not None and permissions.sees_state
 
 
 def has_hung_up(sock: socket.socket | None) -> bool:

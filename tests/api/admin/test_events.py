@@ -18,6 +18,7 @@ from anchor.api.app import create_app
 from anchor.api.net import subscribers
 from anchor.api.net.subscribers import Subscriber, Subscribers
 from anchor.node.events import Events
+from anchor.security.permissions import ALL_PERMISSIONS
 from tests.api.stores import NodeStore
 from tests.api.users import as_plain_node
 
@@ -92,7 +93,11 @@ def test_a_stream_sends_backlog_keepalives_and_new_events_until_the_node_stops(
 ) -> None:
     monkeypatch.setattr(events_of_the_api, "KEEP_ALIVE_SECONDS", 0.001)
     first = store.admin.events.after(0)[0].number
-    stream = EventStream(store.admin.events, first, Subscriber(Subscribers(store.admin.events), {}))
+    stream = EventStream(
+        store.admin.events,
+        first,
+        Subscriber(Subscribers(store.admin.events, lambda: ALL_PERMISSIONS), {}),
+    )
     greeting, _, event = next(stream).decode().partition("\n\n")
     assert greeting.startswith("retry: ")
     number, kind, document = event.splitlines()[:3]
@@ -141,7 +146,10 @@ def test_a_disconnect_frees_the_slot(
     store: NodeStore, monkeypatch: pytest.MonkeyPatch, accept: str
 ) -> None:
     monkeypatch.setattr(subscribers, "DISCONNECT_POLL_SECONDS", 0.01)
-    app, waiting = create_app(as_plain_node(store)), subscribers.Subscribers(store.admin.events)
+    app, waiting = (
+        create_app(as_plain_node(store)),
+        subscribers.Subscribers(store.admin.events, lambda: ALL_PERMISSIONS),
+    )
     app._router.endpoints["/events"]["GET"] = partial(serve_events, waiting)
     ours, theirs = socket.socketpair()
     with ours, theirs:

@@ -129,3 +129,17 @@ def test_a_token_expires_on_a_node_without_a_quorum(cluster, clock):
     clock.set(3601)
     eventually("the read is rejected", lambda: read() != 200)
     assert node.request("GET", "/kv/app/k", None, STALE)[0] == 200
+
+
+def test_an_event_stream_ends_when_its_token_expires(cluster, clock):
+    node = cluster.nodes[0]
+    token = create(node, "monitor", state=True, ttl="30d")
+    headers = {"Accept": "text/event-stream", "Authorization": f"Bearer {token}"}
+    with closing(node.connection(60)) as connection, ThreadPoolExecutor() as pool:
+        connection.request("GET", "/events", None, headers)
+        body = pool.submit(connection.getresponse().read)
+        clock.set(31 * DAY)
+        try:
+            assert body.result(30).startswith(b"retry:")
+        finally:
+            node.kill()  # ends the read if the stream is still open
