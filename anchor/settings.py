@@ -31,7 +31,9 @@ VERSION = "0.4.0"
 # 6. Directory format 3. Nodes without --secure obey ``auth enable`` (anchor.security.users), and
 #    all nodes obey activated alarms (anchor.node.diskspace.alarms).
 # 7. Directory format 4. ETags and session numbers are not reused after a restore
-#    (anchor.backup.new_history). Leases are never evicted (anchor.fsm.apply.session_limit).
+#    (anchor.backup.new_history). Leases are never evicted (anchor.fsm.apply.session_limit). Users
+#    have an identity besides their name, names may contain punctuation, and tokens may have an
+#    expiry and a label (anchor.security.users).
 OLDEST_PROTOCOL = 1
 HISTORY_PROTOCOL = 4
 COMPACTION_PERMISSION_PROTOCOL = 5

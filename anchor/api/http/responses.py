@@ -22,7 +22,7 @@ TITLES = {status.value: status.phrase for status in HTTPStatus} | {
 _STATUS_LINES = {
     status: f"HTTP/1.1 {status} {title}\r\n".encode() for status, title in TITLES.items()
 }
-# The other statuses below 500 say by themselves that the request was not executed.
+# The other statuses below 500 already imply that the request was not executed.
 _STATUSES_WITH_EFFECT = frozenset({403, 409, 422, *range(500, 600)})
 
 

@@ -198,7 +198,7 @@ class _State(NamedTuple):
 
     def continues(self, last: _State, future_ms: float) -> bool:
         """Return whether nothing contradicts that this state came after the ``last`` one."""
-        if not (self.digest or last.digest):  # the timeline's marker vouches for both
+        if not (self.digest or last.digest):  # the timeline's marker confirms both
             return True
         are_ordinary = bool(self.digest and last.digest)
         if self.entry_index == last.entry_index:

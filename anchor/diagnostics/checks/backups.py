@@ -84,7 +84,7 @@ def _check_keys(cluster: Cluster, backups: dict[str, Any]) -> list[Finding]:
         result, message = Result.WARN, "it is not known yet which keys restore the latest point"
     deployment = deployment_of(cluster, min(members))
     advice = (
-        "Keep the earlier keys. A full backup for the current recipients starts by itself. "
+        "Keep the earlier keys. A full backup for the current recipients starts automatically. "
         f"{deployment.restart_advice} if /events shows none"
     )
     return [Finding(result, message, members, Fix(advice, deployment.restart()))]
