@@ -293,6 +293,7 @@ class Dispatcher:
             caller.token is not token
             or caller.version != authorizer.records.access_version
             or caller.permissions is None
+            or caller.has_expired
         ):
             rejection = self._authenticate(connection, method, target, token)
         response: Response | StreamedResponse
