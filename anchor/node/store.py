@@ -27,6 +27,7 @@ from anchor.settings import (
     AUTH_AND_ALARMS_PROTOCOL,
     COMPACTION_PERMISSION_PROTOCOL,
     HISTORY_PROTOCOL,
+    LOGIN_RULES_PROTOCOL,
     PROTECTED_LEASES_PROTOCOL,
     TOKEN_DETAILS_PROTOCOL,
     UNIQUE_IDS_PROTOCOL,
@@ -191,6 +192,11 @@ class NodeState:
     def supports_unique_ids(self) -> bool:
         """Whether all members expect random session numbers."""
         return self._raft.cluster_supports(UNIQUE_IDS_PROTOCOL)
+
+    @property
+    def supports_login_rules(self) -> bool:
+        """Whether all members know ``NO_PASSWORD``, and leave the login keys to the leader."""
+        return self._raft.cluster_supports(LOGIN_RULES_PROTOCOL)
 
     @property
     def supports_any_name(self) -> bool:

@@ -1,13 +1,14 @@
 """Keeps the access records consistent with this node's configuration and the member list.
 
-Each node records whether it is permissive, drops that record for removed members, rotates the
-login keys and registers the administrator token.
+Each node records whether it is permissive, drops that record for removed members, and registers
+the administrator token. The leader rotates the login keys.
 """
 
 from __future__ import annotations
 
 import logging
 import time
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import gevent
@@ -19,6 +20,7 @@ from anchor.security.token_review import untrusted_tokens
 from anchor.security.users import (
     ADMINISTRATOR,
     ENTERED,
+    LOGINS,
     OPEN,
     USER,
     Token,
@@ -42,6 +44,7 @@ _NO_ADMINISTRATOR = (
 )
 POLL_SECONDS = 2.0
 _POLLS_BEFORE_WARNING = 5
+_CLOCK_SKEW_SECONDS = 60
 LOGIN_SECONDS = 86_400
 """A token from a password login is valid for at least this long, and at most twice as long."""
 
@@ -145,12 +148,26 @@ class AccessReconciler:
         changes = {OPEN + name.encode(): b"" for name in accounts.permissive_nodes - members}
         if policy.is_permissive is not (store.state.member_id in accounts.permissive_nodes):
             changes[OPEN + store.state.member_id.encode()] = b"{}" if policy.is_permissive else b""
-        if accounts.logins.keys and time.time() > accounts.logins.since + LOGIN_SECONDS:
-            changes |= accounts.with_login_key()
+        changes |= self._login_key_changes(accounts)
         token_hash = self._admin_hash()
         if token_hash and token_hash not in accounts.registered_admin_hashes:
             changes |= _admin_records(accounts, token_hash)
         return changes
+
+    def _login_key_changes(self, accounts: Accounts) -> dict[bytes, bytes]:
+        """Rotate the login keys daily, and correct a date that a wrong clock has set.
+
+        Only the leader does, because members whose clocks disagree would undo each other's dates
+        and rotate at every poll. Before protocol 7, an older member may be such a follower.
+        """
+        state, logins, now = self._store.state, accounts.logins, int(time.time())
+        if not logins.keys or state.leader_id != state.member_id:
+            return {}
+        if now > logins.since + LOGIN_SECONDS:
+            return accounts.with_login_key()
+        if logins.since > now + _CLOCK_SKEW_SECONDS and state.supports_login_rules:
+            return {LOGINS: replace(logins, since=now).encode()}
+        return {}
 
     def _admin_hash(self) -> bytes:
         try:

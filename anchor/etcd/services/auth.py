@@ -180,7 +180,10 @@ class AuthService:
         def change(accounts: Accounts) -> dict[bytes, bytes]:
             if request.name in accounts.users:
                 raise server_error(Code.FAILED_PRECONDITION, "user name already exists")
-            return _user_record(request.name, User(password=password_hash))
+            # An older member would take the marker for a password, and let root lock everyone out.
+            is_unsafe = request.name == ROOT and not self._context.store.state.supports_login_rules
+            stored = "" if is_unsafe and password_hash == NO_PASSWORD else password_hash
+            return _user_record(request.name, User(password=stored))
 
         return self._change(change)
 

@@ -8,11 +8,19 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.api.auth.access_reconciler import AccessReconciler
+from anchor.api.auth.access_reconciler import LOGIN_SECONDS, AccessReconciler
 from anchor.node.events import Events
 from anchor.node.requests.request import Request, Write
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
-from anchor.security.users import OPEN, USER, Token, hash_token, token_record_name
+from anchor.security.users import (
+    LOGINS,
+    OPEN,
+    USER,
+    LoginKeys,
+    Token,
+    hash_token,
+    token_record_name,
+)
 from tests.api.auth.secured_app import SecuredApp
 
 if TYPE_CHECKING:
@@ -154,6 +162,27 @@ def reconciler_for(app: SecuredApp, policy: Policy, token: bytes = b"") -> Acces
     return AccessReconciler(
         app.store, app.user_admin, lambda: hash_token(token) if token else token
     )
+
+
+def test_login_keys_rotate_daily_after_a_clock_was_far_ahead(
+    app: SecuredApp, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now, reconciler = int(time.time()), reconciler_for(app, Policy())
+    ahead = LoginKeys((b"key",), now + 1000 * LOGIN_SECONDS)
+    app.user_admin.change_as_node(lambda _: {LOGINS: ahead.encode()})
+    reconciler.poll()
+    assert app.user_admin.latest_accounts().logins.keys == (b"key",)
+    monkeypatch.setattr(time, "time", lambda: now + 1.5 * LOGIN_SECONDS)
+    reconciler.poll()
+    assert app.user_admin.latest_accounts().logins.keys[1:] == (b"key",)
+
+
+def test_the_clock_of_a_follower_does_not_end_logins(app: SecuredApp) -> None:
+    keys = LoginKeys((b"key",), int(time.time()) - 2 * LOGIN_SECONDS)
+    app.user_admin.change_as_node(lambda _: {LOGINS: keys.encode()})
+    app.store.state.leader_id = "node2"
+    reconciler_for(app, Policy()).poll()
+    assert app.user_admin.latest_accounts().logins == keys
 
 
 def test_the_admin_token_of_a_node_is_registered_once(app: SecuredApp) -> None:

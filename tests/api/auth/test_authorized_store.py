@@ -112,6 +112,7 @@ UNRESTRICTED_STATE = {
     "supports_any_name",
     "supports_compaction_permission",
     "supports_history",
+    "supports_login_rules",
     "supports_auth_and_alarms",
     "supports_protected_leases",
     "supports_unique_ids",
