@@ -117,6 +117,7 @@ UNRESTRICTED_STATE = {
     "supports_protected_leases",
     "supports_unique_ids",
     "supports_sessions",
+    "supports_token_details",
     "term",
     "would_compact",
 }
