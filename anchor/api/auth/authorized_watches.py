@@ -1,11 +1,13 @@
 """A watch wrapper that sends callers only the changes that they may read.
 
-When permissions change, all synced watchers are checked again before they receive another event. An
-unsynced watcher is checked before each batch of history.
+When a caller's permissions change, its synced watchers are checked again before they receive
+another event, so that check cannot yield. An unsynced watcher is checked before each batch of
+history.
 """
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +23,7 @@ if TYPE_CHECKING:
     from anchor.node.watch.fan_out import Subscriber, WatchFormat, WatchHub, WatchScope
     from anchor.replica.errors import NodeError
     from anchor.security.access_policy import Caller
+    from anchor.security.permissions import Permissions
 else:
     WatchHub = object  # Nothing is inherited, so a method without a wrapper cannot be called.
 
@@ -38,11 +41,20 @@ def delegate(target: str) -> Any:  # noqa: ANN401 - the type of the wrapped attr
     return _Delegate(target)
 
 
+@dataclass(slots=True)
+class _CallerWatches:
+    """One caller's watchers, and permissions that are known to allow all of them, if any are."""
+
+    allowed_by: Permissions | None
+    watchers: dict[Subscriber, tuple[WatchScope, WatchFormat]] = field(default_factory=dict)
+
+
 class AuthorizedWatches(WatchHub):
     """The part ``watches`` of a store that enforces the current caller's permissions."""
 
     revision = delegate("_watches")
     delivered_revision = delegate("_watches")
+    is_dropping = delegate("_watches")
     call_when_delivered = delegate("_watches")
     dispatch = delegate("_watches")
     check = delegate("_watches")
@@ -56,7 +68,8 @@ class AuthorizedWatches(WatchHub):
     def __init__(self, store: Store, authorizer: Authorizer) -> None:
         self._watches = store.watches
         self._authorizer = authorizer
-        self._callers: dict[Subscriber, tuple[Caller, WatchScope, WatchFormat]] = {}
+        self._callers: dict[Subscriber, Caller] = {}
+        self._by_caller: dict[Caller, _CallerWatches] = {}
         store.state.access_change_callbacks.append(self._reauthorize)
 
     @property
@@ -74,15 +87,27 @@ class AuthorizedWatches(WatchHub):
             self._authorizer.check_reads(watched_range(scope, encoder))
         is_synced = self._watches.subscribe(watcher, scope, encoder, revision)
         if is_synced:
-            self._callers[watcher] = caller, scope, encoder
+            self._forget(watcher)
+            allowed_by = caller.permissions if self.checks_permissions else None
+            held = self._by_caller.setdefault(caller, _CallerWatches(allowed_by))
+            if held.allowed_by != allowed_by:
+                held.allowed_by = None
+            self._callers[watcher], held.watchers[watcher] = caller, (scope, encoder)
         return is_synced
+
+    def _forget(self, watcher: Subscriber) -> None:
+        if (caller := self._callers.pop(watcher, None)) is not None:
+            watchers = self._by_caller[caller].watchers
+            del watchers[watcher]
+            if not watchers:
+                del self._by_caller[caller]
 
     def authorize_watch(self, scope: WatchScope, encoder: WatchFormat) -> None:
         """Raise NodeError unless the caller may read the whole watched range."""
         self._authorizer.check_reads(watched_range(scope, encoder))
 
     def unsubscribe(self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat) -> None:
-        self._callers.pop(watcher, None)
+        self._forget(watcher)
         self._watches.unsubscribe(watcher, scope, encoder)
 
     def _reauthorize(self) -> None:
@@ -90,17 +115,21 @@ class AuthorizedWatches(WatchHub):
         access = self._authorizer.access
         if access.is_open:
             return
-        # A refresh verifies the token, and one caller may have 100,000 watches.
-        for caller in {each[0] for each in self._callers.values()}:
+        for caller, held in list(self._by_caller.items()):
             access.refresh(caller)
-        for watcher, (caller, scope, encoder) in list(self._callers.items()):
-            error: NodeError | None = None
-            if caller.permissions is None:
-                error = Unauthenticated("the caller's credentials are no longer valid")
-            elif not caller.permissions.may_read(watched_range(scope, encoder)):
-                error = Forbidden("read permission for this watch was revoked")
-            if error is not None:
-                del self._callers[watcher]
+            permissions = caller.permissions
+            if permissions is not None and permissions == held.allowed_by:
+                continue
+            held.allowed_by = permissions
+            for watcher, (scope, encoder) in list(held.watchers.items()):
+                error: NodeError
+                if permissions is None:
+                    error = Unauthenticated("the caller's credentials are no longer valid")
+                elif not permissions.may_read(watched_range(scope, encoder)):
+                    error = Forbidden("read permission for this watch was revoked")
+                else:
+                    continue
+                self._forget(watcher)
                 self._watches.cancel_one(watcher, scope, encoder, error)
 
     def changes_after(

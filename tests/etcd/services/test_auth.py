@@ -12,6 +12,7 @@ from gevent.queue import Queue
 from google.protobuf.json_format import MessageToJson
 
 from anchor.api.app import etcd_service
+from anchor.api.auth import authorized_watches
 from anchor.api.auth.authorizer import authorize_grpc_call
 from anchor.api.limits import Limits
 from anchor.etcd import election_pb2, health_pb2, lock_pb2
@@ -481,3 +482,16 @@ def test_a_change_of_access_verifies_the_caller_of_many_watches_once(etcd: Etcd,
     etcd.api.grant("reader", Permissions())
     assert access.refresh.call_count == 1
     assert [watcher.cancel.call_count for watcher in watchers] == [1, 1, 1]
+
+
+def test_a_change_of_access_checks_only_the_watches_of_affected_callers(etcd: Etcd, monkeypatch):
+    etcd.api.authorizer.authorize(b"reader", "")
+    watcher, scope = Mock(), WatchScope(b"kapp/k", is_prefix=False)
+    watches = etcd.api.authorized_store.watches
+    assert watches.subscribe(watcher, scope, NullFormat(), etcd.api.store.state.revision)
+    checks = Mock(wraps=authorized_watches.watched_range)
+    monkeypatch.setattr(authorized_watches, "watched_range", checks)
+    etcd.api.grant("writer", Permissions())
+    assert (checks.call_count, watcher.cancel.call_count) == (0, 0)
+    etcd.api.grant("reader", Permissions())
+    assert (checks.call_count, watcher.cancel.call_count) == (1, 1)
