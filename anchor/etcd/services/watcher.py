@@ -174,9 +174,8 @@ class ProgressReporter:
         Without a leader no watch is synced, but it can still have received all local changes.
         """
         newest = self._watches.revision
-        return watcher.start_revision <= newest and (
-            watcher.is_synced or watcher.revision == newest
-        )
+        is_synced = watcher.is_synced and not self._watches.is_dropping
+        return watcher.start_revision <= newest and (is_synced or watcher.revision == newest)
 
     def notify_periodically(self, interval_seconds: float) -> None:
         """Start notifying the idle watches with ``progress_notify``. This is idempotent."""

@@ -23,7 +23,7 @@ import math
 import time
 from collections import Counter, OrderedDict, deque
 from copy import copy
-from itertools import chain, takewhile
+from itertools import chain, islice, takewhile
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from gevent import get_hub
@@ -34,7 +34,7 @@ from anchor.replica.errors import Compacted, Stopping
 from anchor.system.yielding import MIN_SLEEP_SECONDS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from anchor.fsm import Change, StateMachine
     from anchor.replica.errors import NodeError
@@ -49,6 +49,8 @@ MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.002, 0.01  # a shorter pause is skipped
 
 CATCH_UP_BYTES = 64 << 10  # one history read ends after this many bytes, or after this time:
 CATCH_UP_SECONDS = 0.001
+
+DROP_STEP_WATCHERS = 1000  # are told per loop iteration that all watchers were dropped
 
 
 class WatchScope(NamedTuple):
@@ -68,7 +70,8 @@ class WatchFormat(Protocol):
     """Encodes changes for watchers. Equal formats must produce the same bytes.
 
     The watchers of a format whose ``is_silent`` is true get no periodic progress notifications, so
-    they cost nothing while their keys do not change.
+    they cost nothing while their keys do not change. One connection can have very many of them, so
+    they may get ``fall_behind`` or ``cancel`` late, even after unsubscribing; see ``is_dropping``.
     """
 
     def changes(self, changes: Sequence[Change]) -> Iterator[bytes]:
@@ -135,6 +138,19 @@ def _cancel(watcher: Subscriber, encoder: WatchFormat, revision: int, error: Nod
     watcher.cancel(error)
 
 
+def _tell_dropped(groups: list[_Group], delivered: int, error: NodeError | None) -> Iterator[None]:
+    """Cancel the groups' watchers, or make them unsynced. Yields after each watcher."""
+    groups.reverse()
+    while groups:
+        group = groups.pop()  # which also spreads the cost of freeing them
+        for watcher, revision in group.watchers.items():
+            if error is None:
+                watcher.fall_behind(max(revision, delivered))
+            else:
+                _cancel(watcher, group.encoder, max(revision, delivered), error)
+            yield
+
+
 class _Group:
     """All watchers of the same keys in the same format."""
 
@@ -192,6 +208,7 @@ class WatchHub:
         self._paused_until = 0.0
         self._served = 0  # the watchers for which the current dispatch has queued changes
         self._cancel_error: NodeError | None = None
+        self._dropping: deque[Iterator[None]] = deque()  # each step tells one dropped watcher
         self.count = 0  # of synced watchers
         self.lagging = LaggingStreams(clock)
 
@@ -199,6 +216,11 @@ class WatchHub:
     def has_subscribers(self) -> bool:
         """Whether any watcher or callback is waiting for changes."""
         return self.count > 0 or bool(self._callbacks)
+
+    @property
+    def is_dropping(self) -> bool:
+        """Whether some silent watchers get no more changes, but have not been told so yet."""
+        return bool(self._dropping)
 
     @property
     def delivered_revision(self) -> int:
@@ -362,7 +384,7 @@ class WatchHub:
             # A snapshot was installed, the revision jumped, a large session ended, or deliveries
             # are far behind.
             if delivered < machine.recent.since:
-                self._unsync_all(delivered)
+                self._drop_all(delivered, None)
             else:
                 self._queue_changes(before)
         self._call_awaited(self.revision)
@@ -457,20 +479,27 @@ class WatchHub:
                 yield
             after = revision
 
-    def _drop_all(self) -> Iterable[_Group]:
-        """Drop all deliveries and watchers at once, and return the groups that they were in."""
+    def _drop_all(self, delivered: int, error: NodeError | None) -> None:
+        """Drop all deliveries and watchers at once. Cancel the watchers, or make them unsynced."""
         groups, self._groups, self.count = self._groups, {}, 0
+        urgent = [groups.pop((group.scope, group.encoder)) for group in self._notified]
         for index in (self._by_key, self._by_prefix, self._prefix_sizes, self._notified):
             index.clear()
         self._deliveries.clear()
         self._barrier_callbacks.clear()
         self._steps = None
-        return groups.values()
+        for _ in _tell_dropped(urgent, delivered, error):
+            pass
+        if groups:
+            self._dropping.append(_tell_dropped(list(groups.values()), delivered, error))
+            if len(self._dropping) == 1:
+                self._continue_dropping()
 
-    def _unsync_all(self, delivered: int) -> None:
-        for group in self._drop_all():
-            for watcher, revision in group.watchers.items():
-                watcher.fall_behind(max(revision, delivered))
+    def _continue_dropping(self) -> None:
+        if len(list(islice(self._dropping[0], DROP_STEP_WATCHERS))) < DROP_STEP_WATCHERS:
+            self._dropping.popleft()
+        if self._dropping:
+            _call_later(MIN_SLEEP_SECONDS, self._continue_dropping)
 
     def sweep(self) -> None:
         """Send progress notifications to idle groups. Call periodically."""
@@ -494,10 +523,8 @@ class WatchHub:
 
     def cancel_all(self, error: NodeError) -> None:
         """Cancel all watchers with this error, and reject new ones until ``resume``."""
-        self._cancel_error, delivered = copy(error), self.delivered_revision
-        for group in self._drop_all():
-            for watcher, revision in group.watchers.items():
-                _cancel(watcher, group.encoder, max(revision, delivered), error)
+        self._cancel_error = copy(error)
+        self._drop_all(self.delivered_revision, error)
         self._call_awaited(math.inf)
 
     def check(self) -> None:

@@ -124,6 +124,37 @@ def test_progress_continues_without_a_leader_and_with_the_next_one(node, service
         assert read_progress(client) == (-1, revision)
 
 
+@pytest.mark.parametrize("cause", ["no leader", "snapshot"])
+def test_watches_that_are_dropped_in_steps_miss_no_event(node, service, monkeypatch, cause):
+    """A watch that has not been told yet looks synced, but must not report progress."""
+    monkeypatch.setattr(under_test, "LEADERLESS_RETRY_SECONDS", 0.001)
+    monkeypatch.setattr(fan_out, "DROP_STEP_WATCHERS", 1)
+    steps = []
+    with open_watch_stream(service) as client:
+        for key in (b"other", b"a"):
+            client.create(key)
+            client.created()
+        with monkeypatch.context() as patch:
+            patch.setattr(fan_out, "_call_later", lambda _seconds, step: steps.append(step))
+            if cause == "no leader":
+                node.watches.cancel_all(NoLeader("none is known"))
+                node.watches.resume()
+            else:
+                patch.setattr(node.watches, "changed", lambda: None)
+                node.put(b"b")
+                node.machine.recent.reset(node.state.revision)
+                node.watches.dispatch()
+        revision = node.put(b"a")
+        while not node.watches.count:  # until the first watch is synced again
+            gevent.sleep(0.001)
+        client.request_progress()
+        client.create(b"c")
+        client.created()  # and no progress notification before it
+        (step,) = steps
+        step()
+        assert client.read_events(1)[0][0] == revision
+
+
 def test_only_started_watches_that_ask_for_it_are_notified_periodically(node, service):
     with open_watch_stream(service) as client:
         client.create(b"a")
