@@ -73,7 +73,9 @@ def carry_out(  # noqa: PLR0913 - the parts of a command
         return fail(wording.subject, f"not confirmed; {_UNCHANGED}", ERROR)
     with Run(client, request, wording.message, plan.common_prefix()) as run:
         run.begin(checker.revision)
-        return _write(Writer(client, plan, checker, run), totals, checker, wording)
+        # An import must not prune the old keys if the new ones may not fit.
+        writer = Writer(client, plan, checker, run, frees_quota=request.subcommand != "import")
+        return _write(writer, totals, checker, wording)
 
 
 def _write(writer: Writer, totals: Totals, checker: Checker, wording: Wording) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from base64 import b64encode
 from itertools import islice
 from typing import TYPE_CHECKING
@@ -23,30 +24,65 @@ if TYPE_CHECKING:
 
 _GUARDED_ATTEMPTS = 3
 """Keys that expire are no conflict, but a write to one fails the condition on the whole prefix."""
+_QUOTA_POLL_SECONDS = 0.25
 
 
 class Writer:
-    """Writes a plan. ``written`` counts the keys, and ``run`` has the revisions."""
+    """Writes a plan. ``written`` counts the keys, and ``run`` has the revisions.
 
-    def __init__(self, client: Client, plan: Plan, checker: Checker, run: Run) -> None:
+    A node over its quota accepts only deletions. With ``frees_quota``, a plan of several batches
+    then writes its deletions first.
+    """
+
+    def __init__(
+        self, client: Client, plan: Plan, checker: Checker, run: Run, *, frees_quota: bool
+    ) -> None:
         self.written = 0
         self.run = run
         self._client = client
         self._plan = plan
         self._checker = checker
         self._guarded_attempts = 0
+        self._frees_quota = frees_quota
 
     def write(self, on_progress: Callable[[int], None]) -> bool:
         """Return False after a conflict. ``on_progress`` gets byte counts. Raises ClientError."""
-        if len(list(islice(self._batches(), 2))) > 1:
+        is_atomic = len(list(islice(self._batches(), 2))) <= 1
+        if not is_atomic:
             self._check_permissions()
             self._check_largest_value()
         elif self._checker.guarded_prefix:
             self._guarded_attempts = _GUARDED_ATTEMPTS
         self._checker.advance()
+        try:
+            return self._write_pending(on_progress)
+        except Refused as error:
+            if error.code != "quota_exceeded" or is_atomic or not self._frees_quota:
+                raise
+            if next(self._batches(only_deletions=True), None) is None:
+                raise
+        if not self._write_pending(on_progress, only_deletions=True):
+            return False
+        return self._write_once_below_quota(on_progress)
+
+    def _write_once_below_quota(self, on_progress: Callable[[int], None]) -> bool:
+        """Write the rest, and give the node until the timeout to measure its data again."""
+        deadline = time.monotonic() + self._client.timeout
+        while True:
+            try:
+                return self._write_pending(on_progress)
+            except Refused as error:
+                if error.code != "quota_exceeded" or time.monotonic() >= deadline:
+                    raise
+            time.sleep(_QUOTA_POLL_SECONDS)
+
+    def _write_pending(
+        self, on_progress: Callable[[int], None], *, only_deletions: bool = False
+    ) -> bool:
+        """Return False after a conflict."""
         start = 0
         while not self._checker.has_conflicts():
-            batch = next(self._batches(start), None)
+            batch = next(self._batches(start, only_deletions=only_deletions), None)
             if batch is None:
                 return True
             if self._write_batch(batch):
@@ -56,8 +92,9 @@ class Writer:
                 break
         return False
 
-    def _batches(self, start: int = 0) -> Iterator[list[Step]]:
-        return batches(self._plan.steps(State.PENDING, start=start))
+    def _batches(self, start: int = 0, *, only_deletions: bool = False) -> Iterator[list[Step]]:
+        steps = self._plan.steps(State.PENDING, start=start)
+        return batches(step for step in steps if step.value is None or not only_deletions)
 
     def _check_permissions(self) -> None:
         """Raise Refused now if a later batch would be denied. Usually one request is enough."""
@@ -79,6 +116,8 @@ class Writer:
             try:
                 self._client.txn_json(probe([operation(largest)]))
             except Refused as error:
+                if error.code == "quota_exceeded" and self._frees_quota:
+                    return  # the size is checked before the quota
                 if error.code != "value_too_large":
                     raise
                 detail = (

@@ -2,6 +2,7 @@
 
 import json
 import re
+import secrets
 import shlex
 import signal
 import subprocess
@@ -13,9 +14,10 @@ from itertools import count
 import pytest
 
 from anchor.cli.commands import import_export
-from anchor.client import Key
+from anchor.client import Client, Key
 from tests.cli.processes import COMMAND, environment
 from tests.cli.undo.keys import load, state
+from tests.cluster.processes import running_cluster
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -243,3 +245,21 @@ def test_import_that_wrote_nothing_prints_no_undo(anchor, client, app, proxy, tm
     result = anchor("import", file, endpoints=proxy.endpoint)
     assert (result.code, "undo" in result.err) == (1, False)
     assert state(client, app) == {b"b": b"theirs"}
+
+
+def test_import_that_exceeded_the_quota_can_be_taken_back(anchor, tmp_path):
+    """The first batch of the undo has a put, which the node rejects until keys are deleted."""
+    pairs = ((f"{each:06}", secrets.token_urlsafe(2000)) for each in range(1000))
+    file = write_lines(tmp_path / "f", pairs)
+    with running_cluster(tmp_path / "cluster", 1, "--quota-bytes=1MiB") as cluster:
+        endpoint = f"127.0.0.1:{cluster.nodes[0].http_port}"
+        with Client(endpoint, timeout=60) as client:
+            client.put("app/000001", b"old")
+            imported = anchor("import", file, "--prefix=app/", endpoints=endpoint)
+            assert "quota_exceeded" in imported.err
+            words = re.search(r" (undo .*) --endpoints", imported.err)[1].split()
+
+            undone = anchor(*words, "--yes", endpoints=endpoint)
+
+            assert undone.code == 0, undone.err
+            assert state(client, b"app/") == {b"000001": b"old"}
