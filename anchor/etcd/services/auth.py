@@ -7,10 +7,12 @@ apply to nodes without ``--secure``; that flag enforces authorization whatever t
 
 from __future__ import annotations
 
+import time
 from base64 import b64decode
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Protocol
+from weakref import WeakValueDictionary
 
 from gevent import get_hub
 from gevent.lock import BoundedSemaphore
@@ -101,6 +103,7 @@ class AuthService:
         self._context = context
         self._user_admin = user_admin
         self._hash_slots = BoundedSemaphore(MAX_CONCURRENT_LOGINS)
+        self._user_slots: WeakValueDictionary[str, BoundedSemaphore] = WeakValueDictionary()
 
     # --- Authentication ---
 
@@ -119,7 +122,7 @@ class AuthService:
         if accounts.token_user(hash_token(password.encode())) == name:
             return pb.AuthenticateResponse(header=self._context.header(), token=password)
         user = accounts.users.get(name, User())
-        if not self._run_in_thread(verify_password, password, user.password):
+        if not self._run_in_thread(name, verify_password, password, user.password):
             self._user_admin.audit_failed_login(name)
             raise server_error(
                 Code.INVALID_ARGUMENT, "authentication failed, invalid user ID or password"
@@ -357,7 +360,7 @@ class AuthService:
     ) -> str:
         """Return the hash to store, or "". As in etcd, a password takes precedence over a hash."""
         if request.password:
-            return self._run_in_thread(hash_password, request.password)
+            return self._run_in_thread(request.name, hash_password, request.password)
         if not request.hashedPassword:
             return ""
         with suppress(ValueError):
@@ -372,15 +375,20 @@ class AuthService:
     def _ok_response(self) -> pb.AuthResponse:
         return pb.AuthResponse(header=self._context.header())
 
-    def _run_in_thread(self, function: Callable[..., _T], *arguments: str) -> _T:
-        """Run a password hash in the thread pool, with limited concurrency."""
-        if not self._hash_slots.acquire(timeout=self._context.timeout_seconds):
-            raise server_error(Code.RESOURCE_EXHAUSTED, "too many requests")
-        try:
+    def _run_in_thread(self, name: str, function: Callable[..., _T], *arguments: str) -> _T:
+        """Run a password hash in the thread pool, with limited concurrency.
+
+        Each user name has its own queue first, so that a flood of logins delays other users little.
+        """
+        deadline = time.monotonic() + self._context.timeout_seconds
+        user_slots = self._user_slots.setdefault(name, BoundedSemaphore(MAX_CONCURRENT_LOGINS))
+        with ExitStack() as held:
+            for slots in (user_slots, self._hash_slots):
+                if not slots.acquire(timeout=max(0.0, deadline - time.monotonic())):
+                    raise server_error(Code.RESOURCE_EXHAUSTED, "too many requests")
+                held.callback(slots.release)
             result: _T = get_hub().threadpool.apply(function, arguments)
             return result
-        finally:
-            self._hash_slots.release()
 
 
 def _without(granted: Permissions, key_range: KeyRange) -> Permissions:

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 from unittest.mock import Mock
 
+import gevent
 import pytest
 from gevent.queue import Queue
 from google.protobuf.json_format import MessageToJson
@@ -495,3 +496,20 @@ def test_a_change_of_access_checks_only_the_watches_of_affected_callers(etcd: Et
     assert (checks.call_count, watcher.cancel.call_count) == (0, 0)
     etcd.api.grant("reader", Permissions())
     assert (checks.call_count, watcher.cancel.call_count) == (1, 1)
+
+
+def test_a_flood_of_logins_does_not_queue_ahead_of_another_user(etcd: Etcd, monkeypatch) -> None:
+    service = etcd_service(etcd.api.authorized_store, Limits(request_timeout=60.0))
+    checked: list[str] = []
+    monkeypatch.setattr(
+        "anchor.etcd.services.auth.verify_password", lambda password, _: checked.append(password)
+    )
+
+    def log_in(name: str) -> None:
+        with pytest.raises(EtcdError, match="authentication failed"):
+            service.authenticate(pb.AuthenticateRequest(name=name, password=name))
+
+    logins = [gevent.spawn(log_in, name) for name in ["leaky"] * 40 + ["ann"]]
+    gevent.joinall(logins, raise_error=True)
+    assert checked.count("leaky") == 40
+    assert checked.index("ann") < 35
