@@ -6,6 +6,7 @@ member with more free space, and starts compactions that reclaim the space of de
 
 from __future__ import annotations
 
+import logging
 import time
 from contextlib import suppress
 from functools import partial
@@ -68,6 +69,7 @@ class DiskSpaceManager:
         self._compactor = StateCompactor(deps.directory, self.space, snapshots, machine)
         self.reclaimer = SpaceReclaimer(deps.directory, snapshots, self._compactor, machine)
         self._directory_size = DirectorySize(deps.directory.path, self.space)
+        self._log_guard = WriteAheadLogGuard(deps, snapshots)
         self._is_transferring = False
         self._is_cleaning_up = False
         self._snapshots = snapshots
@@ -90,6 +92,8 @@ class DiskSpaceManager:
         if space.needs_cleanup and not self._is_cleaning_up:
             self._is_cleaning_up = True
             self._spawn(self._clean_up)
+        if space.accepts_deletions and self._log_guard.is_due():  # a flush needs the same space
+            self._spawn(self._log_guard.repair)
         self._history_trimmer.poll()
         applied_index = self._machine.applied_index
         if self._directory_size.is_due(applied_index):
@@ -139,6 +143,50 @@ class DiskSpaceManager:
             self._leader_transfer.transfer_for_disk_space(self._grace_seconds)
         finally:
             self._is_transferring = False
+
+
+# --------------------------------------------------------------------- deleted write-ahead log
+# A job that frees disk space by deleting ``*.log`` also deletes RocksDB's write-ahead log. Writes
+# to the open file still succeed, but a restart would not find them. They are all still in memory,
+# so a flush saves them.
+
+LOG_CHECK_SECONDS = 1.0
+
+
+class WriteAheadLogGuard:
+    """Makes the Raft log durable again after its write-ahead log was deleted."""
+
+    def __init__(self, deps: NodeDependencies, snapshots: SnapshotManager) -> None:
+        self._directory = deps.directory
+        self._events = deps.events
+        self._snapshots = snapshots
+        self._check_at = 0.0
+        self._is_repairing = self._is_reported = False
+
+    def is_due(self) -> bool:
+        """Return whether ``repair`` must be called now."""
+        if self._is_repairing or time.monotonic() < self._check_at:
+            return False
+        self._check_at = time.monotonic() + LOG_CHECK_SECONDS
+        self._is_repairing = self._directory.log.lacks_write_ahead_log()
+        self._is_reported &= self._is_repairing
+        return self._is_repairing
+
+    def repair(self) -> None:
+        """Save the writes, and warn once."""
+        try:
+            with suppress(DiskFullError):  # a later poll tries again
+                self._snapshots.run_exclusive(self._directory.log.flush)
+                if not self._is_reported:
+                    self._is_reported = True
+                    self._events.emit(
+                        "disk",
+                        f"a write-ahead log in {self._directory.path} was deleted, and the Raft "
+                        "log was saved from memory; let no job delete *.log files there",
+                        logging.WARNING,
+                    )
+        finally:
+            self._is_repairing = False
 
 
 # --------------------------------------------------------------------- directory size

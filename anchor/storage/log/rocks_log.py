@@ -231,6 +231,15 @@ class RocksLog:
         self._database.compact_entries(self._compacted[0])
         point("reclaim.after")
 
+    def lacks_write_ahead_log(self) -> bool:
+        """Return whether the write-ahead log was deleted, which RocksDB does not notice."""
+        return not any(self._database.path.glob("*.log"))
+
+    def flush(self) -> None:
+        """Move any writes in memory into tables, which starts a new write-ahead log. Blocking."""
+        for family in reversed(self._database.families()):
+            rocks.flush(family, self._database.path)
+
     def rewrite(self) -> set[Path]:
         """Replace all files that may have dropped or overwritten entries, and return them.
 
@@ -243,8 +252,7 @@ class RocksLog:
             with suppress(FileNotFoundError):
                 if file.stat().st_size:  # A flush keeps an empty write-ahead log.
                     replaced.add(file)
-        for family in (records, entries):
-            rocks.flush(family, path)
+        self.flush()
         for family in (records, entries):
             rocks.rewrite(family, path, None, None)
         return replaced

@@ -418,3 +418,18 @@ def test_crash_at_a_failpoint_loses_nothing(tmp_path: Path) -> None:
             campaign.crash_at(name, as_leader=False)
         campaign.crash_at("switch.after", as_leader=False)
         assert campaign.acknowledged > 0
+
+
+def test_writes_survive_a_job_that_deletes_log_files(tmp_path: Path) -> None:
+    """RocksDB's write-ahead logs are named ``*.log``."""
+    with running_cluster(tmp_path, 1) as cluster:
+        node = cluster.leader()
+        assert outcome_of(node, "PUT", "/kv/before") == (200, "")
+        for file in list(node.directory.rglob("[0-9]*.log")):
+            file.unlink()
+        eventually("the node warns", lambda: b"was deleted" in node.request("GET", "/events")[2])
+        assert outcome_of(node, "PUT", "/kv/after") == (200, "")
+        node.kill()
+        node.start()
+        for key in ("/kv/before", "/kv/after"):
+            assert outcome_of(cluster.leader(), "GET", key) == (200, "")
