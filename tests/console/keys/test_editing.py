@@ -117,8 +117,8 @@ def test_a_conflict_is_shown_and_overwritten_only_on_request(tabs, node):
     expect(dialog.get_by_role("checkbox")).to_be_focused()
     assert value_of(node, "race/k") == b"theirs"
 
-    delete(node, "race/k")
     dialog.get_by_label("Overwrite the stored value").check()
+    delete(node, "race/k")  # only now, because the dialog then replaces that checkbox
     press(page, "Save")
     dialog.get_by_label("Create the key again").check()
     submit(page, "Save")

@@ -20,8 +20,8 @@ AUTHORIZATION = (
         "a token can be guessed piece by piece",
         "security/access_policy.py",
         "token = accounts.tokens.get(caller.token_hash)",
-        "token = next((t for h, t in accounts.tokens.items() if h[:1] == caller.token_"
-        "hash[:1]), None)",
+        "caller.token_hash = next((h for h in accounts.tokens if h[0] == caller.token_hash[0]), "
+        "caller.token_hash); token = accounts.tokens.get(caller.token_hash)",
         Tested("tests/security/test_access_policy.py::test_only_the_exact_token_authenticates"),
     ),
     Mutant(

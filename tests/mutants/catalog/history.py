@@ -123,7 +123,8 @@ HISTORY = (
         "fsm/machine.py",
         "self.revocations = load_revocations(store)",
         "self.revocations = {}",
-        Simulated(plans.LARGE_LEASES, "state machines differ"),
+        # A write to such a key finds that the key's session does not exist.
+        Simulated(plans.LARGE_LEASES, "KeyError in _classify"),
     ),
     Mutant(
         "watch-misses-revocation",
