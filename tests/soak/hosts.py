@@ -6,8 +6,10 @@ disk are skipped.
 
 from __future__ import annotations
 
+import os
 import shutil
-from contextlib import ExitStack, contextmanager
+import signal
+from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Self
 
 from tests.cluster.harness.clocks import HostClock
@@ -83,11 +85,18 @@ class Host(NodeProcess):
         super().kill()
 
     def cut_power(self) -> None:
-        """Shut the disk down, then kill the node."""
+        """Suspend the node, shut the disk down, and kill the node.
+
+        An fsync that overlaps ext4's shutdown may report success for data that is lost. A host
+        without power cannot act on that result, so the node must not either.
+        """
         assert not self.has_exited, f"{self.node_id} exited unexpectedly"
         assert self.disk is not None
+        main = self._children()
+        _send(signal.SIGSTOP, main)
         self.disk.cut_power()
         super().kill()
+        _send(signal.SIGKILL, main)  # one that was just forked does not die with its parent yet
 
     def restore_power(self) -> None:
         """Remount the disk, which now has only synced data."""
@@ -176,3 +185,9 @@ class Hosts:
         for host in self.all:
             if host.process is not None:
                 NodeProcess.kill(host)
+
+
+def _send(number: signal.Signals, pids: list[int]) -> None:
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            os.kill(pid, number)
