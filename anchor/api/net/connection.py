@@ -479,3 +479,15 @@ def _reserve(budget: Budget, size: int, timeout_seconds: float) -> None:
     if not budget.reserve(size, timeout_seconds):
         detail = "too many large values are in flight on this node"
         raise Problem(503, "overloaded", detail, retryable=True)
+
+
+def has_hung_up(sock: socket.socket | None) -> bool:
+    """Return whether the client has closed the connection, or its sending half.
+
+    This only polls. A TLS stream cannot peek, so any read could consume a pipelined request.
+    """
+    if sock is None:
+        return False
+    poll = get_original("select", "poll")()
+    poll.register(sock.fileno(), select.POLLIN | _PEER_CLOSED)
+    return any(events != select.POLLIN for _, events in poll.poll(0))

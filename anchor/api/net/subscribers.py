@@ -6,16 +6,14 @@ its slot until its timeout.
 
 from __future__ import annotations
 
-import select
 import time
 from contextlib import contextmanager
 from contextvars import copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from gevent.monkey import get_original
-
 from anchor.api.http.responses import Problem
+from anchor.api.net.connection import has_hung_up
 from anchor.client_limits import Holdings, admits, client_name
 from anchor.security.access_policy import current_caller
 from anchor.system.request_trace import client_address
@@ -31,7 +29,6 @@ if TYPE_CHECKING:
 
 MAX_SUBSCRIBERS = 1000
 DISCONNECT_POLL_SECONDS = 2.0  # how often to check whether a client is still connected
-_PEER_CLOSED = getattr(select, "POLLRDHUP", 0)  # Linux only; elsewhere this relies on POLLHUP
 
 
 class Subscribers:
@@ -96,18 +93,6 @@ class Subscriber:
     def _is_allowed(self) -> bool:
         permissions = self._context.run(self._subscribers.permissions)
         return permissions is not None and permissions.sees_state
-
-
-def has_hung_up(sock: socket.socket | None) -> bool:
-    """Return whether the client has closed the connection, or its sending half.
-
-    This only polls. A TLS stream cannot peek, so any read could consume a pipelined request.
-    """
-    if sock is None:
-        return False
-    poll = get_original("select", "poll")()
-    poll.register(sock.fileno(), select.POLLIN | _PEER_CLOSED)
-    return any(events != select.POLLIN for _, events in poll.poll(0))
 
 
 # --------------------------------------------------------------------- watch limit
