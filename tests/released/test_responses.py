@@ -86,6 +86,10 @@ def record_transcripts(
 ) -> Transcripts:
     """Run the HTTP scenario, and the programs of each of ``versions``, against a cluster."""
     nodes = list(cluster.nodes)
+    eventually(
+        "all nodes have measured their directories",
+        lambda: None not in (n.status().get("disk", {}).get("directory_bytes", 0) for n in nodes),
+    )
     routes = RouteRecorder()
     programs = [
         Programs(version, nodes, directory / f"files{number}", released.protocol)

@@ -38,6 +38,11 @@ NATIVE = {
     "anchor.storage.formats.RLock",
     "anchor.transport.rpc.connection.NativeSocket",
 }
+# Every node imports this module before it patches, and so has the native ones too.
+NATIVE |= {
+    f"anchor.system.line_writer.{name}"
+    for name in ("LockType", "RLock", "allocate_lock", "select", "start_new_thread")
+}
 
 
 def test_importing_before_monkey_patching_changes_no_module():

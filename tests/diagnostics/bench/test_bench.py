@@ -214,8 +214,8 @@ def test_progress_is_streamed_until_a_revoked_permission_ends_the_test(node):
         assert node.request("POST", "/users/bob", revoke)[0] == 200
         *_, result = lines
     assert (result["error"]["code"], result["reads"]) == ("forbidden", None)
-    assert result["cleaned_up"]
-    assert is_clean(node)
+    assert not result["cleaned_up"]  # the user may no longer delete the session's keys
+    eventually("the session expires", lambda: is_clean(node))
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from anchor.etcd.snapshot.bbolt import SnapshotError
 from anchor.etcd.snapshot.snapshot_pb2 import Lease, Role, User
-from anchor.security.users import Accounts
+from anchor.security.users import IMPLIED_ROOT, Accounts
 from tests.etcd.snapshot.databases import delete, keys_of, put, restored_state, snapshot
 from tests.fuzzing.target import Target, kind_of, require
 from tests.fuzzing.targets.imports import REPAIRED, UNCHANGED, database, repair_checksums
@@ -52,7 +52,8 @@ def fuzz(data):
     attached = [key for each in machine.sessions() for key in machine.keys_of_session(each.id)]
     require(sorted(attached) == [each.key for each in keys if each.lease], "a wrong lease index")
     accounts = Accounts.load(1, machine.access())
-    require(len(accounts.users) + len(accounts.roles) == len(accounts.records), "a bad account")
+    stored = accounts.records.keys() - {IMPLIED_ROOT}
+    require(len(accounts.users) + len(accounts.roles) == len(stored), "a bad account")
     return {"restored"}
 
 
