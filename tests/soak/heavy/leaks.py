@@ -122,9 +122,7 @@ def leaked_connections(context: StepContext) -> None:
         def use_until_refused(node: Host, count: int) -> bool:
             for _ in range(count):
                 connection = leaked.enter_context(closing(leaker.connect(node)))
-                status, body = leaker.send(connection, "GET", f"/kv/{PREFIX}missing")
-                if status != 404:
-                    assert status == 503, (status, body)
+                if _is_refused(leaker, connection):
                     return True
             return False
 
@@ -147,6 +145,15 @@ def leaked_connections(context: StepContext) -> None:
             leaker.assert_holds(node, "connections")
             open_silently(node, OPEN_FILES // 2)
         serve_newcomers(context, leak)
+
+
+def _is_refused(leaker: Leaker, connection: http.client.HTTPConnection) -> bool:
+    try:
+        status, body = leaker.send(connection, "GET", f"/kv/{PREFIX}missing")
+    except ConnectionError:  # a newcomer may displace it before its first request
+        return True
+    assert status in {404, 503}, (status, body)
+    return status == 503
 
 
 def abandoned_watches(context: StepContext) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import random
 import time
+import traceback
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -91,6 +92,7 @@ class Round:
                     self._run_step(name, STEPS[name])
             self._compact()
         except (AssertionError, OSError) as error:
+            traceback.print_exc()
             self.is_broken = True
             self.totals.violations.append(f"the round was aborted: {error!r}")
         finally:
