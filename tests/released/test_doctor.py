@@ -5,10 +5,12 @@ import tarfile
 
 import pytest
 
+from anchor.cli.options.options import NODE_OPTIONS
+from anchor.diagnostics.checks.configuration import ADDED_SETTINGS
 from anchor.settings import NEWEST_PROTOCOL
 from tests.cluster.processes import running_cluster
-from tests.diagnostics.doctor.fixing import EXPECTED, apply, doctor, problems_in, wait_for
-from tests.released.versions import RELEASED
+from tests.diagnostics.doctor.fixing import EXPECTED, apply, doctor, examine, problems_in, wait_for
+from tests.released.versions import RELEASED, SINCE_PROTOCOL_5
 
 
 @pytest.mark.parametrize("released", RELEASED[:2], ids=str)  # the later ones have doctor
@@ -37,3 +39,34 @@ def test_an_older_member_is_found_and_upgraded_by_the_command(tmp_path, sources)
 
         apply(finding, cluster)
         wait_for(new, "versions", "pass", f"protocol {NEWEST_PROTOCOL}")
+
+
+@pytest.mark.parametrize("released", SINCE_PROTOCOL_5, ids=str)
+def test_only_the_settings_that_both_versions_know_are_compared(tmp_path, sources):
+    with running_cluster(tmp_path, 2, sources=sources) as cluster:
+        old, new = cluster.nodes
+        new.stop()
+        new.sources = None
+        new.start()
+        cluster.wait_until_healthy()
+        wait_for(new, "members", "pass")
+        document = examine(new)
+        assert not document["missing"]
+        checks = {finding["check"] for finding in problems_in(document)}
+        assert checks - {"versions"} == EXPECTED | {"spare_members"}, problems_in(document)
+
+        new.stop()
+        new.start(ANCHOR_REMOVE_DEAD_AFTER="1h")
+        cluster.wait_until_healthy()
+        finding = wait_for(
+            new, "settings", "warn", f"--remove-dead-after is unset on {old.node_id}"
+        )
+        assert "backup-verify-every" not in finding["command"]
+
+
+@pytest.mark.parametrize("released", SINCE_PROTOCOL_5, ids=str)
+def test_doctor_knows_every_flag_that_a_release_lacks(sources):
+    """Otherwise a fix could start a member of that release with such a flag."""
+    [path] = sources.glob("anchor/cli/*/options.py")
+    text = path.read_text()
+    assert {each.name for each in NODE_OPTIONS if f'"{each.name}"' not in text} <= ADDED_SETTINGS

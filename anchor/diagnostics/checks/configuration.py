@@ -24,6 +24,10 @@ SHARED_SETTINGS = (
 )  # fmt: skip
 """The cluster's behaviour would depend on which member leads or serves if these differed."""
 
+ADDED_SETTINGS = frozenset({"backup-verify-every"})
+"""The flags that some release with ``doctor`` lacks. Each has a default, so a member that knows
+it always reports it."""
+
 
 def check_settings(cluster: Cluster) -> list[Finding]:
     """Warn about each member whose settings differ from those that the cluster should have."""
@@ -33,7 +37,8 @@ def check_settings(cluster: Cluster) -> list[Finding]:
         changes, differences = {}, []
         for name, model in models.items():
             own, wanted = _setting(cluster, member_id, name), _setting(cluster, model, name)
-            if not _are_alike(name, own, wanted):
+            is_known = own is not None or name not in ADDED_SETTINGS
+            if is_known and not _are_alike(name, own, wanted):
                 changes[name] = wanted
                 differences.append(
                     f"--{name} is {_shown(own)} on {member_id} but {_shown(wanted)} on {model}"
