@@ -22,6 +22,7 @@ from anchor.raft.messages import (
     RequestVoteResponse,
     TimeoutNow,
 )
+from anchor.settings import split_address
 from anchor.system import aligned_timers, permanent
 from anchor.transport import codec
 from anchor.transport.codec import Malformed
@@ -36,6 +37,7 @@ from anchor.transport.outgoing.link import TrafficClass
 from anchor.transport.outgoing.peer import Peer
 from anchor.transport.outgoing.snapshot_sender import SnapshotSender
 from anchor.transport.peer_auth import PeerAuthenticator
+from anchor.transport.rpc.client import await_first_lookup
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -321,7 +323,16 @@ class Transport:
     # --- Unary calls ---
 
     def identify(self, address: str, timeout_seconds: float) -> Identification:
-        """Identify the node at ``host:port``. The timeout is at least the silence timeout."""
+        """Identify the node at ``host:port``. The timeout is at least the silence timeout.
+
+        It starts after the first DNS lookup of the host, which may take longer than that.
+        """
+        try:
+            await_first_lookup(split_address(address))
+        except CallFailed as error:
+            raise to_transport_error(error, address) from None
+        except ValueError as error:
+            raise Unreachable(f"{address!a}: invalid address ({error})") from None
         wire = self._authenticator.identify_request()
         response = self._call(
             address, channels.IDENTIFY, wire, self._effective_timeout(timeout_seconds)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import socket
 from typing import TYPE_CHECKING, Any
 
+import gevent
 import pytest
 from gevent.event import Event
 
@@ -122,6 +123,23 @@ def test_member_is_reached_while_dns_hangs(
     town.nodes["a"].transport.forward("b").read_index(1)
     town.nodes["b"].wait_until(lambda: town.nodes["b"].forwarded)
     responses.set()
+
+
+def test_members_connect_and_move_although_every_lookup_is_slow(
+    town: DnsCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def resolve(host: str, port: int, **_: object) -> list[tuple[Any, ...]]:
+        gevent.sleep(2)
+        return town.resolve(host, port)
+
+    monkeypatch.setattr(client, "getaddrinfo", resolve)
+    town.stop(*IDS)
+    for number, member_id in enumerate(IDS, 7):
+        town.hosts[f"{member_id}.example"] = f"127.0.1.{number}"
+        town.start(member_id, f"127.0.1.{number}")
+    town.exchange()
+    town.hosts["new.example"] = town.hosts["b.example"]  # as for ``member add``
+    assert town.nodes["a"].transport.identify(f"new.example:{town.port}", 1).member_id == "b"
 
 
 def test_members_that_swap_addresses_are_not_confused(town: DnsCluster) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -235,6 +236,10 @@ class ClientCall(Call):
 # Concurrent lookups of one name are therefore shared, which leaves threads for snapshots and other
 # work.
 #
+# A lookup can also take longer than a ping or a vote may. Its answer is kept, and is used when the
+# next lookup of that name is slow too. An outdated address does no harm, because every response
+# names the member that sent it.
+#
 # DNS may be stale for some seconds after a node has moved, so the caller can supply a host at which
 # the node was recently seen.
 #
@@ -246,10 +251,15 @@ if TYPE_CHECKING:
 
 _CONNECT_SECONDS = 1.0  # a new attempt is faster than TCP's SYN retries after 1 s and 2 s
 _ROUNDS = 3  # attempts per address, ``_CONNECT_SECONDS`` apart
-_LOOKUP_SECONDS = 0.25  # the DNS timeout if there is an alternative host
+_LOOKUP_SECONDS = 0.25  # the DNS timeout if there is an earlier answer or an alternative host
+_SLOW_LOOKUP_SECONDS = 10.0  # otherwise; a resolver asks its second name server after 5 s
+_MAX_ANSWERS = 256
 _IPV4_MAPPED_PREFIX = "::ffff:"  # prefix of IPv4 addresses on an IPv6 socket
 
-_lookups: dict[tuple[str, int], gevent.Greenlet[..., AddressInfos]] = {}
+_lookups: dict[tuple[str, int], tuple[gevent.Greenlet[..., str], float]] = {}
+"""The lookups in progress, each with its start time."""
+
+_answers: dict[tuple[str, int], AddressInfos] = {}  # oldest first
 
 
 def connect(target: tuple[str, int], last_seen_host: str = "") -> socket.socket:
@@ -262,6 +272,12 @@ def connect(target: tuple[str, int], last_seen_host: str = "") -> socket.socket:
         return race.run()
     finally:
         race.close()
+
+
+def await_first_lookup(target: tuple[str, int]) -> None:
+    """Wait until a name has an address, so that a short call can follow. Raises CallFailed."""
+    if target not in _answers:
+        _resolve(target, _SLOW_LOOKUP_SECONDS)
 
 
 class _Race:
@@ -316,9 +332,9 @@ class _Race:
 
 
 def _candidate_addresses(target: tuple[str, int], last_seen_host: str) -> AddressInfos:
-    """Return the resolved addresses, followed by ``last_seen_host`` if it is not among them."""
+    """Return the resolved addresses, and ``last_seen_host`` if it is not among them."""
     if not last_seen_host:
-        return _resolve(target, _CONNECT_SECONDS)
+        return _resolve(target, _SLOW_LOOKUP_SECONDS)
     host = last_seen_host.removeprefix(_IPV4_MAPPED_PREFIX)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     fallback: AddressInfos = [(family, socket.SOCK_STREAM, 0, "", (host, target[1]))]
@@ -326,21 +342,38 @@ def _candidate_addresses(target: tuple[str, int], last_seen_host: str) -> Addres
         addresses = _resolve(target, _LOOKUP_SECONDS)
     except CallFailed:
         return fallback
-    return (
-        addresses if any(address[0] == host for *_, address in addresses) else addresses + fallback
-    )
+    if any(address[0] == host for *_, address in addresses):
+        return addresses
+    is_earlier_answer = target in _lookups
+    return fallback + addresses if is_earlier_answer else addresses + fallback
 
 
 def _resolve(target: tuple[str, int], seconds: float) -> AddressInfos:
-    lookup = _lookups.get(target)
-    if lookup is None:
-        lookup = _lookups[target] = gevent.spawn(getaddrinfo, *target, type=socket.SOCK_STREAM)
-        lookup.link(lambda _: _lookups.pop(target))
+    """Return the addresses of a name, or its earlier ones if DNS is slow or down."""
+    if target not in _lookups:
+        _lookups[target] = gevent.spawn(_look_up, target), time.monotonic()
+    lookup, started_at = _lookups[target]
+    if target in _answers:
+        seconds = max(0.0, started_at + _LOOKUP_SECONDS - time.monotonic())
+    lookup.join(seconds)
+    if target in _answers:
+        return _answers[target]
+    reason = lookup.get() if lookup.ready() else f"DNS lookup of {target[0]!r} timed out"
+    raise CallFailed(Status.UNAVAILABLE, reason)
+
+
+def _look_up(target: tuple[str, int]) -> str:
+    """Update ``_answers``. Return the error message for the case that it has no answer."""
     try:
-        return lookup.get(timeout=seconds)
-    except gevent.Timeout:
-        raise CallFailed(Status.UNAVAILABLE, f"DNS lookup of {target[0]!r} timed out") from None
+        addresses = getaddrinfo(*target, type=socket.SOCK_STREAM)
     except socket.gaierror as error:
-        raise CallFailed(
-            Status.UNAVAILABLE, f"{target[0]!r} has no address: {error.strerror}"
-        ) from None
+        if error.errno != socket.EAI_AGAIN:
+            _answers.pop(target, None)
+        return f"{target[0]!r} has no address: {error.strerror}"
+    finally:
+        del _lookups[target]
+    _answers.pop(target, None)
+    _answers[target] = addresses
+    if len(_answers) > _MAX_ANSWERS:
+        del _answers[next(iter(_answers))]
+    return f"too many DNS lookups besides that of {target[0]!r}"

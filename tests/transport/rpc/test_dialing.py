@@ -9,6 +9,7 @@ import gevent
 import gevent.socket
 import pytest
 from gevent.event import Event
+from gevent.queue import Queue
 
 from anchor.http2.grpc_framing import CallFailed
 from anchor.transport.rpc import client
@@ -83,15 +84,41 @@ def test_concurrent_lookups_of_one_name_are_shared(monkeypatch: pytest.MonkeyPat
         raise socket.gaierror(-3, "Temporary failure in name resolution")
 
     monkeypatch.setattr(client, "getaddrinfo", resolve)
-    monkeypatch.setattr(client, "_CONNECT_SECONDS", 0.01)
+    monkeypatch.setattr(client, "_SLOW_LOOKUP_SECONDS", 0.01)
     for _ in range(3):
         with pytest.raises(CallFailed, match=r"DNS lookup .* timed out"):
             client.connect(("slow.example", 1))
     assert len(lookups) == 1
-    monkeypatch.setattr(client, "_CONNECT_SECONDS", 5)
+    monkeypatch.setattr(client, "_SLOW_LOOKUP_SECONDS", 5)
     gevent.spawn(responded.set)
     with pytest.raises(CallFailed, match="has no address"):
         client.connect(("slow.example", 1))
     assert len(lookups) == 1
     gevent.sleep(0)
     assert not client._lookups
+
+
+def test_the_last_answer_is_used_until_the_name_is_known_to_be_gone(
+    listener: socket.socket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    target = ("gone.example", listener.getsockname()[1])
+    results: Queue[Any] = Queue()
+
+    def resolve(*_name: object, **_: object) -> Any:
+        if isinstance(result := results.get(), OSError):
+            raise result
+        return result
+
+    monkeypatch.setattr(client, "getaddrinfo", resolve)
+    results.put([(socket.AF_INET, socket.SOCK_STREAM, 6, "", listener.getsockname())])
+    client.connect(target).close()
+    client.connect(target).close()  # the lookup hangs
+    results.put(socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution"))
+    gevent.idle()
+    assert not client._lookups
+    client.connect(target).close()
+    results.put(socket.gaierror(socket.EAI_NONAME, "Name or service not known"))
+    gevent.idle()
+    results.put(socket.gaierror(socket.EAI_NONAME, "Name or service not known"))
+    with pytest.raises(CallFailed, match="has no address"):
+        client.connect(target)
