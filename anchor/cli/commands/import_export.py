@@ -79,6 +79,8 @@ IMPORT_OPTIONS = (
            "put this before every key, and write only the keys that differ"),
     Option("format", "FORMAT", value_types.OneOf(*FORMATS), OWN,
            f"one of {', '.join(FORMATS)} (default: detected)"),
+    Option("documents", "NUMBERS", str, OWN,
+           "which documents of YAML or properties to read, as in 1,3 or all; later ones override"),
     MESSAGE_OPTION,
 )  # fmt: skip
 IMPORT_SWITCHES = (
@@ -167,10 +169,10 @@ def _validated_source(
     """Validate the whole input, and yield its content from the start, and its size if known."""
     name = plan.operands[0]
     if name != STDIO and Path(name).is_dir():
-        if "format" in plan.options or "--flatten" in plan.switches:
+        if plan.options.keys() & {"format", "documents"} or "--flatten" in plan.switches:
             raise ImportFormatError(
-                "the files of a directory are stored as they are; for --format or --flatten, "
-                "import each file separately"
+                "the files of a directory are stored as they are; for --format, --flatten or "
+                "--documents, import each file separately"
             )
         yield _validate(client, partial(read_directory, Path(name), BLOCK_BYTES), None), None
         return
@@ -187,6 +189,7 @@ def _validated_source(
                 kind=plan.options.get("format", ""),
                 flatten="--flatten" in plan.switches,
                 is_strict="prefix" in plan.options,
+                documents=plan.options.get("documents", ""),
             )
 
         yield _validate(client, read, size_bytes), size_bytes

@@ -7,6 +7,8 @@
 ``env_file``       ``NAME=value``
 ``properties``     Java's ``.properties``
 ``documents``      a JSON object, YAML, TOML and INI, with one key for each member
+``toml``           parses TOML, and keeps the text of its numbers
+``profiles``       chooses among the documents of a YAML or properties file
 ``directory``      one key for each file
 ``text``           decodes a file, and names a format that is not supported
 =================  =============================================================================
@@ -27,9 +29,21 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.importers.csv_table import Header, convert_csv, find_header
 from anchor.cli.importers.directory import convert_directory
-from anchor.cli.importers.documents import MAX_BYTES, check_ini_is_unambiguous, convert_document
+from anchor.cli.importers.documents import (
+    MAX_BYTES,
+    as_plain_json,
+    check_ini_is_unambiguous,
+    convert_document,
+)
 from anchor.cli.importers.env_file import ASSIGNMENT, IGNORED_LINE, convert_env
-from anchor.cli.importers.json_exports import ETCD_START, FIELDS, JsonConverter, is_response
+from anchor.cli.importers.json_exports import (
+    ETCD_START,
+    FIELDS,
+    JsonConverter,
+    is_response,
+    starts_with_other_names,
+)
+from anchor.cli.importers.profiles import check_has_documents
 from anchor.cli.importers.properties import convert_properties
 from anchor.cli.importers.text import (
     SECTION,
@@ -83,6 +97,7 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
     kind: str = "",
     flatten: bool = False,
     is_strict: bool = False,
+    documents: str = "",
 ) -> ImportSource:
     """Return a file's content in chunks of about ``size`` bytes. Raises ImportFormatError.
 
@@ -98,10 +113,12 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
     chunks: Iterator[bytes] = chain(
         (head[at : at + size] for at in range(0, len(head), size)), rest
     )
+    head, chunks = _without_json_extensions(head, chunks, size, name, kind)
     text, findings = head.decode(errors="replace"), Findings()
     lines = [line[:_EXAMINED_CHARACTERS] for line in text.split("\n")]
     is_named = bool(kind)
     kind = kind or _detect(text, lines, name, flatten=flatten, is_strict=is_strict or flatten)
+    check_has_documents(kind, documents)
     is_named_json_lines = is_named or name.lower().endswith((".jsonl", ".ndjson"))
     if kind == "jsonl" and not is_named_json_lines and _may_be_one_object(text.strip()):
         content, chunks = _peek(chunks)
@@ -118,12 +135,14 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
     elif kind == "env":
         converted = convert_env(chunks, name)
     elif kind == "properties":
-        converted = convert_properties(_whole_text(chunks, findings, may_be_latin_1=True))
+        converted = convert_properties(
+            _whole_text(chunks, findings, may_be_latin_1=True), documents
+        )
     else:
         text = _whole_text(chunks, findings)
         if kind == "ini" and not is_named:
             check_ini_is_unambiguous(text)
-        converted = convert_document(kind, text, flatten=flatten)
+        converted = convert_document(kind, text, flatten=flatten, documents=documents)
         return ImportSource(_in_chunks(converted, size), findings, "value")
     return ImportSource(_in_chunks(converted, size), findings)
 
@@ -192,6 +211,24 @@ def _peek(chunks: Iterator[bytes]) -> tuple[bytes, Iterator[bytes]]:
     return b"".join(read), chain(read, chunks)
 
 
+def _without_json_extensions(
+    head: bytes, chunks: Iterator[bytes], size: int, name: str, kind: str
+) -> tuple[bytes, Iterator[bytes]]:
+    """Return the head and all chunks, without comments and trailing commas in one JSON document."""
+    kind = kind or _SUFFIXES.get(PurePath(name).suffix.lower(), "json")
+    if kind not in {"json", "jsonl"} or not re.match(rb"\s*(/[/*]|\{|\[\s*[{/])", head):
+        return head, chunks
+    plain = as_plain_json(head)
+    start = plain.partition(b"/*")[0].decode(errors="replace").strip()  # may end in a comment
+    if not (_may_be_one_object(start) or (start.startswith("[") and plain != head)):
+        return head, chunks
+    content, chunks = _peek(chunks)
+    if len(content) > MAX_BYTES:
+        return plain, chunks
+    plain = as_plain_json(content)
+    return plain[: len(head)], (plain[at : at + size] for at in range(0, len(plain), size))
+
+
 def _whole_text(
     chunks: Iterator[bytes], findings: Findings, *, may_be_latin_1: bool = False
 ) -> str:
@@ -224,7 +261,8 @@ def _is_object_of_names(content: bytes, *, flatten: bool) -> bool:
     try:
         members = json.loads(content)
     except (ValueError, RecursionError):
-        return False  # The reader of JSON lines reports it.
+        # The reader of JSON lines reports any other fault.
+        return len(content) > MAX_BYTES and starts_with_other_names(content)
     names = {name.lower() for name in members}
     is_etcd = "kvs" in names or (
         isinstance(members.get("header"), dict) and "revision" in members["header"]

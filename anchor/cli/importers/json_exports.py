@@ -206,6 +206,20 @@ def is_response(fields: dict[str, Json]) -> bool:
     return "kvs" in fields or "header" in fields or {"action", "node"} <= fields.keys()
 
 
+def starts_with_other_names(content: bytes) -> bool:
+    """Return whether the first members of a truncated object rule out a key and an export."""
+    text, names = JsonReader([content]), set()
+    with suppress(ImportFormatError):
+        for separator in "{" + "," * 20:
+            text.expect(separator)
+            names.add(str(text.value()).lower())
+            text.expect(":")
+            text.value()
+    consul = {"flags", "lockindex", "createindex", "modifyindex"}
+    known = FIELDS | _RANGE_FIELDS | _ETCD_KEY_FIELDS | consul | {"action", "node"}
+    return not names <= known and names.isdisjoint({"key", "kvs", "action"})
+
+
 def _base64_value(value: Json) -> dict[str, Json]:
     return {"value": "" if value is None else value, "encoding": "base64"}
 

@@ -83,7 +83,7 @@ TOML_KEYS = {
     "db/host": "dö1",
     "db/note": "two\nlines",
     "db/since": "2026-01-02",
-    "servers": '[{"port": "0x10"}]',
+    "servers": '[{"port": 16}]',
 }
 SAMPLES = {
     "service.properties": (PROPERTIES, PROPERTIES_KEYS),
