@@ -32,7 +32,7 @@ SCRIPT_MATCH = re.compile(
 MAY_MATCH = {
     "client/core/old_nodes.py": "released nodes, whose texts are fixed",
     "api/admin/top.py": "Python's codecs",
-    "cli/importers/documents.py": "Python's configparser",
+    "cli/importers/documents.py": "the parsers; it only joins their lines",
     "node/witness/stores/cluster.py": "the client; it only renames a flag in a hint",
     "client/connections.py": "OpenSSL",
     "cli/importers/csv_table.py": "Python's csv",

@@ -6,7 +6,8 @@
 ``csv_table``      a table with the columns ``key`` and ``value``
 ``env_file``       ``NAME=value``
 ``properties``     Java's ``.properties``
-``documents``      a JSON object, YAML, TOML and INI, with one key for each member
+``documents``      a JSON object, YAML and TOML, with one key for each member
+``ini``            the INI files of Python, PHP, MySQL, Samba, systemd, Git and Supervisor
 ``toml``           parses TOML, and keeps the text of its numbers
 ``profiles``       chooses among the documents of a YAML or properties file
 ``directory``      one key for each file
@@ -29,13 +30,9 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.importers.csv_table import Header, convert_csv, find_header
 from anchor.cli.importers.directory import convert_directory
-from anchor.cli.importers.documents import (
-    MAX_BYTES,
-    as_plain_json,
-    check_ini_is_unambiguous,
-    convert_document,
-)
-from anchor.cli.importers.env_file import ASSIGNMENT, IGNORED_LINE, convert_env
+from anchor.cli.importers.documents import MAX_BYTES, as_plain_json, convert_document, convert_trees
+from anchor.cli.importers.env_file import ASSIGNMENT, ENV_FORMATS, IGNORED_LINE, convert_env
+from anchor.cli.importers.ini import INI_FORMATS, IniReader, looks_like_ini
 from anchor.cli.importers.json_exports import (
     ETCD_START,
     FIELDS,
@@ -63,11 +60,12 @@ if TYPE_CHECKING:
 
 __all__ = ["FORMATS", "ImportFormatError", "ImportSource", "read_directory", "read_source"]
 
-FORMATS = ("csv", "env", "ini", "json", "jsonl", "properties", "toml", "yaml")
+FORMATS = ("csv", *ENV_FORMATS, "ini", *INI_FORMATS, "json", "jsonl", "properties", "toml", "yaml")
 """``json`` is one object of names and values, and ``jsonl`` any sequence of keys in JSON."""
 
 _SUFFIXES = {f".{each}": each for each in ("ini", "properties", "toml", "yaml")}
-_SUFFIXES |= {".cfg": "ini", ".yml": "yaml"}
+_SUFFIXES |= {".cfg": "ini", ".cnf": "ini", ".yml": "yaml"}
+_SUFFIXES |= dict.fromkeys((".csv", ".env", ".json", ".jsonl", ".ndjson", ".tsv"), "")  # by content
 _MIN_HEAD_BYTES = 4096
 _MAX_TITLE_LINES = 20
 _EXAMINED_CHARACTERS = 2000  # of each line, to detect the format
@@ -132,16 +130,19 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
         if (header := _header_in(lines)) is None:
             raise ImportFormatError("no line names the columns key and value; add such a header")
         converted = convert_csv(chunks, header, findings)
-    elif kind == "env":
-        converted = convert_env(chunks, name)
+    elif kind in ENV_FORMATS:
+        converted = convert_env(chunks, name, kind)
+    elif kind.startswith("ini"):
+        text = _whole_text(chunks, findings)
+        reader = IniReader(text, kind if is_named else "", name, findings)
+        converted = convert_trees("ini", lambda: [reader.read()], flatten=flatten)
+        return ImportSource(_in_chunks(converted, size), findings, "value")
     elif kind == "properties":
         converted = convert_properties(
             _whole_text(chunks, findings, may_be_latin_1=True), documents
         )
     else:
         text = _whole_text(chunks, findings)
-        if kind == "ini" and not is_named:
-            check_ini_is_unambiguous(text)
         converted = convert_document(kind, text, flatten=flatten, documents=documents)
         return ImportSource(_in_chunks(converted, size), findings, "value")
     return ImportSource(_in_chunks(converted, size), findings)
@@ -155,12 +156,14 @@ def read_directory(path: Path, size: int) -> ImportSource:
 
 def _detect(text: str, lines: list[str], name: str, *, flatten: bool, is_strict: bool) -> str:
     """Return the format of a file that starts with this text, or ``jsonl`` for any JSON."""
-    named = _SUFFIXES.get(PurePath(name).suffix.lower())
+    named = _format_in_name(name)
     number, first = _first_significant(lines)
     is_env = ASSIGNMENT.match(first) is not None
     has_sections = any(SECTION.match(line.strip()) for line in lines)
     if not text.strip() or (first[:1] in {"{", "["} and not SECTION.match(first)):
         return named if named and text.strip() and not _starts_with_keys(text) else "jsonl"
+    if named in {None, "ini"} and looks_like_ini(name, text, has_ini_suffix=bool(named)):
+        return "ini"
     is_list_of_assignments = is_env and not has_sections
     if named == "ini":
         named = named if has_sections or flatten else None
@@ -176,6 +179,12 @@ def _detect(text: str, lines: list[str], name: str, *, flatten: bool, is_strict:
             _check_env_is_unambiguous(lines)
         return "env"
     raise format_error(first, number)
+
+
+def _format_in_name(name: str) -> str | None:
+    """Return the format of the last known suffix, also in a.yml.example or php.ini-production."""
+    suffixes = re.findall(r"\.[a-z]+", PurePath(name).name.lower())
+    return next((_SUFFIXES[each] for each in reversed(suffixes) if each in _SUFFIXES), "") or None
 
 
 def _header_in(lines: list[str]) -> Header | None:

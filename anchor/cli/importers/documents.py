@@ -1,4 +1,4 @@
-"""Converts a JSON object, or a YAML, TOML or INI file, to one key for each member.
+"""Converts a JSON object, or a YAML or TOML file, to one key for each member.
 
 Scalars keep their text, because only the program that reads a key knows its type: ``05432``,
 ``1.10`` and ``no`` stay as they were written. A document is read whole, within limits on its size,
@@ -7,7 +7,6 @@ its depth and the size that its aliases expand to.
 
 from __future__ import annotations
 
-import configparser
 import json
 import re
 from typing import TYPE_CHECKING, Any, TypeAlias
@@ -18,7 +17,7 @@ from anchor.cli.importers.toml import parse_toml
 from anchor.system.text import printable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
 MAX_BYTES = 8 << 20
 MAX_DEPTH = 64
@@ -52,9 +51,16 @@ def convert_document(
     kind: str, text: str, *, flatten: bool, documents: str = ""
 ) -> Iterator[bytes]:
     """Yield one JSON line for each key. Raises ImportFormatError."""
-    parse = {"json": _parse_json, "toml": _parse_toml, "ini": _parse_ini}
+    parse = {"json": _parse_json, "toml": _parse_toml}
+    if kind == "yaml":
+        return convert_trees(kind, lambda: _parse_yaml(text, documents), flatten=flatten)
+    return convert_trees(kind, lambda: [parse[kind](text)], flatten=flatten)
+
+
+def convert_trees(kind: str, parse: Callable[[], list[Tree]], *, flatten: bool) -> Iterator[bytes]:
+    """Like ``convert_document``, for a parser that returns documents or raises ValueError."""
     try:
-        trees = _parse_yaml(text, documents) if kind == "yaml" else [parse[kind](text)]
+        trees = parse()
         sizes: dict[tuple[int, bool], tuple[int, int]] = {}
         if sum(_measure(tree, sizes)[1] for tree in trees) > MAX_EXPANDED_CHARACTERS:
             raise ValueError(_TOO_LARGE)  # noqa: TRY301 - gets the same prefix
@@ -203,38 +209,6 @@ def _parse_json(text: str) -> Tree:
 
 def _parse_toml(text: str) -> Tree:
     return parse_toml(text, TomlBare, MAX_DEPTH)
-
-
-def check_ini_is_unambiguous(text: str) -> None:
-    """Raise ImportFormatError for a value that the programs that read INI files disagree about."""
-    for number, line in enumerate(text.splitlines(), 1):
-        if re.match(r"""\s*[^\s;#\[][^=:]*[=:](\s*(["']).*\2\s*$|.*\s[;#])""", line):
-            raise ImportFormatError(
-                f"line {number}: programs disagree about quotes around an INI value, and about a "
-                "comment after it; remove them, or pass --format ini to keep them in the value"
-            )
-
-
-def _parse_ini(text: str) -> Tree:
-    """Parse as ``configparser`` does, without a special [DEFAULT] section or expansion."""
-    top = "\0"  # the section of the names before the first heading
-    parser = configparser.ConfigParser(interpolation=None, default_section="")
-    parser.optionxform = str  # type: ignore[assignment, method-assign]  # keeps the case
-    if found := re.search(r"^\[[^\]\n]*\][ \t]*[^\s;#]", text, re.MULTILINE):
-        raise ValueError(
-            f"line {text.count(chr(10), 0, found.start()) + 1}: text follows a heading"
-        )
-    try:
-        parser.read_string(f"[{top}]\n{text}", "file")
-    except configparser.Error as error:
-        message = re.sub(r"\[line +(\d+)\]", lambda at: f"line {int(at[1]) - 1}", str(error))
-        raise ValueError(message) from None
-    sections = {name: dict(parser[name]) for name in parser.sections()}
-    for name, value in (each for section in sections.values() for each in section.items()):
-        if re.search(r"\n(.*=|\[.*\]|[\w.-]+:\s)", value):
-            raise ValueError(f"the lines after {name!r} may continue its value; indent all alike")
-    members: list[tuple[Tree, Tree]] = [*sections.pop(top).items()]
-    return _mapping(members + [(name, dict(each)) for name, each in sections.items() if each])
 
 
 # --------------------------------------------------------------------- YAML

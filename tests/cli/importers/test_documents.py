@@ -205,7 +205,6 @@ def aliases(levels):
         ("a.toml", "port = 05432", "line 1"),
         ("a.ini", "[a] b=1", "line 1: text follows a heading"),
         ("a.ini", "[a]\nb=1\n  [c]\n  d: 2", "may continue its value"),
-        ("a.ini", "[a]\nb=1\nb=2", "line 3"),
         ("a.properties", "a=1\npath=C:\\users", "line 2 .* four hexadecimal digits"),
     ],
 )
