@@ -41,7 +41,7 @@ from anchor.cli.importers.json_exports import (
     starts_with_other_names,
 )
 from anchor.cli.importers.profiles import check_has_documents
-from anchor.cli.importers.properties import convert_properties
+from anchor.cli.importers.properties import convert_properties, has_profiles
 from anchor.cli.importers.text import (
     SECTION,
     Findings,
@@ -156,7 +156,7 @@ def read_directory(path: Path, size: int) -> ImportSource:
 
 def _detect(text: str, lines: list[str], name: str, *, flatten: bool, is_strict: bool) -> str:
     """Return the format of a file that starts with this text, or ``jsonl`` for any JSON."""
-    named = _format_in_name(name)
+    named = _format_in_name(name) or ("properties" if has_profiles(text) else None)
     number, first = _first_significant(lines)
     is_env = ASSIGNMENT.match(first) is not None
     has_sections = any(SECTION.match(line.strip()) for line in lines)
@@ -224,7 +224,7 @@ def _without_json_extensions(
     head: bytes, chunks: Iterator[bytes], size: int, name: str, kind: str
 ) -> tuple[bytes, Iterator[bytes]]:
     """Return the head and all chunks, without comments and trailing commas in one JSON document."""
-    kind = kind or _SUFFIXES.get(PurePath(name).suffix.lower(), "json")
+    kind = kind or _format_in_name(name) or "json"
     if kind not in {"json", "jsonl"} or not re.match(rb"\s*(/[/*]|\{|\[\s*[{/])", head):
         return head, chunks
     plain = as_plain_json(head)

@@ -43,6 +43,7 @@ _DECIMAL = re.compile(r"(?:(-)|\+)?(?=\.?[0-9])(0|[1-9][0-9]*)?(?:\.([0-9]*))?([
 _YAML_WORDS = {"": "null", "~": "null"} | {
     spell(word): word for word in ("true", "false", "null") for spell in (str.title, str.upper)
 }
+_MAX_CACHED_CHARACTERS = 1024
 _TOO_LARGE = f"it expands to more than {MAX_EXPANDED_CHARACTERS >> 20} MiB"
 _TOO_DEEP = f"the file is nested more than {MAX_DEPTH} levels deep"
 
@@ -100,6 +101,7 @@ class _Flattener:
     def __init__(self, *, flatten: bool) -> None:
         self._flatten = flatten
         self._keys: dict[str, str] = {}
+        self._short_json: dict[tuple[int, int], str] = {}  # so that aliases repeat little work
 
     def keys_of(self, tree: Tree) -> dict[str, str]:
         if not isinstance(tree, dict):
@@ -125,6 +127,12 @@ class _Flattener:
             self._keys[key] = tree if isinstance(tree, str) else self._as_json(tree, depth)
 
     def _as_json(self, tree: Tree, depth: int) -> str:
+        text = self._short_json.get((id(tree), depth)) or self._encode(tree, depth)
+        if not isinstance(tree, str) and len(text) <= _MAX_CACHED_CHARACTERS:
+            self._short_json[id(tree), depth] = text
+        return text
+
+    def _encode(self, tree: Tree, depth: int) -> str:
         _check_depth(depth)
         if isinstance(tree, list):
             return f"[{', '.join(self._as_json(each, depth + 1) for each in tree)}]"

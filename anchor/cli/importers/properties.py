@@ -42,6 +42,12 @@ def convert_properties(text: str, wanted: str = "") -> Iterator[bytes]:
         yield json_line({"key": entry.key, "value": entry.value}) if entry else b"\n"
 
 
+def has_profiles(text: str) -> bool:
+    """Return whether a file of unknown format has Spring's separator and assigns a profile."""
+    has_separator = re.search(rf"^{_SEPARATOR.pattern}\r?$", text, re.MULTILINE)
+    return bool(has_separator and re.search(rf"^{CONDITION.pattern} *=", text, re.MULTILINE))
+
+
 def _profiles(entries: list[_Entry]) -> list[str]:
     return [entry.value for entry in entries if CONDITION.fullmatch(entry.key)]
 

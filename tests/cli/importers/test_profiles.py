@@ -11,6 +11,7 @@ YAML = PROPERTIES.replace("#", "").replace("=", ": ")
 FILES = [
     ("a.properties", PROPERTIES),
     ("a.properties", PROPERTIES.replace("#---", "!--- ").replace("\n", "\r\n")),
+    ("-", PROPERTIES),
     ("a.yml", YAML),
     ("a.yml", YAML + "---\n"),
 ]

@@ -119,6 +119,15 @@ def test_a_directory_is_not_flattened(anchor, app, config):
     assert "stored as they are" in anchor("import", config, "--prefix", app, "--flatten").err
 
 
+def test_profiles_are_imported_only_once_they_are_chosen(anchor, client, app, tmp_path):
+    (file := tmp_path / "a.properties").write_text("port=1\n#---\nspring.profiles=prod\nport=2\n")
+    result = anchor("import", file, "--prefix", app)
+    assert (result.code, client.get(f"{app}port")) == (1, None)
+    assert "profile prod" in result.err
+    assert anchor("import", file, "--prefix", app, "--documents", "1").code == 0
+    assert client.get(f"{app}port") == b"1"
+
+
 def test_replacing_an_expiring_key_gives_a_warning(anchor, client, app, config):
     client.put(f"{app}same", "1", ttl=600)
     assert "replaces 1 key with a TTL" in anchor("import", config, "--prefix", app).err
