@@ -64,7 +64,7 @@ FORMATS = ("csv", *ENV_FORMATS, "ini", *INI_FORMATS, "json", "jsonl", "propertie
 """``json`` is one object of names and values, and ``jsonl`` any sequence of keys in JSON."""
 
 _SUFFIXES = {f".{each}": each for each in ("ini", "properties", "toml", "yaml")}
-_SUFFIXES |= {".cfg": "ini", ".cnf": "ini", ".yml": "yaml"}
+_SUFFIXES |= {".cfg": "ini", ".cnf": "ini", ".editorconfig": "ini", ".yml": "yaml"}
 _SUFFIXES |= dict.fromkeys((".csv", ".env", ".json", ".jsonl", ".ndjson", ".tsv"), "")  # by content
 _MIN_HEAD_BYTES = 4096
 _MAX_TITLE_LINES = 20

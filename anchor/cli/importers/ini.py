@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 # For each dialect, a pattern for the file's name, and one for the start of a line that is typical.
 _SIGNS = {
     "python": (
-        r"(setup\.cfg|(tox|pytest|mypy|alembic)\.ini|flake8|coveragerc|pylintrc)\b",
+        r"(setup\.cfg|(tox|pytest|mypy|alembic)\.ini|flake8|coveragerc)\b",
         r"\[(tox|testenv|flake8|pytest|tool:pytest|mypy|alembic|buildout|options\.\w+)\]",
     ),
     "git": (r"git(/?config|modules)\b", r'\[(remote|branch|submodule|includeIf) "'),
@@ -31,11 +31,14 @@ _SIGNS = {
             r"|pm\.max_children|upload_max_filesize|php_(admin_)?(value|flag)\["
         ),
     ),
-    "samba": (r"smb4?\.conf", r"(workgroup|server role|guest ok|vfs objects) *=|idmap config "),
+    "samba": (
+        r"smb4?\.conf",
+        r"(server (role|string)|guest ok|vfs objects) *=|idmap config |fruit:",
+    ),
     "supervisor": (r"supervisord?\.conf", r"\[(supervisord\]|program:)"),
     "systemd": (
         r"[^./]+\.(service|socket|timer|mount|target|slice|network|netdev)(\.in)?$",
-        r"(Exec(Start|Stop)\w*|WantedBy|OnCalendar|ListenStream)=",
+        r"(Exec(Start|Stop)\w*|WantedBy|OnCalendar|ListenStream|EnvironmentFile|LimitNOFILE)=",
     ),
 }
 INI_FORMATS = tuple(f"ini-{each}" for each in sorted(_SIGNS))
@@ -72,7 +75,7 @@ def looks_like_ini(file_name: str, text: str, *, has_ini_suffix: bool) -> bool:
         return bool(names and not is_env) or bool(detect_dialect(file_name, text))
     first = re.search(r"^[ \t]*+[^\s#;].*", text, re.MULTILINE)
     if not (first and re.match(r"\s*(\[[^\W\d][^]]*+\]\s*+([;#]|$)|!include)", first[0])):
-        return False
+        return text.startswith(";") and bool(detect_dialect(file_name, text))
     is_toml = re.search(r'''"""|'{3}|^\[\[|= *[\[{]''', text, re.MULTILINE)
     is_not_toml = re.search(_NOT_TOML, text, re.MULTILINE) and not is_toml
     return bool(is_not_toml or detect_dialect(file_name, "" if is_toml else text))
@@ -159,12 +162,11 @@ class IniReader:
         name, equals, _ = line.partition("=")
         if ":" not in name or self._dialect not in {"", "python", "supervisor"}:
             return "="
-        if self._dialect or not equals or re.match(r"[^:]++:\s[^=]*+(?<!\s)=", line):
+        if self._dialect or not equals or re.match(r"[^:]++:(\s[^=]*+(?<!\s)=|[^=/]*+/)", line):
             return ":"
-        if self._has_colons and not re.fullmatch(r"[\w.:-]++\s++", name):
-            return ":"
-        if re.fullmatch(r"[\w.:-]++\s++", name) and not self._has_colons:
-            return "="
+        is_one_name = re.fullmatch(r"[\w.:-]++\s++", name) is not None
+        if is_one_name != self._has_colons:
+            return "=" if is_one_name else ":"
         raise _question("the name may end at : or at =", python="ends it at :", samba="at =")
 
     def _concatenated(self, at: int) -> str:
@@ -209,6 +211,9 @@ class IniReader:
             if line and len(raw) - len(raw.lstrip()) <= indent:
                 self._end = self._start
                 break
+            if line and not (self._dialect or self._is_plain) and parts[-1].endswith("\\"):
+                cause = "the backslash before this line may join the lines or belong to the value"
+                raise _question(cause, python="keeps it", systemd="joins them")
             if line and not self._dialect and self._may_be_entry(line, parts):
                 cause = "this indented line may continue its value or stand alone"
                 raise _question(cause, python="continues the value", mysql="does not")

@@ -134,6 +134,8 @@ def test_an_include_is_reported():
     [
         ("fruit:model = Mac", {"fruit:model": "Mac"}),
         ("url: http://h/?a=b", {"url": "http://h/?a=b"}),
+        ("url:http://h/?a=b", {"url": "http://h/?a=b"}),
+        ("workgroup = b\nc: d", {"workgroup": "b", "c": "d"}),
         ("a:1\nb:c=d", {"a": "1", "b": "c=d"}),
         ("flag\nb=1\nb=2\nb=3", {"flag": "", "b": '["1", "2", "3"]'}),
         ("b =\n  one\n  two>=1", {"b": "\none\ntwo>=1"}),
@@ -152,6 +154,7 @@ def test_a_file_of_an_unknown_program_is_read_if_its_meaning_is_clear(lines, exp
         *(("a.ini", f"[a]\n{each}") for each in ("b = 64M; small", "b = 'c'", "b:c=d")),
         ("a.ini", "port=1\n  skip-name-resolve"),
         ("a.ini", "a=1\n  b=2"),
+        ("a.ini", "a=1 \\\n  2"),
         (".env", 'A=1\nB="${A}"'),
     ],
 )
@@ -174,6 +177,8 @@ def test_each_option_that_a_question_names_settles_it(name, text):
         ("app.yaml.csv", "key,value\na,1", {"a": "1"}),
         (".env.local", "a='x'\nb=\"\n[c]\nd=e\n\"", {"a": "x", "b": "\n[c]\nd=e\n"}),
         ("client.cnf", "[client]\nb='x'", {"client/b": "x"}),
+        (".editorconfig", "root = true\n[*]\nb = 1", {"root": "true", "*/b": "1"}),
+        ("pool.conf", "; a; b\npm.max_children = 5; c", {"pm.max_children": "5"}),
         ("app.conf", "[a]\nb = some text", {"a/b": "some text"}),
     ],
 )
