@@ -46,11 +46,11 @@ INI_FORMATS = tuple(f"ini-{each}" for each in sorted(_SIGNS))
 _HEADING = re.compile(r"\[(?:([^\]]++)\]\s*+(?:[;#].*)?|(.+)\])")
 _NOT_ENV = r"""^[\w.-]++(\r?$|\[\]| *+=[^;"'\n]*+;[ \t]++[^=\n]++$)|^;.*;"""
 _NOT_TOML = r"^[ \t]*+(;|[\w .-]++(:|=[ \t]*+(?!true|false|inf\b|nan\b)[a-zA-Z/\r\n]))"
-_QUOTED = r'''"(?:[^"\\]|\\.)*+"'''
+_QUOTED = r'"(?>(?:[^"\\]|\\.)*)"'
 # For PHP, \" at the end of a line closes the string, as in "C:\temp\".
-_PHP_PART = re.compile(r""""(?:[^"\\]|\\(?="\n)|\\.)*+"|'[^']*+'|[^"';\n]++""", re.DOTALL)
-_GIT_PART = re.compile(rf'{_QUOTED}|(?:[^"\\;#\n]|\\.)++', re.DOTALL)
-_MYSQL_VALUE = re.compile(rf"""(?:{_QUOTED}|'(?:[^'\\]|\\.)*+'|["'].*|[^#])*+""")
+_PHP_PART = re.compile(r""""(?>(?:[^"\\]|\\(?="\n)|\\.)*)"|'[^']*+'|[^"';\n]++""", re.DOTALL)
+_GIT_PART = re.compile(rf'{_QUOTED}|(?>(?:[^"\\;#\n]|\\.)+)', re.DOTALL)
+_MYSQL_VALUE = re.compile(rf"""(?>(?:{_QUOTED}|'(?>(?:[^'\\]|\\.)*)'|["'].*|[^#"']++)*)""")
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "s": " ", "\n": ""}
 
 

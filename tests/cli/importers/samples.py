@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import io
 import json
 from base64 import b64decode, b64encode
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from anchor.cli.importers import read_source
 from anchor.etcd import etcd_pb2 as pb
 
 if TYPE_CHECKING:
@@ -85,3 +87,9 @@ FILES = {
         {"action": "get", "node": {"dir": True, "nodes": [{"dir": True, "nodes": ENTRIES}]}}
     ),
 }
+
+
+def keys_of(name: str, content: str | bytes, **options: Any) -> dict[str, str]:
+    """Return the keys and values that a file gives."""
+    content = content.encode() if isinstance(content, str) else content
+    return parse_lines(b"".join(read_source(io.BytesIO(content), 1 << 20, name, **options).chunks))

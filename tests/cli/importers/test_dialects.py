@@ -8,7 +8,7 @@ import re
 import pytest
 
 from anchor.cli.importers import FORMATS, ImportFormatError, read_source
-from tests.cli.importers.test_documents import keys_of
+from tests.cli.importers.samples import keys_of
 
 PHP = r"""[PHP]
 ;;;;;;;;;;;;;

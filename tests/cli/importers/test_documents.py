@@ -1,12 +1,11 @@
 """Configuration files as people save them: properties, JSON, YAML, TOML, INI and directories."""
 
-import io
 import os
 
 import pytest
 
-from anchor.cli.importers import ImportFormatError, read_directory, read_source
-from tests.cli.importers.samples import parse_lines
+from anchor.cli.importers import ImportFormatError, read_directory
+from tests.cli.importers.samples import keys_of, parse_lines
 
 PROPERTIES = r"""! Written by hand
 title="Corner shop"
@@ -104,11 +103,6 @@ SAMPLES = {
         {"a": "1", "b": "2"},
     ),
 }
-
-
-def keys_of(name, content, **options):
-    content = content.encode() if isinstance(content, str) else content
-    return parse_lines(b"".join(read_source(io.BytesIO(content), 1 << 20, name, **options).chunks))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -3,7 +3,7 @@
 import pytest
 
 from anchor.cli.importers import ImportFormatError
-from tests.cli.importers.test_documents import keys_of
+from tests.cli.importers.samples import keys_of
 
 ON = "spring.config.activate.on-profile"
 PROPERTIES = f"port=8080\nhost=a\n#---\n{ON}=dev\nport=81\n#---\n{ON}=prod\nport=80\n"

@@ -3,7 +3,7 @@
 import pytest
 
 from anchor.cli.importers import ImportFormatError, documents
-from tests.cli.importers.test_documents import keys_of
+from tests.cli.importers.samples import keys_of
 
 JSON = """{
   // it's "why"
