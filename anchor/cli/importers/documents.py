@@ -182,11 +182,11 @@ def _mapping(pairs: Iterable[tuple[Tree, Tree]]) -> dict[str, Tree]:
 
 
 # Each pattern skips strings, which may lack their end so that no text is scanned twice.
-_JSON_STRING = rb'"(?:[^"\\\n]+|\\.)*+"?'
+_JSON_STRING = rb'"(?:[^"\\\n]+|\\.)*"?'
 _JSON_COMMENT = re.compile(
-    rb'((?:[^"/]+|%b|/(?![/*]))*+)(?:(//.*|/\*[\s\S]*?\*/)|[\s\S]*)' % _JSON_STRING
+    rb'((?:[^"/]+|%b|/(?![/*]))*)(?:(//.*|/\*[\s\S]*?\*/)|[\s\S]*)' % _JSON_STRING
 )
-_JSON_COMMA = re.compile(rb'((?:[^",]+|%b|,(?!\s*[\]}]))*+)(,)?' % _JSON_STRING)
+_JSON_COMMA = re.compile(rb'((?:[^",]+|%b|,(?!\s*[\]}]))*)(,)?' % _JSON_STRING)
 
 
 def as_plain_json(content: bytes) -> bytes:

@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 
 # A string may lack its end, so that no text is scanned twice.
 _TOKEN = re.compile(
-    r'''"""(?:[^"\\]+|\\[\s\S]|"(?!""))*+"{0,5}|"(?:[^"\\\n]+|\\.)*+"?'''
-    r"""|'''(?:[^']+|'(?!''))*+'{0,5}|'[^'\n]*'?"""
+    r'''"""(?:[^"\\]+|\\[\s\S]|"(?!""))*"{0,5}|"(?:[^"\\\n]+|\\.)*"?'''
+    r"""|'''(?:[^']+|'(?!''))*'{0,5}|'[^'\n]*'?"""
     r"|#.*|(?:\d{4}-\d\d-\d\d (?=\d\d:))?[\w.:+-]+|[ \t]+|[\s\S]"
 )
 _ESCAPE = re.compile(r"\\(?:(e|x[0-9A-Fa-f]{2})|.)")
-_TABLE_END = re.compile(r"(?:\s|#.*)*+\}")
+_TABLE_END = re.compile(r"\s*+(?:#.*+\s*+)*\}")
 
 
 def parse_toml(  # noqa: C901 - one branch for each kind of token
