@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import tempfile
 from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.coordination import ImportGuard
-from anchor.cli.errors import print_error
+from anchor.cli.errors import print_error, print_note
 from anchor.cli.importers import ImportFormatError
 from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
 from anchor.cli.undo.dialog import Wording, carry_out
@@ -41,18 +42,34 @@ class Wanted(NamedTuple):
     expiry: dict[str, str]
 
 
+class Renaming(NamedTuple):
+    """Replaces ``old`` with ``new`` at the start of the input's keys."""
+
+    old: bytes
+    new: bytes
+
+    def apply(self, names: Iterable[bytes]) -> list[bytes]:
+        """Return the keys for those names that start with ``old``."""
+        return [self.new + each[len(self.old) :] for each in names if each.startswith(self.old)]
+
+
 class Input:
     """The last line of each key. Only the keys are in memory; the lines are in ``spool``."""
 
-    def __init__(self, content: ImportSource, prefix: bytes, spool: IO[bytes]) -> None:
+    def __init__(self, content: ImportSource, renaming: Renaming, spool: IO[bytes]) -> None:
         self._spool = spool
         self._offsets: dict[bytes, int] = {}
+        self.ignored = 0
+        """The number of lines whose keys are not below the old prefix."""
         for line in (each for chunk in content.chunks for each in chunk.split(b"\n")):
             if text := line.decode("utf-8-sig").strip():
                 fields = json.loads(text)
                 name = fields.get("key", fields.get("delete"))
-                key = prefix + bytes_of(name, fields.get("key_encoding", "utf-8"))
-                if len(key) > MAX_KEY_BYTES:
+                keys = renaming.apply([bytes_of(name, fields.get("key_encoding", "utf-8"))])
+                if not any(keys):  # An empty name, such as Consul's folder, is no key.
+                    self.ignored += 1
+                    continue
+                if len(key := keys[0]) > MAX_KEY_BYTES:
                     shown = printable(show_key(key), 60)
                     raise ImportFormatError(f"the key {shown} exceeds {MAX_KEY_BYTES} bytes")
                 self._offsets[key] = spool.tell()
@@ -92,18 +109,22 @@ def import_changes(
     ``on_read`` is called once the findings of the content are complete, before any question.
     """
     prefix, prunes = os.fsencode(request.options.get("prefix", "")), "--prune" in request.switches
+    renaming = Renaming(os.fsencode(request.options.get("strip-prefix", "")), prefix)
     includes_all = "--include-coordination" in request.switches
     with (
         tempfile.SpooledTemporaryFile(MEMORY_BYTES) as spool,
         Plan(includes_schedules=includes_all) as plan,
     ):
-        wanted = Input(content, prefix, spool)
+        wanted = Input(content, renaming, spool)
         on_read()
-        skipped = tuple(prefix + each + b"/" for each in content.findings.skipped_paths)
-        _check_keys(wanted.keys, prefix, prunes=prunes)
+        skipped = tuple(renaming.apply(each + b"/" for each in content.findings.skipped_paths))
+        _check_selection(wanted, renaming.old, prunes=prunes)
+        if wanted.keys and prefix and "strip-prefix" not in request.options:
+            is_export = content.is_json_lines or content.unit in {"element", "key"}
+            _check_prefix(wanted.keys, prefix, is_export=is_export, prunes=prunes)
         scope = prefix if prunes else commonprefix(wanted.keys) or prefix  # noqa: RUF071 - not paths
         entries = client.items(scope)
-        guard = ImportGuard(client, {prefix + each for each in content.findings.lock_keys})
+        guard = ImportGuard(client, set(renaming.apply(content.findings.lock_keys)))
         unchanged = made_permanent = 0
         for key, state, entry in wanted.beside(entries):
             if state is None:
@@ -137,20 +158,40 @@ def _is_current(state: Wanted, entry: Entry | None) -> bool:
     return entry.value == state.value and not (entry.expires or state.expiry)
 
 
-def _check_keys(keys: list[bytes], prefix: bytes, *, prunes: bool) -> None:
-    if prunes and not keys:
+def _check_selection(wanted: Input, old: bytes, *, prunes: bool) -> None:
+    if wanted.ignored:
+        shown = printable(show_key(old), 100)
+        if not wanted.keys:
+            raise ImportFormatError(f"the input has no key below {shown}; correct --strip-prefix")
+        print_note(f"skipped {counted(wanted.ignored, 'key')} of the input not below {shown}")
+    if prunes and not wanted.keys:
         raise ImportFormatError(
             "the input has no keys, so --prune would delete all; use del --prefix if you mean that"
         )
-    if not (keys and prefix):
-        return
-    example = printable(show_key(keys[0]), 100)
-    if keys[0].startswith(2 * prefix) and keys[-1].startswith(2 * prefix):
-        cause = f"the input's keys have the prefix already, and become like {example}"
-        if prunes:
-            raise ImportFormatError(f"{cause}; import an export without --prefix and --prune")
-        print_error(f"warning: {cause}")
-    elif prefix[-1:].isalnum() and keys[0][len(prefix) : len(prefix) + 1].isalnum():
+
+
+def _check_prefix(keys: list[bytes], prefix: bytes, *, is_export: bool, prunes: bool) -> None:
+    """Ask if the prefix would be doubled, with or without the leading slash of etcd's keys.
+
+    An export may hold other prefixes too, so one key is enough. The names of a document are
+    relative, so it takes all of them, and is refused only if keys could be deleted.
+    """
+    bare = prefix.removeprefix(b"/")
+    for old in filter(None, (prefix, bare, b"/" + bare)):
+        doubled = [key for key in keys if key.startswith(old, len(prefix))]
+        if len(doubled) == len(keys) or (doubled and is_export and not old[-1:].isalnum()):
+            cause = (
+                "the input's keys have the prefix already, and become like "
+                f"{printable(show_key(doubled[0]), 100)}; pass --strip-prefix "
+                f"{shlex.quote(printable(os.fsdecode(old), 100))} to have it once, or "
+                "--strip-prefix '' to have it twice"
+            )
+            if is_export or prunes:
+                raise ImportFormatError(cause)
+            print_error(f"warning: {cause}")
+            return
+    if prefix[-1:].isalnum() and keys[0][len(prefix) : len(prefix) + 1].isalnum():
+        example = printable(show_key(keys[0]), 100)
         print_error(f"warning: the prefix does not end with /, so the keys become like {example}")
 
 

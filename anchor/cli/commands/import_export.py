@@ -77,6 +77,8 @@ EMPTY_VALUES_SWITCH = switch(
 IMPORT_OPTIONS = (
     Option("prefix", "PREFIX", str, OWN,
            "put this before every key, and write only the keys that differ"),
+    Option("strip-prefix", "PREFIX", str, OWN,
+           "import only the keys with this prefix, and replace it with that of --prefix"),
     Option("format", "FORMAT", value_types.OneOf(*FORMATS), OWN,
            f"one of {', '.join(FORMATS)} (default: detected)"),
     Option("documents", "NUMBERS", str, OWN,
@@ -104,7 +106,7 @@ def transfer(client: Client, plan: RunSubcommand) -> int:
     try:
         if plan.subcommand == "export":
             export_lines(client, plan)
-        elif "prefix" in plan.options or plan.is_dry_run:
+        elif plan.options.keys() & {"prefix", "strip-prefix"} or plan.is_dry_run:
             return _import_changes(client, plan)
         else:
             import_lines(client, plan)
@@ -397,6 +399,10 @@ def _check_import(line: CommandLine) -> Iterator[str]:
     elif "--prune" in line.flags.switches and prefix[-1].isalnum():
         shown = printable(prefix, 80)
         yield f"--prune: would also delete keys such as {shown}2/x; write --prefix {shown}/"
+    given = line.flags.options.get("strip-prefix")
+    old = printable(str(given.value or ""), 80) if given is not None else ""
+    if old[-1:].isalnum() and prefix.endswith("/"):
+        yield f"--strip-prefix: would also match {old}2/x; write --strip-prefix {old}/"
 
 
 def _check_export(line: CommandLine) -> Iterator[str]:

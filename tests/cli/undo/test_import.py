@@ -1,10 +1,13 @@
 """``import`` with ``--prefix``, ``--dry-run`` and ``--prune``, and the ``undo`` that it names."""
 
+import json
 import re
 import shlex
+from base64 import b64encode
 
 import pytest
 
+from anchor.cli.parse import parse_command_line
 from tests.cli.undo.keys import agreeing_after, newest, state
 
 pytestmark = pytest.mark.system
@@ -131,3 +134,80 @@ def test_profiles_are_imported_only_once_they_are_chosen(anchor, client, app, tm
 def test_replacing_an_expiring_key_gives_a_warning(anchor, client, app, config):
     client.put(f"{app}same", "1", ttl=600)
     assert "replaces 1 key with a TTL" in anchor("import", config, "--prefix", app).err
+
+
+def test_an_export_restores_its_prefix_and_copies_it(anchor, client, app, tmp_path):
+    live, copy, file = f"{app}live/", f"{app}copy/", tmp_path / "export"
+    for name in (b"", b"db/host", b"\xff"):
+        client.put(live.encode() + name, b"\xfe" + name)
+    client.put(f"{app}other", "exported")
+    exported = state(client, live)
+    assert anchor("export", "--prefix", app, file).code == 0
+    client.delete(f"{live}db/host")
+    for key in (live, f"{live}extra", f"{copy}extra", f"{app}other"):
+        client.put(key, "later")
+    for target in (live, copy):
+        result = anchor(
+            "import", file, "--strip-prefix", live, "--prefix", target, "--prune", "--yes"
+        )
+        assert (result.code, state(client, target)) == (0, exported)
+        assert "skipped 1 key" in result.err
+    assert state(client, app)[b"other"] == b"later"
+
+
+def etcd_export(*keys, **fields):
+    encoded = (b64encode(key.encode()).decode() for key in keys)
+    kvs = [{"key": key, "value": "Mg==", **fields} for key in encoded]
+    return json.dumps({"header": {"revision": 9}, "kvs": kvs, "count": len(kvs)})
+
+
+@pytest.mark.parametrize(
+    "export",
+    [
+        lambda key: json.dumps({"key": key, "value": "2"}) + '\n{"key":"zz","value":""}\n',
+        lambda key: json.dumps([{"key": key, "flags": 0, "value": "Mg=="}]),
+        lambda key: etcd_export("/" + key.removeprefix("/")),
+    ],
+    ids=["anchor", "consul", "etcd"],
+)
+def test_a_doubled_prefix_is_a_question_whose_answers_work(anchor, client, app, tmp_path, export):
+    (file := tmp_path / "export").write_text(export(f"{app}k"))
+    result = anchor("import", file, "--prefix", app)
+    assert (result.code, state(client, app)) == (1, {})
+    once, twice = map(shlex.split, re.findall(r"--strip-prefix \S+", result.err))
+    assert anchor("import", file, "--prefix", app, *once).code == 0
+    assert state(client, app) == {b"k": b"2"}
+    assert anchor("import", file, "--prefix", app, *twice).code == 0
+    assert state(client, app)[f"{once[1]}k".encode()] == b"2"
+
+
+def test_a_document_may_repeat_the_prefix(anchor, client, app, tmp_path):
+    (file := tmp_path / "app.yaml").write_text(f"{app}k: 1\n")
+    result = anchor("import", file, "--prefix", app)
+    assert (result.code, state(client, app)) == (0, {f"{app}k".encode(): b"1"})
+    assert "--strip-prefix" in result.err
+
+
+def test_a_wrong_prefix_to_strip_changes_nothing(anchor, client, app, config, before):
+    result = anchor("import", config, "--strip-prefix", "x/", "--prefix", app, "--prune", "--yes")
+    assert (result.code, state(client, app)) == (1, before)
+    assert "correct --strip-prefix" in result.err
+
+
+def test_the_prefix_to_strip_ends_with_a_slash_if_the_new_one_does():
+    plan = parse_command_line(
+        ["import", "f", "--strip-prefix", "a", "--prefix", "b/"], {}, "anchor"
+    )
+    assert "write --strip-prefix a/" in plan.lines[0]
+
+
+def test_stripping_needs_no_new_prefix(anchor, client, app, tmp_path):
+    (file := tmp_path / "export").write_text(etcd_export("old/", f"old/{app}k"))
+    assert anchor("import", file, "--strip-prefix", "old/").code == 0
+    assert state(client, app) == {b"k": b"2"}
+
+
+def test_a_copy_skips_the_locks_of_an_export(anchor, client, app, tmp_path):
+    (file := tmp_path / "export").write_text(etcd_export("old/k", "old/lock/1f", lease=31))
+    assert anchor("import", file, "--strip-prefix", "old/", "--prefix", app).code == 0
+    assert state(client, app) == {b"k": b"2"}
