@@ -52,7 +52,7 @@ _TASKS = {
     "Read and write": "get put edit del ls watch txn",
     "Load and save": "import export",
     "See and undo changes": "log diff undo revert compact",
-    "Coordinate": "lock elect cron",
+    "Coordinate": "lock elect locks cron",
     "Monitor": "dashboard status ready doctor top du slow bench",
     "Change the cluster": "members member leader witness",
     "Back up": "snapshot backup recover",

@@ -18,9 +18,12 @@ from anchor.cli.options.options import CLIENT_OPTIONS, OWN, TOKEN_VARIABLE, Opti
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS, RunSubcommand
 from anchor.cli.parse.subcommands import CommandLine, load
 from anchor.cli.streams import write_unescaped
-from anchor.client import ClientError
+from anchor.client import ClientError, Refused
 from anchor.client.connections import Request
+from anchor.client.core.responses import UPGRADING, json_object, parsing
 from anchor.client.download import open_download
+from anchor.client.entries import next_key_in
+from anchor.client.partial_listing import page_request, readable_page
 from anchor.system.text import counted, printable_lines
 
 if TYPE_CHECKING:
@@ -165,6 +168,31 @@ def _shell_word(word: str) -> str:
 def prefix_of(plan: RunSubcommand) -> bytes:
     """Return the optional PREFIX operand."""
     return os.fsencode("".join(plan.operands))
+
+
+def list_pages(
+    client: Client, route: str, prefix: bytes, consistency: str, revision: int | None = None
+) -> Iterator[dict[str, Any]]:
+    """Yield the pages of ``/kv`` or ``/locks``, with a note if the user may read only a part."""
+    call, is_restricted = client._call, False  # noqa: SLF001 - no public method lists a part
+    after: bytes | None = b""
+    while after is not None:
+        request = page_request(route, consistency, prefix=prefix, after=after, revision=revision)
+        try:
+            response = (
+                readable_page(call, request, prefix) if is_restricted else call(request, None)
+            )
+        except Refused as error:
+            if is_restricted or error.code != "forbidden":
+                raise
+            response, is_restricted = readable_page(call, request, prefix), True
+            print_note(RESTRICTED_NOTE)
+        page = json_object(response)
+        if response.status == 404 and page.get("code") == "not_found":
+            raise Refused(UPGRADING, f"this version has no {route}; upgrade the nodes", 404)
+        with parsing(response):
+            after = next_key_in(page)
+        yield page
 
 
 def revision_of(client: Client, at: Point | None, consistency: str) -> int | None:

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
     from anchor.client import KeyPage
     from anchor.tui.canvas import Canvas
+    from anchor.tui.model.client import DashboardClient
     from anchor.tui.model.cluster import Cluster
     from anchor.tui.views.context import ViewContext
     from anchor.tui.widgets import Text
@@ -292,8 +293,8 @@ class Prompt:
     def _complete_key(self, command: str, typed: str) -> None:
         text = self._line.text
 
-        def read(client: Client) -> KeyPage:
-            return client.keys(typed, limit=COMPLETED_KEYS, delimiter=b"/")
+        def read(client: DashboardClient) -> KeyPage:
+            return client.browse(typed.encode(errors="surrogateescape"), limit=COMPLETED_KEYS)
 
         def on_done(page: KeyPage | Exception) -> None:
             if isinstance(page, Exception) or text != self._line.text or not self.is_open:

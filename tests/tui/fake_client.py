@@ -135,6 +135,9 @@ class FakeClient:
         if revision < self.oldest_revision:
             raise Compacted("forgotten", self.oldest_revision)
 
+    def browse(self, prefix: bytes, *, after: bytes | None = None, limit: int) -> KeyPage:
+        return self.keys(prefix, after=after, limit=limit, delimiter=b"/")
+
     def keys(
         self,
         prefix: bytes | str = b"",

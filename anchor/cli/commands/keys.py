@@ -17,6 +17,7 @@ from anchor.cli.history import (
     REVISION_OPTION,
     arguments_for,
     history_errors,
+    list_pages,
     prefix_of,
     revision_of,
 )
@@ -40,10 +41,11 @@ from anchor.cli.output import (
     write_keys,
 )
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.cli.routes import reading
 from anchor.client import ClientError, PreconditionFailed
 from anchor.client.connections import Request
 from anchor.client.core.arguments import message_headers
-from anchor.client.entries import path_of
+from anchor.client.entries import bytes_of, path_of
 from anchor.client.sync_io import run_sync
 from anchor.effects import Effect
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
@@ -252,11 +254,10 @@ def list_keys(client: Client, plan: RunSubcommand) -> int:
     prefix = prefix_of(plan)
     at = plan.options.get("at")
     revision = plan.options.get("revision") or revision_of(client, at, plan.consistency)
-    after: bytes | None = b""
-    while after is not None:
-        page = client.keys(prefix, after=after, consistency=plan.consistency, revision=revision)
-        write_keys(entry.key for entry in page.entries)
-        after = page.next
+    for page in list_pages(client, "/kv", prefix, plan.consistency, revision):
+        with reading("/kv"):
+            keys = [bytes_of(each["key"], each["key_encoding"]) for each in page["entries"]]
+        write_keys(keys)
     return OK
 
 
@@ -313,7 +314,8 @@ SUBCOMMANDS = {
     ),
     "ls": Subcommand(
         list_keys, (0, 1),
-        "Prints one key per line, in byte order. Keys written during the listing may be missing.",
+        "Prints the keys that you may read, one per line, in byte order. Keys written during the "
+        "listing may be missing.",
         options=(AT_OPTION, REVISION_OPTION), check=history_errors, is_read=True, has_prefix=True,
     ),
 }  # fmt: skip

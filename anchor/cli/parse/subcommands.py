@@ -64,6 +64,7 @@ SUBCOMMANDS = _by_name(
     Entry("watch", "watch KEY [-- COMMAND...]", "print changes, or run a command"),
     Entry("lock", "lock NAME -- COMMAND...", "run a command while holding a lock"),
     Entry("lock", "elect NAME -- COMMAND...", "run a command while elected"),
+    Entry("locks", "locks [PREFIX]", "show who holds locks, and how many wait"),
     Entry("cron", "cron NAME SCHEDULE -- COMMAND...", "run a command on a schedule"),
     Entry("txn", "txn [FILE]", "run an atomic, conditional transaction"),
     Entry("import_export", "import FILE", "write many keys from a file or a directory"),
@@ -111,7 +112,7 @@ ALL_SUBCOMMANDS = SUBCOMMANDS | LOCAL_SUBCOMMANDS
 
 # The client subcommands that take --json. Usage errors list them in this order.
 WITH_JSON = ("get", "log", "diff", "du", "top", "slow", "doctor", "bench", "witness status",
-             "status", "members", "leader", "token list")  # fmt: skip
+             "status", "members", "leader", "locks", "token list")  # fmt: skip
 JSON_SUBCOMMANDS = f"{', '.join(WITH_JSON[:-1])} and {WITH_JSON[-1]}"
 
 

@@ -7,19 +7,19 @@ import enum
 import json
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, NamedTuple
-from urllib.parse import urlencode
 
 from anchor.client import Client, Compacted, Refused, Unreachable
 from anchor.client.connections import Request
 from anchor.client.core.responses import json_object, not_anchor, parsing
-from anchor.client.entries import bytes_of, entry_of, path_of, seconds_left_in
+from anchor.client.entries import bytes_of, entry_of, page_of, path_of, seconds_left_in
+from anchor.client.partial_listing import page_request, readable_page
 from anchor.client.sync_io import run_sync
 from anchor.system.units import format_short_duration
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Mapping
 
-    from anchor.client import Entry, HistoryChange
+    from anchor.client import Entry, HistoryChange, KeyPage
     from anchor.client.connections import Response
 
 _BENCH_SILENCE_SECONDS = 15.0
@@ -56,10 +56,16 @@ class DashboardClient(Client):
             return KeyVersion(deleted_revision if isinstance(deleted_revision, int) else 0)
         return version_of(entry_of(response))
 
+    def browse(self, prefix: bytes, *, after: bytes | None = None, limit: int) -> KeyPage:
+        """List the keys that the user may read, grouped by the next slash."""
+        request = page_request(
+            "/kv", "linearizable", prefix=prefix, after=after, limit=limit, delimiter=b"/"
+        )
+        return page_of(readable_page(self._call, request, prefix))
+
     def locks(self, prefix: bytes = b"") -> LockPage | None:
-        """Read the first page of locks with a prefix; None if the node has no ``/locks``."""
-        request = Request("GET", f"/locks?{urlencode({'prefix': prefix})}")
-        response = self._call(request.with_headers(**{"X-Consistency": "stale"}), None)
+        """Read the first page of readable locks with a prefix; None if there is no ``/locks``."""
+        response = readable_page(self._call, page_request("/locks", "stale", prefix=prefix), prefix)
         if response.status == 404:
             return None
         with parsing(response):
@@ -264,7 +270,7 @@ def read_latest_versions(
     If ``now`` is None the key does not exist, and the revision of its deletion is read first.
     Returns None if the cluster is too old to have revisions.
     """
-    revision = now.revision if now else client.keys(key, limit=1).revision
+    revision = now.revision if now else client.browse(key, limit=1).revision
     if not revision:
         return None
     present = now or client.read_version(key, revision)

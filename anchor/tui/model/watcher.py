@@ -104,6 +104,9 @@ class WatchThread:
             response = connection.getresponse()
             if response.status == http.client.NOT_FOUND:
                 return NO_WATCH_SECONDS
+            if response.status == http.client.FORBIDDEN:
+                connection.close()
+                return self._poll()
             if response.status != http.client.OK:
                 return self._retry_delay(json.loads(response.read(1 << 16)).get("code"))
             if self.since is None:
@@ -119,6 +122,15 @@ class WatchThread:
         self.since = None
         self._notify(KeysChanged(self.prefix, None))
         return PAUSE_SECONDS
+
+    def _poll(self) -> float:
+        """Have the view reload for a while, because the user may not watch the whole prefix."""
+        self.since = None
+        for _ in range(round(NO_WATCH_SECONDS / PAUSE_SECONDS)):
+            if self._stopped.wait(PAUSE_SECONDS):
+                break
+            self._notify(KeysChanged(self.prefix, None))
+        return 0.0
 
     def _on_event(self, event: dict[str, Any]) -> None:
         if "more" not in event:  # otherwise the revision is incomplete

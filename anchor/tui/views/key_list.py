@@ -17,7 +17,8 @@ from anchor.tui.widgets import Cursor
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.client import Client, KeyPage, ListedKey
+    from anchor.client import KeyPage, ListedKey
+    from anchor.tui.model.client import DashboardClient
     from anchor.tui.views.context import ViewContext
 
 PAGE_KEYS, MAX_PAGE_KEYS = 200, 1000
@@ -89,8 +90,8 @@ class KeyList:
         self.is_loading = True
         prefix, after = self.prefix, self._after
 
-        def read(client: Client) -> KeyPage:
-            return client.keys(prefix, after=after, limit=PAGE_KEYS, delimiter=DELIMITER)
+        def read(client: DashboardClient) -> KeyPage:
+            return client.browse(prefix, after=after, limit=PAGE_KEYS)
 
         def on_done(page: KeyPage | Exception) -> None:
             if (prefix, after) == (self.prefix, self._after):
@@ -152,8 +153,8 @@ class KeyList:
         limit = min(MAX_PAGE_KEYS, max(PAGE_KEYS, self.cursor.row - start + 2 * PREFETCH_KEYS))
         times_opened = self._times_opened
 
-        def read(client: Client) -> KeyPage:
-            return client.keys(prefix, after=after, limit=limit, delimiter=DELIMITER)
+        def read(client: DashboardClient) -> KeyPage:
+            return client.browse(prefix, after=after, limit=limit)
 
         def on_done(page: KeyPage | Exception) -> None:
             self._is_rereading = False

@@ -5,6 +5,7 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from anchor.client import Refused
 from anchor.system.units import format_short_duration
 from anchor.tui.canvas import UNKNOWN, Style, clip, format_count
 from anchor.tui.widgets import Column, Cursor, FilterInput, draw_table
@@ -57,6 +58,8 @@ class LocksView:
             self._next_poll_at = now + REREAD_SECONDS
             if isinstance(result, Exception):
                 self._message = str(result)
+                if isinstance(result, Refused) and result.code == "forbidden":
+                    self._entries = ()  # they belong to an earlier prefix
                 return
             page, seconds = result
             self._next_poll_at = now + max(REREAD_SECONDS, seconds / REREAD_SHARE)

@@ -1,0 +1,54 @@
+"""Lists the part of a prefix that the user may read, for the command line and the dashboard."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+from urllib.parse import urlencode
+
+from anchor.client.connections import Request
+from anchor.client.core.responses import json_object, parsing
+from anchor.client.entries import bytes_of
+from anchor.client.errors import Refused
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from anchor.client.connections import Response
+
+
+def page_request(route: str, consistency: str, **parameters: bytes | int | None) -> Request:
+    """Return the request for a page of ``/kv`` or ``/locks``, without its empty parameters."""
+    query = urlencode({name: value for name, value in parameters.items() if value})
+    return Request("GET", f"{route}?{query}", headers={"X-Consistency": consistency})
+
+
+def readable_page(
+    call: Callable[[Request, None], Response], request: Request, prefix: bytes
+) -> Response:
+    """Send a ``page_request`` for only what the user may read. Raises ClientError.
+
+    A prefix of which the user may read nothing is still refused, so that it does not look empty.
+    """
+    try:
+        response = call(replace(request, path=f"{request.path}&readable=true"), None)
+    except Refused as error:
+        if error.status != 400:  # Releases before 0.4.0 lack the parameter.
+            raise
+    else:
+        page = json_object(response)
+        if page.get("entries", page.get("locks")) != [] or _may_read_part(call, prefix):
+            return response
+    return call(request, None)
+
+
+def _may_read_part(call: Callable[[Request, None], Response], prefix: bytes) -> bool:
+    response = call(Request("GET", "/whoami"), None)
+    with parsing(response):
+        grants = json_object(response)["permissions"]["read"]
+        names = (
+            bytes_of(each.get("prefix", each.get("key")), each.get("encoding", "utf-8"))
+            for each in grants
+        )
+        # If a grant covers the whole prefix instead, the plain request succeeds.
+        return any(name.startswith(prefix) for name in names)
