@@ -20,7 +20,7 @@ from anchor.cli.parse.subcommands import CommandLine, load
 from anchor.cli.streams import write_unescaped
 from anchor.client import ClientError, Refused
 from anchor.client.connections import Request
-from anchor.client.core.responses import UPGRADING, json_object, parsing
+from anchor.client.core.responses import json_object, parsing
 from anchor.client.download import open_download
 from anchor.client.entries import next_key_in
 from anchor.client.partial_listing import page_request, readable_page
@@ -188,8 +188,6 @@ def list_pages(
             response, is_restricted = readable_page(call, request, prefix), True
             print_note(RESTRICTED_NOTE)
         page = json_object(response)
-        if response.status == 404 and page.get("code") == "not_found":
-            raise Refused(UPGRADING, f"this version has no {route}; upgrade the nodes", 404)
         with parsing(response):
             after = next_key_in(page)
         yield page

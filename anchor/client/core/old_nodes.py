@@ -16,7 +16,7 @@ _UNSUPPORTED = frozenset(
     {(path, "not_found") for path in ("/watch", "/txn", "/history", "/diff", "/revision")}
     | {(path, "not_found") for path in ("/du", "/top", "/slow", "/doctor", "/bench", "/cluster")}
     | {(path, "not_found") for path in ("/witness", "/witness/reset", "/backup/confirm")}
-    | {(path, "not_found") for path in ("/locks/holders", "/locks/wait", "/erase")}
+    | {(path, "not_found") for path in ("/locks", "/locks/holders", "/locks/wait", "/erase")}
     | {("/kv", "method_not_allowed")}
 )
 """The paths and error codes with which an older node responds to an unsupported feature."""

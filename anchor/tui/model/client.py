@@ -65,9 +65,13 @@ class DashboardClient(Client):
 
     def locks(self, prefix: bytes = b"") -> LockPage | None:
         """Read the first page of readable locks with a prefix; None if there is no ``/locks``."""
-        response = readable_page(self._call, page_request("/locks", "stale", prefix=prefix), prefix)
-        if response.status == 404:
-            return None
+        request = page_request("/locks", "stale", prefix=prefix)
+        try:
+            response = readable_page(self._call, request, prefix)
+        except Refused as error:
+            if error.status == 404:
+                return None
+            raise
         with parsing(response):
             return parse_locks(json_object(response))
 

@@ -141,8 +141,9 @@ def test_the_dashboard_shows_and_follows_the_readable_part(admin, log_in, monkey
             shows(live, "new/")
             press("f6")
             assert "secret" not in shows(live, "new/job", "held by  ann")
-        press("f4", "j", "j", "enter")  # the last row
+        press("f4", "j", "j")  # the last row
         shows(live, "current", "earlier")
+        press("enter")
         admin.delete("one")
         shows(live, "deleted at revision")
         admin.put("one", "again")
