@@ -32,6 +32,8 @@ Guarantees
   retains for 10 minutes.
 - :class:`CommitUnknown` is raised if a write's outcome is still unknown at the deadline, or if the
   cluster lost the session in the meantime. Every error's ``effect`` says what the call did.
+- A connection that was dropped silently is replaced within the call, even with one endpoint. A slow
+  DNS lookup counts if it finishes within the timeout.
 - The client discovers the other members through the given endpoints, and fails over to them.
 - During a rolling upgrade from a version without sessions, a write is retried only if it certainly
   had no effect. Membership changes always follow that rule.

@@ -4,6 +4,10 @@ Whether a write can be retried depends on whether it may have been sent. So an e
 either :class:`NotSent` (no connection was established) or :class:`ConnectionBroken` (any later
 failure).
 
+A connection that a load balancer or firewall dropped silently looks like a slow response. So the
+client does not give up on a silent connection, but hedges: it also sends the request on a new
+connection, if that is safe, and takes the first conclusive response.
+
 I/O is behind the :class:`Connection` protocol, implemented in :mod:`anchor.client.sync_io` and
 :mod:`anchor.client.aio.connection`.
 """
@@ -13,6 +17,7 @@ from __future__ import annotations
 import contextlib
 import enum
 import http.client
+import math
 import re
 import select
 import ssl
@@ -22,8 +27,9 @@ from typing import TYPE_CHECKING, Protocol
 
 from anchor.client.clock import clock
 from anchor.client.core.fork_safety import reset_after_fork
-from anchor.client.endpoints import host_and_path
-from anchor.client.errors import Unreachable
+from anchor.client.core.resolver import LookupPendingError, name_of
+from anchor.client.endpoints import host_and_path, host_and_port
+from anchor.client.errors import ClientError, Unreachable
 from anchor.settings import HTTP_PORT_OFFSET
 
 if TYPE_CHECKING:
@@ -38,6 +44,23 @@ MAX_IDLE_PER_ENDPOINT = 16
 
 SILENCE_SECONDS = 1.0
 """After this long without a response, the client checks that the node is alive."""
+
+# A short timeout, as for the renewal of a lock, shortens that wait to this fraction of it.
+SILENCE_FRACTION = 0.25
+MIN_SILENCE_SECONDS = 0.1
+
+STALL_FRACTION = 0.4
+"""A transfer that makes no progress for this fraction of its timeout is retried."""
+
+MAX_HEDGES = 2
+"""How many copies of a request are pending at once, in addition to the original."""
+
+SLOW_MEMORY_SECONDS = 10.0
+"""How long hedging starts later after a response that was merely slow, to spare a busy node."""
+
+_UPLOAD_BYTES_PER_SECOND = 1 << 20  # A large request gets more time before it is sent again.
+_POLL_SECONDS = 0.01
+_IO_ERRORS = (OSError, http.client.HTTPException, ValueError)
 
 _CERTIFICATE_ALERT = re.compile("ALERT_.*(CERTIFICATE|UNKNOWN_CA)")
 _NOT_IN_A_TARGET = re.compile("[^!-~]")
@@ -60,6 +83,10 @@ class ExchangeError(Exception):
 
 class NotSent(ExchangeError):  # noqa: N818 - reads as a condition
     """No connection was established, so the request was certainly not sent."""
+
+
+class NotResolved(NotSent):
+    """The lookup of the host name is still running."""
 
 
 class ConnectionBroken(ExchangeError):  # noqa: N818 - reads as a condition
@@ -180,6 +207,9 @@ class Connection(Protocol):
     async def wait_readable(self, seconds: float) -> bool:
         """Wait up to ``seconds`` for the response to start; return whether it did."""
 
+    def limit_stalls(self, seconds: float) -> None:
+        """Make operations also time out after this long without any progress."""
+
     async def read_response(self, request: Request) -> tuple[Response, bool]:
         """Return the response, and whether the connection can be reused."""
 
@@ -203,6 +233,7 @@ class ConnectionPool:
     ) -> None:
         self._connect = connect
         self._max_idle = max_idle
+        self._slow: dict[str, tuple[float, float]] = {}  # a response's time and latency
         self.is_closed = False
         self.forked()
         reset_after_fork(self)
@@ -218,34 +249,46 @@ class ConnectionPool:
         request: Request,
         timeout: float,
         connect_timeout: float,
-        on_silence: Callable[[], Awaitable[None]] | None = None,
+        on_silence: Callable[[], Awaitable[bool]] | None = None,
     ) -> Response:
         """Send a request to one endpoint and wait up to ``timeout`` seconds for the response.
 
-        After ``SILENCE_SECONDS`` without a response, ``on_silence`` is called; it can raise
-        ConnectionBroken to give up. Raises NotSent, ConnectionBroken or NotHTTP.
+        While there is no response, ``on_silence`` is called at intervals. It returns whether to
+        hedge, or raises ConnectionBroken to give up. Raises NotSent, ConnectionBroken or NotHTTP.
         """
         deadline = clock() + timeout
         connection = self._reuse(endpoint)
         if connection is None:
             connection = await self._connect(endpoint, min(timeout, connect_timeout))
+        sent_at = clock()
         try:
-            await connection.write_request(request, deadline)
-            if on_silence is not None and not await connection.wait_readable(SILENCE_SECONDS):
-                await on_silence()
-            response, reusable = await connection.read_response(request)
+            if on_silence is None:
+                await connection.write_request(request, deadline)
+                response, reusable = await connection.read_response(request)
+            else:
+                hedging = _Hedging(self, endpoint, request, deadline, connect_timeout)
+                connection, response, reusable = await hedging.run(connection, on_silence)
         except ConnectionBroken:
             connection.close()
             raise
         except TimeoutError:
             connection.close()
+            self.distrust(endpoint, (sent_at + clock()) / 2)
             raise ConnectionBroken(f"{endpoint} did not respond in time") from None
-        except (OSError, http.client.HTTPException, ValueError) as error:
+        except _IO_ERRORS as error:
             connection.close()
+            name_of(*host_and_port(endpoint)).keep_recent()
             raise _exchange_error(endpoint, error) from None
         except BaseException:
             connection.close()
             raise
+        self._finish(endpoint, connection, response, reusable=reusable)
+        return response
+
+    def _finish(
+        self, endpoint: str, connection: Connection, response: Response, *, reusable: bool
+    ) -> None:
+        connection.limit_stalls(math.inf)
         if response.status == 401:
             response.rejected_token = connection.token
             self._close_idle()  # New connections read the token again.
@@ -254,7 +297,31 @@ class ConnectionPool:
             self._return_to_pool(endpoint, connection)
         elif response.stream is None:
             connection.close()
-        return response
+
+    def record_slow_response(self, endpoint: str, seconds: float) -> None:
+        """Record the latency of a connection that was suspected wrongly."""
+        self._slow[endpoint] = clock(), seconds
+
+    def silence_seconds(self, endpoint: str, request: Request, timeout: float) -> float:
+        """Return how long to wait for a response before suspecting the connection."""
+        seconds = SILENCE_SECONDS + len(request.body or b"") / _UPLOAD_BYTES_PER_SECOND
+        if (slow := self._slow.get(endpoint)) and clock() < slow[0] + SLOW_MEMORY_SECONDS:
+            seconds = max(seconds, 1.5 * slow[1])
+        return min(seconds, max(MIN_SILENCE_SECONDS, SILENCE_FRACTION * timeout))
+
+    def distrust(self, endpoint: str, since: float) -> None:
+        """Close the idle connections without a response since then: they may be dropped too."""
+        with self._lock:
+            pooled = self._idle.get(endpoint, [])
+            self._idle[endpoint] = [each for each in pooled if each[0] > since]
+        for used_at, connection in pooled:
+            if used_at <= since:
+                connection.close()
+        name_of(*host_and_port(endpoint)).keep_recent()  # Replacing them must not wait for DNS.
+
+    async def take(self, endpoint: str, connect_timeout: float) -> Connection:
+        """Return an idle or new connection, which the caller must close. Raises NotSent."""
+        return self._reuse(endpoint) or await self._connect(endpoint, connect_timeout)
 
     def close(self) -> None:
         """Close the idle connections. Those in use are closed when their exchange ends."""
@@ -298,11 +365,114 @@ class ConnectionPool:
         connection.close()
 
 
+class _Hedging:
+    """Waits for the response to a request and to its copies on other connections.
+
+    An error speaks only for the copy that got it, since another copy of a write may still be
+    applied. It is therefore returned only if every copy got the same error.
+    """
+
+    def __init__(
+        self,
+        pool: ConnectionPool,
+        endpoint: str,
+        request: Request,
+        deadline: float,
+        connect_timeout: float,
+    ) -> None:
+        self._pool = pool
+        self._endpoint = endpoint
+        self._request = request
+        self._deadline = deadline
+        self._connect_timeout = connect_timeout
+        self._pending: list[Connection] = []
+        self._errors: set[tuple[int, bytes] | None] = set()  # None: a copy got no response
+
+    async def run(
+        self, original: Connection, on_silence: Callable[[], Awaitable[bool]]
+    ) -> tuple[Connection, Response, bool]:
+        """Send the request; return a connection, its response, and whether to reuse it."""
+        sent_at = clock()
+        timeout = self._deadline - sent_at
+        original.limit_stalls(max(SILENCE_SECONDS, STALL_FRACTION * timeout))
+        await original.write_request(self._request, self._deadline)
+        silence = self._pool.silence_seconds(self._endpoint, self._request, timeout)
+        if await original.wait_readable(silence):
+            return original, *await original.read_response(self._request)
+        self._pending = [original]
+        hedge_at = clock()
+        try:
+            while self._pending:
+                if clock() >= self._deadline:
+                    raise TimeoutError
+                if clock() >= hedge_at and original in self._pending:
+                    self._pool.distrust(self._endpoint, clock() - silence / 2)
+                    if await on_silence() and not await original.wait_readable(0):
+                        await self._send_copy()
+                    hedge_at = clock() + silence * len(self._pending)
+                for connection in self._pending.copy():
+                    if result := await self._receive(connection, original):
+                        if connection is original:
+                            self._pool.record_slow_response(self._endpoint, clock() - sent_at)
+                        return connection, *result
+            raise ConnectionBroken(f"{self._endpoint} gave no conclusive response")
+        finally:
+            for connection in self._pending:
+                connection.close()
+
+    async def _send_copy(self) -> None:
+        seconds = min(self._connect_timeout, 2 * SILENCE_SECONDS, self._deadline - clock())
+        try:
+            connection = await self._pool.take(self._endpoint, seconds)
+        except (NotSent, ClientError):
+            return
+        self._pending.append(connection)
+        if len(self._pending) > 1 + MAX_HEDGES:
+            self._discard(self._pending[1], None)
+        try:
+            connection.limit_stalls(max(seconds, STALL_FRACTION * (self._deadline - clock())))
+            await connection.write_request(self._request, self._deadline)
+        except _IO_ERRORS:
+            self._discard(connection, None)
+
+    async def _receive(
+        self, connection: Connection, original: Connection
+    ) -> tuple[Response, bool] | None:
+        """Return the connection's response, if it has arrived and is conclusive."""
+        try:
+            if not await connection.wait_readable(_POLL_SECONDS):
+                return None
+            response, reusable = await connection.read_response(self._request)
+        except _IO_ERRORS:
+            if connection is original:
+                raise
+            self._discard(connection, None)
+            return None
+        status, error = response.status, (response.status, response.body)
+        if self._request.retry_safety is RetrySafety.SAFE:
+            is_conclusive = connection is original or (status < 500 and status != 429)
+        else:
+            is_last = len(self._pending) == 1 and self._errors <= {error}
+            is_conclusive = is_last or status < 300 or status == 412
+        if not is_conclusive:
+            self._discard(connection, error)
+            return None
+        self._pending.remove(connection)
+        return response, reusable
+
+    def _discard(self, connection: Connection, error: tuple[int, bytes] | None) -> None:
+        self._pending.remove(connection)
+        self._errors.add(error)
+        connection.close()
+
+
 @contextlib.contextmanager
 def connecting(endpoint: str) -> Iterator[None]:
     """Convert the errors of a connection attempt to NotSent."""
     try:
         yield
+    except LookupPendingError:
+        raise NotResolved(f"{endpoint}: the DNS lookup did not finish in time") from None
     except TimeoutError:
         raise NotSent(f"{endpoint} did not respond in time") from None
     except (OSError, UnicodeError) as error:

@@ -8,7 +8,15 @@ import time
 from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
-from anchor.client.connections import SILENCE_SECONDS, ConnectionBroken, NotSent, Request, Response
+from anchor.client.connections import (
+    SILENCE_SECONDS,
+    ConnectionBroken,
+    NotResolved,
+    NotSent,
+    Request,
+    Response,
+)
+from anchor.client.core.resolver import LOOKUP_WAIT_SECONDS
 from anchor.client.core.responses import TryAgain, check_response, more_informative
 from anchor.client.core.retry import ATTEMPT_FRACTION, CONNECT_SECONDS
 from anchor.client.errors import ClientError, Unreachable
@@ -27,15 +35,19 @@ def open_download(client: Client, request: Request) -> Download:
     last_error: ClientError | None = None
     paused_until = dict.fromkeys(client.endpoints, 0.0)
     while True:
+        is_resolving = False
         for endpoint in [each for each, until in paused_until.items() if until <= clock()]:
             remaining = max(0.001, deadline - clock())
             try:
                 return _start_download(client, endpoint, request, remaining)
             except NotSent as error:
+                is_resolving |= isinstance(error, NotResolved)
                 last_error = more_informative(last_error, error.to_unreachable())
             except TryAgain as retry:
                 last_error = more_informative(last_error, retry.error)
                 give_up_at, paused_until[endpoint] = deadline, clock() + retry.retry_after
+        if is_resolving and clock() < deadline:
+            continue
         if last_error is not None and clock() + RETRY_SECONDS >= give_up_at:
             raise last_error
         time.sleep(RETRY_SECONDS)
@@ -44,7 +56,8 @@ def open_download(client: Client, request: Request) -> Download:
 def _start_download(client: Client, endpoint: str, request: Request, remaining: float) -> Download:
     """Request from one endpoint, leaving time for the others if there are any."""
     is_only = len(client.endpoints) == 1
-    connection = client.connect(endpoint, remaining if is_only else min(remaining, CONNECT_SECONDS))
+    connect_seconds = remaining if is_only else min(remaining, CONNECT_SECONDS)
+    connection = client.connect(endpoint, connect_seconds, lookup_seconds=LOOKUP_WAIT_SECONDS)
     deadline = clock() + (remaining if is_only else ATTEMPT_FRACTION * remaining)
     try:
         connection.send_request(request, deadline)

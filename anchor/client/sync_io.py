@@ -9,29 +9,31 @@ from __future__ import annotations
 import contextlib
 import http.client
 import io
+import math
 import select
 import socket
+import ssl
+import threading
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from anchor.client.clock import clock
 from anchor.client.connections import Response, describe_error, serialize_request
 from anchor.client.core.credentials import open_connection
-from anchor.client.core.resolver import connect_to_first, resolve_host
+from anchor.client.core.resolver import LOOKUP_WAIT_SECONDS, connect_to_first, name_of
 from anchor.client.endpoints import host_and_port
 from anchor.client.errors import Unreachable
 
 if TYPE_CHECKING:
-    import ssl
     from collections.abc import Callable, Coroutine, Mapping
 
     from anchor.client.connections import Request
     from anchor.client.core.credentials import Credentials
-    from anchor.client.core.resolver import Resolution
     from anchor.client.core.token_file import FileToken
 
 T = TypeVar("T")
 
 _READ_BYTES = 1 << 20
+_MAX_POLL_SECONDS = 86_400.0
 _INCOMPLETE = "the response is incomplete"
 
 
@@ -67,6 +69,9 @@ class Connection:
 
     async def wait_readable(self, seconds: float) -> bool:
         return self.timed.wait_readable(seconds)
+
+    def limit_stalls(self, seconds: float) -> None:
+        self.timed.stall_seconds = seconds
 
     async def read_response(self, request: Request) -> tuple[Response, bool]:
         response = self.getresponse()
@@ -112,9 +117,14 @@ class Connection:
         return self.timed.fileno()
 
 
-def connect(endpoint: str, timeout: float, credentials: Credentials | None = None) -> Connection:
+def connect(
+    endpoint: str,
+    timeout: float,
+    credentials: Credentials | None = None,
+    lookup_seconds: float = math.inf,
+) -> Connection:
     """Connect to an endpoint; ``timeout`` also covers later operations. Raises NotSent."""
-    return run_sync(connect_async(endpoint, timeout, credentials))
+    return run_sync(connect_async(endpoint, timeout, credentials, None, lookup_seconds))
 
 
 async def connect_async(
@@ -122,13 +132,14 @@ async def connect_async(
     timeout: float,
     credentials: Credentials | None = None,
     on_socket: Callable[[socket.socket], None] | None = None,
+    lookup_seconds: float = LOOKUP_WAIT_SECONDS,
 ) -> Connection:
-    """``connect`` as a coroutine. See ``open_socket`` for ``on_socket``."""
+    """``connect`` as a coroutine, for a pool. See ``open_socket`` for the last two arguments."""
     deadline = clock() + timeout
     host, port = host_and_port(endpoint)
 
     async def open_transport(context: ssl.SSLContext | None) -> TimedSocket:
-        sock = await open_socket(host, port, deadline, on_socket)
+        sock = await open_socket(host, port, deadline, on_socket, lookup_seconds)
         if context is not None:
             sock.start_tls(context, host)
         return sock
@@ -218,9 +229,11 @@ class TimedSocket:
 
     def __init__(self, sock: socket.socket, deadline: float) -> None:
         self.deadline = deadline
+        self.stall_seconds = math.inf  # the limit for a single read or write
+        self.peeked = b""  # what ``wait_readable`` has taken from the socket
         self.at_eof = False  # the last read returned EOF
         self._sock = sock
-        self._uses_tls = False
+        self._expects_tickets = False
 
     def start_tls(self, context: ssl.SSLContext, host: str) -> None:
         """Perform the TLS handshake. On failure, closes the socket and raises OSError."""
@@ -233,21 +246,20 @@ class TimedSocket:
             self._sock.close()
             close_abandoned_socket(error, context.sslsocket_class)
             raise
-        self._uses_tls = True
+        self._expects_tickets = True
 
     def sendall(self, content: bytes) -> None:
         """Send all bytes. Raises TimeoutError at the deadline."""
-        if not self._uses_tls:
-            self.apply_deadline()
-            self._sock.sendall(content)
-            return
         rest = memoryview(content)
-        while rest:  # TLS sendall would restart the timeout for each record
+        while rest:  # ``sendall`` cannot apply both the deadline and the stall limit
             self.apply_deadline()
             rest = rest[self._sock.send(rest) :]
 
     def recv(self, size: int) -> bytes:
         """Return up to ``size`` bytes, or b"" at the end. Raises TimeoutError at the deadline."""
+        if self.peeked:
+            peeked, self.peeked = self.peeked, b""
+            return peeked
         self.apply_deadline()
         return self._sock.recv(size)
 
@@ -259,7 +271,17 @@ class TimedSocket:
         """Wait up to ``seconds`` for data; return whether there is any."""
         poll = select.poll()
         poll.register(self._sock, select.POLLIN)
-        return bool(poll.poll(1000 * max(0.0, min(seconds, self.deadline - clock()))))
+        until = min(self.deadline, clock() + seconds)
+        while not self.peeked:
+            if not poll.poll(1000 * max(0.0, min(until - clock(), _MAX_POLL_SECONDS))):
+                return False
+            if not self._expects_tickets:
+                break
+            self._sock.settimeout(0)  # TLS 1.3 session tickets make the socket readable too.
+            with contextlib.suppress(ssl.SSLWantReadError, BlockingIOError):
+                self.peeked = self._sock.recv(1)
+                self._expects_tickets = False
+        return True
 
     def fileno(self) -> int:
         """Return the file descriptor, or -1 after ``close``."""
@@ -279,7 +301,7 @@ class TimedSocket:
         remaining = self.deadline - clock()
         if remaining <= 0:
             raise TimeoutError
-        self._sock.settimeout(remaining)
+        self._sock.settimeout(min(remaining, self.stall_seconds))
 
 
 class _DeadlineReader(io.RawIOBase):
@@ -293,6 +315,9 @@ class _DeadlineReader(io.RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int | None:  # noqa: ANN401 - as in the base class
+        if self._timed.peeked:
+            buffer[:1] = self._timed.recv(1)
+            return 1
         self._timed.apply_deadline()
         size = self._raw.readinto(buffer)
         self._timed.at_eof = size == 0
@@ -308,10 +333,12 @@ async def open_socket(
     port: int,
     deadline: float,
     on_socket: Callable[[socket.socket], None] | None = None,
+    lookup_seconds: float = math.inf,
 ) -> TimedSocket:
     """Connect to a host. Raises OSError or UnicodeError.
 
     ``on_socket`` gets each socket before it connects, so that another thread can abort it.
+    After ``lookup_seconds`` without an address, LookupPendingError is raised.
     """
 
     async def connect(sock: socket.socket, address: Any, seconds: float) -> None:  # noqa: ANN401
@@ -320,13 +347,10 @@ async def open_socket(
             on_socket(sock)
         sock.connect(address)
 
-    results: list[Resolution] = []
-    thread = resolve_host(host, port, results.append)
-    if thread is not None:
-        thread.join(max(0.001, deadline - clock()))
-    if not results:
-        raise TimeoutError
-    return TimedSocket(await connect_to_first(results[0], deadline, connect), deadline)
+    name, resolved = name_of(host, port), threading.Event()
+    with name.look_up(resolved.set, min(lookup_seconds, deadline - clock())) as seconds:
+        addresses = name.result(is_new=resolved.wait(min(seconds, threading.TIMEOUT_MAX)))
+    return TimedSocket(await connect_to_first(addresses, deadline, connect), deadline)
 
 
 def close_abandoned_socket(error: BaseException, tls_class: type[socket.socket]) -> None:

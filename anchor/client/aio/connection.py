@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import http.client
 import io
+import math
 import re
 import socket
 import ssl
@@ -14,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 from anchor.client.clock import clock
 from anchor.client.connections import Response, serialize_request
 from anchor.client.core.credentials import open_connection
-from anchor.client.core.resolver import connect_to_first, resolve_host
+from anchor.client.core.resolver import LOOKUP_WAIT_SECONDS, connect_to_first, name_of
 from anchor.client.endpoints import host_and_port
 from anchor.client.errors import Unreachable
 from anchor.client.sync_io import close_abandoned_socket
@@ -52,6 +53,9 @@ class Connection:
 
     async def wait_readable(self, seconds: float) -> bool:
         return await self.timed.wait_readable(seconds)
+
+    def limit_stalls(self, seconds: float) -> None:
+        self.timed.stall_seconds = seconds
 
     async def read_response(self, request: Request) -> tuple[Response, bool]:
         ended = False
@@ -284,7 +288,10 @@ class TimedSocket:
 
     def __init__(self, sock: socket.socket, deadline: float) -> None:
         self.deadline = deadline
+        self.stall_seconds = math.inf  # the limit for a single read or write
         self._sock = sock
+        self._expects_tickets = False
+        self._peeked = b""  # what ``wait_readable`` has taken from the socket
         self._pending: Callable[[], int] = int  # the count of decrypted, unread bytes
         self._is_readable = False  # according to ``wait_readable``
 
@@ -307,6 +314,7 @@ class TimedSocket:
                     await self._wait(loop.add_writer, loop.remove_writer)
                 else:
                     self._pending = secured.pending
+                    self._expects_tickets = True
                     return
         except BaseException as error:
             self._sock.close()
@@ -331,6 +339,9 @@ class TimedSocket:
 
         ``wait_readable`` counts as that wait.
         """
+        if self._peeked:
+            peeked, self._peeked = self._peeked, b""
+            return peeked
         loop = asyncio.get_running_loop()
         while True:
             if self._pending():  # already decrypted, so the socket would not become readable
@@ -343,15 +354,24 @@ class TimedSocket:
 
     async def wait_readable(self, seconds: float) -> bool:
         """Wait up to ``seconds`` for data; return whether there is any."""
-        if self._pending():
+        if self._peeked or self._pending():
             return True
         loop = asyncio.get_running_loop()
         until = min(self.deadline, clock() + seconds)
-        self._is_readable = await _is_ready(self._sock, until, loop.add_reader, loop.remove_reader)
-        return self._is_readable
+        while await _is_ready(self._sock, until, loop.add_reader, loop.remove_reader):
+            if not self._expects_tickets:
+                self._is_readable = True
+                return True
+            # TLS 1.3 session tickets make the socket readable too.
+            with contextlib.suppress(BlockingIOError, ssl.SSLWantReadError):
+                self._peeked = self._sock.recv(_RECEIVE_BYTES)
+                self._expects_tickets = False
+                return True
+        return False
 
     async def _wait(self, register: _Subscribe, unregister: _Subscribe) -> None:
-        if not await _is_ready(self._sock, self.deadline, register, unregister):
+        until = min(self.deadline, clock() + self.stall_seconds)
+        if not await _is_ready(self._sock, until, register, unregister):
             raise TimeoutError
 
     def fileno(self) -> int:
@@ -400,17 +420,18 @@ async def open_socket(host: str, port: int, deadline: float) -> TimedSocket:
 
 
 async def _resolve(host: str, port: int, deadline: float) -> Resolution:
-    """Resolve a host name in a thread, which may outlive the deadline."""
+    """Resolve a host name. Raises LookupPendingError if that is slow."""
     loop = asyncio.get_running_loop()
-    resolved: asyncio.Future[Resolution] = loop.create_future()
+    resolved: asyncio.Future[None] = loop.create_future()
 
-    def deliver(addresses: Resolution) -> None:
+    def notify() -> None:
         with contextlib.suppress(RuntimeError):  # the loop was closed
-            loop.call_soon_threadsafe(_set_result, resolved, addresses)
+            loop.call_soon_threadsafe(_set_result, resolved, None)
 
-    resolve_host(host, port, deliver)
-    async with asyncio.timeout(max(0.001, deadline - clock())):
-        return await resolved
+    name = name_of(host, port)
+    with name.look_up(notify, min(LOOKUP_WAIT_SECONDS, deadline - clock())) as seconds:
+        await asyncio.wait([resolved], timeout=seconds)
+        return name.result(is_new=resolved.done())
 
 
 async def _connect(sock: socket.socket, address: Any, seconds: float) -> None:  # noqa: ANN401

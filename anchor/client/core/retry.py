@@ -5,6 +5,8 @@ any failure, by these rules:
 
 - While there are other endpoints, one gets at most ATTEMPT_FRACTION of the remaining time. An
   endpoint that also fails a liveness check is abandoned after 1.5 s.
+- A request without a response is also sent on a new connection, in case its own was dropped.
+- A slow DNS lookup continues while other endpoints are tried, and counts until the deadline.
 - A status from a node that has no leader, has no cluster yet or is in the wrong cluster is returned
   only if no other node has a better one.
 - An endpoint whose proxy has sent Retry-After gets no request of this client for that long.
@@ -26,6 +28,7 @@ from anchor.client.connections import (
     SILENCE_SECONDS,
     ConnectionBroken,
     NotHTTP,
+    NotResolved,
     NotSent,
     Request,
     RetrySafety,
@@ -64,6 +67,12 @@ MIN_ATTEMPT_SECONDS = 0.2
 # would probably interrupt it and turn a certain failure into an unknown outcome.
 RETRY_MARGIN = 1.5
 RESERVE_FRACTION = 0.2
+
+LATE_HEDGE_SECONDS = 2.0
+"""The delay of hedging if there are other endpoints, or if the connection worked during this call.
+
+A copy of a write can turn a certain failure into an unknown outcome, so it needs a reason.
+"""
 
 KEY_RETRY_SECONDS = 300.0
 """How long a write is retried with its idempotency key. The cluster retains keys twice as long."""
@@ -169,6 +178,7 @@ class RetryingCaller:
         self._discovers_members = discovers_members
         self._discovery_request = STATUS
         self._responded_at: dict[str, float] = {}
+        self._leaderless_at: dict[str, float] = {}  # when it last reported that it has no leader
         self._paused: dict[str, tuple[float, ClientError]] = {}  # until when, and why
 
     def backoff(self, budget: TimeBudget) -> Backoff:
@@ -212,9 +222,7 @@ class RetryingCaller:
             attempts.end_round()
             if attempts.responded and attempts.responded[-1] not in self._paused:
                 await self._discover(attempts.responded[-1], REDISCOVERY_SECONDS, budget)
-            await backoff.pause()
-            attempts.check_time()
-            attempts.responded.clear()
+            await attempts.await_next_round(backoff)
             if backoff.is_over:
                 backoff = self.backoff(budget)
 
@@ -232,11 +240,20 @@ class RetryingCaller:
 
     async def call_once(self, endpoint: str, request: Request, seconds: float) -> Response:
         """Send one attempt. Raises NotSent, ConnectionBroken and what ``check_response`` raises."""
-        response = check_response(
-            request, await self._connections.exchange(endpoint, request, seconds, seconds)
-        )
+        deadline = clock() + seconds
+        while True:
+            try:
+                response = await self._connections.exchange(endpoint, request, seconds, seconds)
+                break
+            except NotResolved:
+                if (seconds := deadline - clock()) <= 0:
+                    raise
+        response = check_response(request, response)
         if request.path in _DISCOVERY_PATHS:
-            self._endpoints.record_status(endpoint, json_object(response))
+            status = json_object(response)
+            self._endpoints.record_status(endpoint, status)
+            if not status.get("leader_id", True):
+                self._leaderless_at[endpoint] = clock()
         return response
 
     async def _fetch_members(self, endpoint: str, seconds: float) -> None:
@@ -264,6 +281,30 @@ class RetryingCaller:
             pass  # an error response still shows that it is alive
         self._responded_at[endpoint] = clock()
 
+    def _hedging_period(
+        self, endpoint: str, request: Request, budget: TimeBudget
+    ) -> tuple[float, float]:
+        """Return from when and until when an attempt that starts now may be hedged."""
+        if "?wait=" in request.path or "&wait=" in request.path:  # a long poll
+            return math.inf, math.inf
+        delay = 0.0
+        if len(self.configured_endpoints) > 1:  # A short timeout is better spent on another node.
+            delay = LATE_HEDGE_SECONDS
+        elif self._responded_at.get(endpoint, -math.inf) > budget.started_at:
+            delay = min(LATE_HEDGE_SECONDS, ATTEMPT_FRACTION * budget.remaining)
+        return clock() + delay, budget.started_at + KEY_RETRY_SECONDS
+
+    async def _on_silence(self, endpoint: str, hedge_from: float, hedge_until: float) -> bool:
+        """Return whether to hedge. Raises ConnectionBroken if another endpoint should be tried."""
+        try:
+            await self.check_alive(endpoint)
+        except ConnectionBroken:
+            if len(self._endpoints.all()) > 1:
+                raise
+        if clock() < self._leaderless_at.get(endpoint, -math.inf) + 1.5 * SILENCE_SECONDS:
+            return False  # The node is waiting for a leader.
+        return hedge_from <= clock() < hedge_until
+
     async def _attempt(self, endpoint: str, request: Request, attempts: _Attempts) -> Response:
         share = ATTEMPT_FRACTION * attempts.budget.remaining
         try:
@@ -271,11 +312,13 @@ class RetryingCaller:
             limit = attempts.budget.remaining
             connect_limit = max(CONNECT_SECONDS, attempts.budget.connect_deadline - clock())
             on_silence = None
+            if request.retry_safety is not RetrySafety.UNSAFE:
+                period = self._hedging_period(endpoint, request, attempts.budget)
+                on_silence = partial(self._on_silence, endpoint, *period)
             if len(self._endpoints.all()) > 1:
                 connect_limit = CONNECT_SECONDS
-                if request.retry_safety is not RetrySafety.UNSAFE:
+                if on_silence is not None:
                     limit = max(ATTEMPT_FRACTION * limit, min(MIN_ATTEMPT_SECONDS, limit))
-                    on_silence = partial(self.check_alive, endpoint)
             exchange = self._connections.exchange
             response = await exchange(endpoint, request, limit, connect_limit, on_silence)
             if response.status == 400 and rejects_key_in_query(request, response):
@@ -283,6 +326,7 @@ class RetryingCaller:
                     lambda each: exchange(endpoint, each, limit, connect_limit, on_silence), request
                 )
         except NotSent as error:
+            attempts.is_resolving |= isinstance(error, NotResolved)
             raise TryAgain(error.to_unreachable(), connected=False) from None
         except ConnectionBroken as error:
             # A port that does not serve HTTP counts as unreachable: waiting would not help.
@@ -377,6 +421,7 @@ class _Attempts:
     def __init__(self, request: Request, budget: TimeBudget) -> None:
         self.excluded: set[str] = set()  # endpoints that would repeat their error
         self.responded: list[str] = []  # in this round
+        self.is_resolving = False  # whether this round has left a DNS lookup running
         self.budget = budget
         self._request = request
         self._last_error: ClientError | None = None
@@ -410,9 +455,13 @@ class _Attempts:
             self._last_error = error
         self._deadline = self.budget.deadline
 
-    def check_time(self) -> None:
-        """Raise the final error if no time remains for another round."""
-        self._check(self._deadline)
+    async def await_next_round(self, backoff: Backoff) -> None:
+        """Back off. Raises the final error if no time remains for another round."""
+        if self.responded or not self.is_resolving:  # Otherwise the lookup was the pause.
+            await backoff.pause()
+        self._check(self.budget.deadline if self.is_resolving else self._deadline)
+        self.is_resolving = False
+        self.responded.clear()
 
     def _check(self, deadline: float) -> None:
         deadline = min(deadline, self._key_expires_at)
@@ -423,7 +472,7 @@ class _Attempts:
     def end_round(self) -> None:
         """Raise the final error if every endpoint that responded would repeat its error."""
         is_final = self.excluded and self.excluded.issuperset(self.responded)
-        if is_final and self._last_error is not None:
+        if is_final and not self.is_resolving and self._last_error is not None:
             raise self._error(self._last_error)
 
     def _record_retry(self, retry: TryAgain, endpoint: str, started_at: float) -> None:

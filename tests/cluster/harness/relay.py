@@ -20,6 +20,8 @@ class Relay(socketserver.ThreadingTCPServer):
         self.port = port
         self.watch_bytes = math.inf
         self.clients = set()
+        self.dropped = {}  # by client, how many more bytes it receives
+        self.delivers_requests = False  # on dropped connections
         self._thread = threading.Thread(target=self.serve_forever, args=(0.01,))
         self._thread.start()
 
@@ -29,6 +31,11 @@ class Relay(socketserver.ThreadingTCPServer):
         for client in self.clients.copy():
             with contextlib.suppress(OSError):
                 client.shutdown(socket.SHUT_RDWR)
+
+    def drop_silently(self, *, delivers_requests=False, response_bytes=0):
+        """Stop forwarding on the existing connections without closing them. New ones work."""
+        self.delivers_requests = delivers_requests
+        self.dropped = dict.fromkeys(self.clients.copy(), response_bytes)
 
     def __exit__(self, *_):
         self.shutdown()
@@ -61,7 +68,13 @@ class _Handler(socketserver.BaseRequestHandler):
             )
             if not (data := source.recv(1 << 16)):
                 return
-            if source is client:
+            if client in relay.dropped:
+                if source is node:
+                    data = data[: relay.dropped[client]]
+                    relay.dropped[client] -= len(data)
+                elif not relay.delivers_requests:
+                    continue
+            elif source is client:
                 is_watch = data.startswith(b"GET /watch")
             elif is_watch and not data.startswith(b"HTTP/"):
                 allowed = 0 if is_withheld else min(len(data), relay.watch_bytes)
