@@ -78,6 +78,7 @@ class ExchangeError(Exception):
         """Return the error for the client's caller."""
         error = Unreachable(str(self))
         error.certificate = self.certificate
+        error._is_provisional = isinstance(self, NotResolved)  # noqa: SLF001 - not for applications
         return error
 
 

@@ -134,6 +134,8 @@ def _is_outage(status: int) -> bool:
 
 def more_informative(last: ClientError | None, latest: ClientError) -> ClientError:
     """Choose the error to report. An error response says more than an unreachable endpoint."""
+    if isinstance(last, Unreachable) and last._is_provisional:  # noqa: SLF001 - not for applications
+        return latest
     return last if last is not None and isinstance(latest, Unreachable) else latest
 
 
