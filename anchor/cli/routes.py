@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import os
 import threading
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
 from anchor.client import Refused
 from anchor.client.connections import Request
+from anchor.client.core.resolver import name_of
 from anchor.client.core.responses import PARSE_ERRORS, json_object
+from anchor.client.endpoints import host_and_port
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -41,6 +43,20 @@ def fetch_from(client: Client, endpoint: str, path: str, seconds: float) -> Resp
     """Return one node's response, which needs no leader, without retries. Raises ClientError."""
     request = Request("GET", path, headers={"X-Consistency": "stale"})
     return client._send_once(endpoint, request, seconds)  # noqa: SLF001 - not a public call
+
+
+def await_lookup(client: Client, *endpoints: str) -> None:
+    """Wait until DNS has answered for one of the endpoints, within the client's timeout.
+
+    A request with a shorter timeout can follow, which a slow lookup would otherwise use up.
+    """
+    answered, seconds = threading.Event(), []
+    with ExitStack() as lookups:
+        for endpoint in endpoints:
+            with suppress(ValueError):  # the request reports an invalid address
+                name = name_of(*host_and_port(endpoint))
+                seconds.append(lookups.enter_context(name.look_up(answered.set, client.timeout)))
+        answered.wait(min(seconds, default=0))
 
 
 def run_all(tasks: Iterable[Callable[[], None]]) -> None:

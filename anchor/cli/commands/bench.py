@@ -30,7 +30,7 @@ from anchor.cli.options.options import DRY_RUN_SWITCH, OWN, Option
 from anchor.cli.output import ERROR, OK, write_json
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.progress import StatusLine, progress_bar
-from anchor.cli.routes import reading
+from anchor.cli.routes import await_lookup, reading
 from anchor.client import ClientError, Refused
 from anchor.client.clock import clock
 from anchor.client.connections import NotSent, describe_error
@@ -213,6 +213,7 @@ class _Connection:
         endpoints = self._client.endpoints
         endpoint = endpoints[self._position % len(endpoints)]
         self._position += 1
+        await_lookup(self._client, endpoint)
         try:
             connection = self._client.connect(endpoint, min(CONNECT_SECONDS, self._client.timeout))
         except (NotSent, ClientError) as error:

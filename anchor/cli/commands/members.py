@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli.commands.status import PROBE_TIMEOUT_SECONDS, fetch_statuses, warn_about_witness
@@ -10,6 +11,7 @@ from anchor.cli.options import value_types
 from anchor.cli.options.options import switch
 from anchor.cli.output import NO_LEADER, OK, print_ok, table, write, write_json
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.cli.routes import await_lookup, run_all
 from anchor.client import Client, ClientError
 from anchor.system.text import printable
 
@@ -56,6 +58,7 @@ def _add_versions(client: Client, members: Sequence[dict[str, Any]]) -> list[dic
     """Add the version of each member that is reachable from here, and return their statuses."""
     statuses = []
     by_endpoint = {str(each["http_address"]): each for each in members if each.get("http_address")}
+    run_all(partial(await_lookup, client, endpoint) for endpoint in by_endpoint)
     for endpoint, status in fetch_statuses(client, PROBE_TIMEOUT_SECONDS, by_endpoint).items():
         if isinstance(status, dict) and status.get("node_id") == by_endpoint[endpoint].get("id"):
             by_endpoint[endpoint]["version"] = status.get("version")
@@ -89,6 +92,7 @@ def remove(client: Client, plan: RunSubcommand) -> int:
 
 def _known_ids(client: Client) -> set[str]:
     """Return the member IDs, or an empty set if they cannot be fetched quickly."""
+    await_lookup(client, *client.endpoints)
     try:
         return {str(member["id"]) for member in client.members(timeout=PROBE_TIMEOUT_SECONDS)}
     except ClientError:

@@ -21,7 +21,7 @@ from anchor.cli.output import (
     write_json,
 )
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.routes import run_all
+from anchor.cli.routes import await_lookup, run_all
 from anchor.client import Client, ClientError, Unreachable
 from anchor.system.quorum import WitnessStatus, combine_witness, parse_witness
 
@@ -163,6 +163,7 @@ def _status_row(endpoint: str, result: dict[str, Any] | ClientError) -> Row:
 def ready(client: Client, plan: RunSubcommand) -> int:
     """Poll each endpoint until it is ready or ``--wait`` expires."""
     deadline = time.monotonic() + (plan.seconds("wait") or 0)
+    run_all(partial(await_lookup, client, endpoint) for endpoint in client.endpoints)
     for endpoint in client.endpoints:
         while failure := _readiness_failure(client, plan, endpoint):
             if time.monotonic() >= deadline:

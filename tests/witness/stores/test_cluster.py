@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import socket
 import ssl
+import threading
 from dataclasses import replace
 
 import pytest
@@ -60,6 +61,23 @@ def test_failed_hosts_are_skipped_and_then_avoided(plain_hq, serve):
         with pytest.raises(WitnessError, match="503 no_leader") as error:
             backend(with_hosts_before(f"{down}/key", leaderless.origin)).read()
         assert "connection refused" in str(error.value)
+
+
+def test_all_hosts_are_looked_up_at_once(serve, monkeypatch):
+    """In turn, slow lookups would each use up their host's share of the time."""
+    port = serve(lambda _: MISSING).origin.rpartition(":")[2]
+    hosts = [f"witness{number}.example" for number in range(3)]
+    started, getaddrinfo = {host: threading.Event() for host in hosts}, socket.getaddrinfo
+
+    def resolve(host, *rest, **named):
+        started[host].set()
+        assert all(each.wait(60) for each in started.values())
+        return getaddrinfo("127.0.0.1", *rest, **named)
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    record = backend(f"http://{','.join(f'{host}:{port}' for host in hosts)}/key")
+    assert record.read() is None
+    assert record._first == 0
 
 
 def test_a_silent_host_times_out():

@@ -19,6 +19,8 @@ from urllib.parse import unquote_to_bytes
 from anchor.client.clock import clock
 from anchor.client.connections import NotSent, Request, describe_error
 from anchor.client.core.credentials import Credentials
+from anchor.client.core.resolver import name_of
+from anchor.client.endpoints import host_and_port
 from anchor.client.errors import BadCredentials
 from anchor.client.sync_io import connect
 from anchor.node.witness.stores.interface import (
@@ -82,6 +84,7 @@ class ClusterBackend:
         body = json.dumps({"key": key, "count_only": True}).encode()
         request = Request("POST", "/v3/kv/range", body, {"Content-Type": "application/json"})
         cluster_ids, failures = set(), []
+        self._start_lookups()
         for origin in self._origins:
             try:
                 response = self._exchange(origin, request, self._seconds / len(self._origins))
@@ -135,6 +138,7 @@ class ClusterBackend:
         """Try the hosts in turn. A conditional write that is sent twice is applied at most once."""
         deadline, count = time.monotonic() + self._seconds, len(self._origins)
         first, failures = self._first, []
+        self._start_lookups()
         for tried in range(count):
             self._first = index = (first + tried) % count
             seconds = (deadline - time.monotonic()) / min(2, count - tried)
@@ -144,6 +148,12 @@ class ClusterBackend:
                 failures.append(str(error))
         self._first = (first + 1) % count  # the first host gets the most time
         raise WitnessError("; ".join(sorted(failures)))
+
+    def _start_lookups(self) -> None:
+        """Look up all hosts at once. Each has only a share of the time, which DNS may exceed."""
+        for origin in self._origins:
+            with name_of(*host_and_port(origin)).look_up(lambda: None, 0):
+                pass
 
     def _exchange(self, origin: str, request: Request, seconds: float) -> _Response:
         """Send a request, and once more if its token was replaced and revoked meanwhile."""
