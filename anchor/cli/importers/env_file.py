@@ -39,8 +39,8 @@ _OTHER_KINDS = {
 }
 _KEEP_TEXT = "pass --format env-literal to keep the text"
 _EXPANSION = re.compile(
-    r"\\(?P<escaped>.)|\$(?P<bare>[A-Za-z_]\w*+)|`|\$\("
-    r"|\$\{(?:(?P<name>[\w.]++)(?:(?P<operator>:?[-?])(?P<default>[^${}]*+))?\})?"
+    r"\\(?P<escaped>.)|\$(?P<bare>[A-Za-z_]\w*+)|`|\$[($]"
+    r'|\$\{(?:(?P<name>[\w.]++)(?:(?P<operator>:?[-?])(?P<default>[^${}\\"`]*+))?\})?'
 )
 _ESCAPES = {"n": "\n", "r": "\r", "t": "\t"} | {each: each for each in '"\\`'}
 _MAX_EXPANDED_CHARACTERS = 64 << 20

@@ -25,7 +25,7 @@ _SIGNS = {
     "git": (r"git(/?config|modules)\b", r'\[(remote|branch|submodule|includeIf) "'),
     "mysql": (r"(my|mysqld?|mariadb)\.cnf", r"\[(mysqld|mariadbd|mysqldump|client-server)[]_-]"),
     "php": (
-        r"php(-\w+)?\.ini",
+        r"php(-\w+)?\.ini|php-fpm\.conf",
         (
             r"\[PHP\]|; ?<\?php|zend_extension|(opcache|xdebug)\.\w+ *=|date\.timezone"
             r"|pm\.max_children|upload_max_filesize|php_(admin_)?(value|flag)\["
@@ -33,7 +33,7 @@ _SIGNS = {
     ),
     "samba": (
         r"smb4?\.conf",
-        r"(server (role|string)|guest ok|vfs objects) *=|idmap config |fruit:",
+        r"(server string|guest ok|vfs objects) *=|idmap config |fruit:",
     ),
     "supervisor": (r"supervisord?\.conf", r"\[(supervisord\]|program:)"),
     "systemd": (
@@ -46,10 +46,12 @@ INI_FORMATS = tuple(f"ini-{each}" for each in sorted(_SIGNS))
 _HEADING = re.compile(r"\[(?:([^\]]++)\]\s*+(?:[;#].*)?|(.+)\])")
 _NOT_ENV = r"""^[\w.-]++(\r?$|\[\]| *+=[^;"'\n]*+;[ \t]++[^=\n]++$)|^;.*;"""
 _NOT_TOML = r"^[ \t]*+(;|[\w .-]++(:|=[ \t]*+(?!true|false|inf\b|nan\b)[a-zA-Z/\r\n]))"
+_NOT_PHP = r"""[^"';]*+(?<=\w)('\w|;\w++=)"""  # as in O'Brien or host=a;port=1
 _QUOTED = r'"(?>(?:[^"\\]|\\.)*)"'
 # For PHP, \" at the end of a line closes the string, as in "C:\temp\".
 _PHP_PART = re.compile(r""""(?>(?:[^"\\]|\\(?="\n)|\\.)*)"|'[^']*+'|[^"';\n]++""", re.DOTALL)
 _GIT_PART = re.compile(rf'{_QUOTED}|(?>(?:[^"\\;#\n]|\\.)+)', re.DOTALL)
+_MYSQL_GROUP = r"\[(client|mysql|maria|galera)"
 _MYSQL_VALUE = re.compile(rf"""(?>(?:{_QUOTED}|'(?>(?:[^'\\]|\\.)*)'|["'].*|[^#"']++)*)""")
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "s": " ", "\n": ""}
 
@@ -57,9 +59,9 @@ _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "s": " ", "\n": ""}
 def detect_dialect(file_name: str, text: str) -> str:
     """Return the program that a file is for, or the empty string if the file does not show it."""
     for dialect, (name, _) in _SIGNS.items():
-        if re.search(rf"(?:^|[/._-]){name}[^/]*$", file_name, re.IGNORECASE):
+        if re.search(rf"(?:^|[/._-])(?:{name})[^/]*$", file_name, re.IGNORECASE):
             return dialect
-    if re.search(r"\.cnf\b|\bmy\.ini", file_name) and re.search(r"\[(client|mysql|maria)", text):
+    if re.search(r"\.cnf\b|\bmy\.ini", file_name) and re.search(_MYSQL_GROUP, text):
         return "mysql"
     for dialect, (_, line) in _SIGNS.items():
         if re.search(rf"^[ \t]*+(?:{line})", text, re.MULTILINE):
@@ -89,8 +91,10 @@ class IniReader:
         self._text = text.replace("\r\n", "\n") + "\n"
         self._dialect = kind.partition("-")[2] or detect_dialect(file_name, text)
         self._is_plain = kind == "ini"  # Without a dialect, this keeps quotes and comments.
+        self._is_guessed = not (kind or detect_dialect(file_name, "") or "[PHP]" in text)
         self._findings = findings
         self._has_colons = bool(re.search(r"^[\w.-]++ *+:[^=\n]*+$", text, re.MULTILINE))
+        self._has_mysql_groups = bool(re.search(_MYSQL_GROUP, text))
         self._start = self._end = 0  # of the current line, and of the next one
 
     def read(self) -> Tree:
@@ -104,7 +108,7 @@ class IniReader:
                     continue
                 if line[0] == "[":
                     section = sections.setdefault(self._heading(line), {})
-                elif re.match(r"[!.]include(dir)?\s+[^\s=:]", line):
+                elif re.match(r"[!.%]include(dir)?\s+[^\s=:]", line):
                     self._findings.warn(f"{printable(line, 100)} was skipped; import it separately")
                 else:
                     self._add(section, *self._entry(raw))
@@ -121,7 +125,7 @@ class IniReader:
         return self._text[self._start : self._end]
 
     def _heading(self, line: str) -> str:
-        if (match := _HEADING.fullmatch(line)) is None or line.startswith("[["):
+        if (match := _HEADING.fullmatch(line)) is None or line[:2] + line[-2:] == "[[]]":
             raise ValueError("text follows a heading, or its brackets do not match; write [NAME]")
         name: str = match[1] or match[2]
         if self._dialect == "git" and not self._is_plain:
@@ -148,6 +152,9 @@ class IniReader:
         if not (delimiter and name.strip()):
             found = printable(raw.strip(), 60)
             raise ValueError(f"expected NAME = value, a [section] or a comment, but found {found}")
+        if self._dialect == "php" and self._is_guessed and re.match(_NOT_PHP, value):
+            cause = "this ; or ' may belong to the value"
+            raise _question(cause, python="keeps it", php="starts a comment or a string")
         if self._dialect in {"php", "git"}:
             value = self._concatenated(self._end - len(value))
         elif self._dialect in {"samba", "systemd"}:
@@ -223,13 +230,15 @@ class IniReader:
     def _may_be_entry(self, line: str, parts: list[str]) -> bool:
         if re.match(r"[\w.: -]++=(?!=)|\[.*\]|[\w.-]++:\s", line):
             return True
-        is_flag = re.fullmatch(r"[a-zA-Z][\w-]*+", line) and ("-" in line or not self._is_plain)
+        is_word_list = line.isalnum() and parts[0][:1].isalpha() and not self._has_mysql_groups
+        is_trusted = is_word_list or (self._is_plain and "-" not in line)
+        is_flag = re.fullmatch(r"[a-zA-Z][\w-]*+", line) and not is_trusted
         return bool(is_flag and parts[0] and not parts[0].endswith(","))
 
     def _checked(self, value: str) -> str:
         if self._dialect == "supervisor":
             return re.split(r"\s[;#]", value, maxsplit=1)[0].strip()
-        is_disputed = r"""\s*+(["']).*\1\s*+(;|$)|.*\s[;#]|[^;]*+;\s++[^=]++$"""
+        is_disputed = r"""\s*+(["']).*\1\s*+(;|$)|.*\s[;#]|[^;]*+;\s++[^=]++$|\s*+\d++\w?[;#]\s"""
         if not (self._dialect or self._is_plain) and re.match(is_disputed, value):
             cause = "programs disagree about quotes around a value, and about a comment after it"
             drops = "drops quotes and {} comments".format

@@ -165,7 +165,7 @@ _FIRST_LINES = (
     (r"\+-+\+|\|.*\|$", "a table drawn for display; save it as CSV with the header key,value"),
     (r"<", "XML or HTML; convert it to CSV with the header key,value, or to JSON lines"),
     (r'"[A-Z]\w+" : ', f"the output of `etcdctl -w fields`; {_ETCDCTL}"),
-    (r"//|/\*", "JSON with comments; remove the comments"),
+    (r"//|/\*", "JSON with comments; if it is one object, pass --format json"),
     (r"""- |["']?[\w./-]+["']?:(\s|$)""", _YAML),
     (r"!", "Java properties; pass --format properties"),
     (

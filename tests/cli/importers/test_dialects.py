@@ -220,3 +220,45 @@ def test_a_variable_is_expanded_or_kept(written, expanded, literal):
 def test_expansion_uses_only_the_file(text, reason):
     with pytest.raises(ImportFormatError, match=reason):
         keys_of(".env", text, kind="env-expand")
+
+
+@pytest.mark.parametrize("line", ["dsn = mysql:host=a;dbname=b", "a = O'Brien\nb = it's"])
+def test_one_setting_of_php_does_not_silently_change_other_values(line):
+    with pytest.raises(ImportFormatError, match=r"line 3: .*--format ini-python"):
+        keys_of("app.ini", f"[app]\ndate.timezone = UTC\n{line}\n", flatten=True)
+
+
+@pytest.mark.parametrize(
+    ("name", "lines", "expected"),
+    [
+        ("app.ini", "hosts = one\n  two\n  web3", {"hosts": "one\ntwo\nweb3"}),
+        ("app.ini", "server role = primary\nhost: a", {"server role": "primary", "host": "a"}),
+        ("pgbouncer.ini", "port = 1\n%include /etc/more.ini", {"port": "1"}),
+        ("php-fpm.conf", 'env[PATH] = "/bin" ; short', {"env[PATH]": "/bin"}),
+    ],
+)
+def test_an_ordinary_file_needs_no_option(name, lines, expected):
+    found = keys_of(name, f"[s]\n{lines}\n", flatten=True)
+    assert found == {f"s/{key}": value for key, value in expected.items()}
+
+
+def test_a_heading_may_start_with_a_character_class():
+    text = "[[Mm]akefile]\nindent_style = tab\n"
+    assert keys_of(".editorconfig", text, flatten=True) == {"[Mm]akefile/indent_style": "tab"}
+
+
+@pytest.mark.parametrize("value", ["1# a comment", "64M; default=128M"])
+def test_a_comment_directly_after_a_number_is_a_question(value):
+    with pytest.raises(ImportFormatError, match="--format ini-php"):
+        keys_of("app.ini", f"[a]\nsize={value}\n", flatten=True)
+
+
+def test_an_indented_word_in_a_group_of_mysql_may_be_a_flag():
+    with pytest.raises(ImportFormatError, match="--format ini-mysql"):
+        keys_of("db.ini", "[client]\nuser=root\n  compress\n", flatten=True)
+
+
+@pytest.mark.parametrize("value", ["pa$$word", '${B:-"x y"}', r'"${B:-a\nb}"', "${B:-`id`}"])
+def test_an_expansion_that_programs_disagree_about_is_refused(value):
+    with pytest.raises(ImportFormatError, match=r"line 2 .*--format env-literal"):
+        keys_of(".env", f"word=1\nA={value}\n", kind="env-expand")
