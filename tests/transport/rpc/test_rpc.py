@@ -188,6 +188,8 @@ def test_stop_ends_streams_kills_handlers_and_frees_the_port() -> None:
 
 def test_finished_calls_are_freed() -> None:
     """Unary calls must not even need the cycle collector."""
+    # Closing is asynchronous, so the calls of the previous test may not have ended yet.
+    earlier = live_calls()
     with echo_server() as (address, server), channel_to(address) as channel:
         gc.collect()
         gc.disable()
@@ -195,7 +197,7 @@ def test_finished_calls_are_freed() -> None:
             for number in range(1_000):
                 assert channel.call(ONE, b"%d" % number, 5)
             soon(lambda: not server._calls and not server._handler_greenlets.greenlets)
-            assert len(live_calls()) <= 1
+            assert len(live_calls() - earlier) <= 1
         finally:
             gc.enable()
         for _ in range(100):
@@ -204,13 +206,13 @@ def test_finished_calls_are_freed() -> None:
             assert list(responses) == [b"many a"]
         soon(lambda: not server._calls and not server._handler_greenlets.greenlets)
         gc.collect()
-        assert len(live_calls()) <= 2
+        assert len(live_calls() - earlier) <= 2
         assert [len(connection.http.streams) for connection in server._connections] == [0]
 
 
-def live_calls() -> list[object]:
+def live_calls() -> set[object]:
     """Return all client and server call objects."""
-    return [o for o in gc.get_objects() if isinstance(o, ServerCall | ClientCall)]
+    return {o for o in gc.get_objects() if isinstance(o, ServerCall | ClientCall)}
 
 
 def silent_call(channel: Channel, path: str) -> tuple[Outbox[bytes], ResponseIterator]:
