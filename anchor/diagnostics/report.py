@@ -72,6 +72,7 @@ class Reporter:
             "election_timeout_ms": settings.election_timeout_ms,
             "min_round_trip_seconds": self._round_trips(),
             "is_pinned": settings.stay_at_protocol < NEWEST_PROTOCOL,
+            "newest_protocol": NEWEST_PROTOCOL,
             "host": settings.host,
             "is_permissive": settings.is_permissive,
             "is_auth_enabled": AUTH_ENABLED in node.state.access_records.access(),

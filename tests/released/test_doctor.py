@@ -1,6 +1,7 @@
 """``doctor`` in a cluster that still has members of a release."""
 
 import json
+import re
 import tarfile
 
 import pytest
@@ -62,6 +63,21 @@ def test_only_the_settings_that_both_versions_know_are_compared(tmp_path, source
             new, "settings", "warn", f"--remove-dead-after is unset on {old.node_id}"
         )
         assert "backup-verify-every" not in finding["command"]
+
+
+@pytest.mark.parametrize("released", SINCE_PROTOCOL_5, ids=str)
+def test_a_pinned_release_is_advised_a_protocol_that_it_accepts(tmp_path, sources, released):
+    pin = f"--stay-at-protocol={released.protocol - 1}"
+    with running_cluster(tmp_path, 2, pin, sources=sources) as cluster:
+        new = cluster.nodes[1]
+        new.stop()
+        new.sources = None
+        new.start()
+        cluster.wait_until_healthy()
+        wait_for(new, "members", "pass")
+        command = wait_for(new, "versions", "warn")["command"]
+        [advised] = re.findall(r"--stay-at-protocol (\d+)", command)
+        assert int(advised) <= released.protocol
 
 
 @pytest.mark.parametrize("released", SINCE_PROTOCOL_5, ids=str)

@@ -12,7 +12,7 @@ from anchor.diagnostics.deployments import deployment_of
 from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
 from anchor.node.inspection import UNSUPPORTED
 from anchor.node.monitoring.timeout_advice import ADVISED_ROUND_TRIPS
-from anchor.settings import NEWEST_PROTOCOL, S3_SCHEME
+from anchor.settings import S3_SCHEME
 
 if TYPE_CHECKING:
     from anchor.diagnostics.findings import Cluster
@@ -27,6 +27,8 @@ SHARED_SETTINGS = (
 ADDED_SETTINGS = frozenset({"backup-verify-every"})
 """The flags that some release with ``doctor`` lacks. Each has a default, so a member that knows
 it always reports it."""
+
+_UNREPORTED_PROTOCOL = 6  # the newest of 0.4.0, whose report does not state it
 
 
 def check_settings(cluster: Cluster) -> list[Finding]:
@@ -115,12 +117,15 @@ def check_versions(cluster: Cluster) -> list[Finding]:
         fix = Fix(advice, deployment_of(cluster, newest).upgrade(member_id))
         problems.append(Finding(Result.WARN, message, [member_id], fix))
     pinned = [i for i in cluster.leader_last() if cluster.documents[i]["is_pinned"]]
-    if pinned and protocol < NEWEST_PROTOCOL and not problems:
+    supported = min(
+        each.get("newest_protocol", _UNREPORTED_PROTOCOL) for each in cluster.documents.values()
+    )
+    if pinned and protocol < supported and not problems:
         message = f"--stay-at-protocol on {listed(pinned)} keeps the cluster at protocol {protocol}"
         deployment = deployment_of(cluster, pinned[0])
         advice = (
             f"{deployment.restart_advice} with the newest protocol, which rules out a downgrade"
         )
-        fix = Fix(advice, deployment.restart({"stay-at-protocol": str(NEWEST_PROTOCOL)}))
+        fix = Fix(advice, deployment.restart({"stay-at-protocol": str(supported)}))
         problems.append(Finding(Result.WARN, message, pinned, fix))
     return problems or passed(f"version {versions[newest]}, with protocol {protocol}")

@@ -46,6 +46,7 @@ def healthy_report(member_id="node1", member_ids=("node1", "node2", "node3"), la
         "is_flapping": False, "directory": options["dir"], "fsync_seconds": 0.001,
         "disk_stalls": False, "election_timeout_ms": 1000, "min_round_trip_seconds": {},
         "is_pinned": False, "host": "10.0.0.1", "is_permissive": False,
+        "newest_protocol": NEWEST_PROTOCOL,
         "certificate": {"days_left": 800, "is_ca": False, "file": "/n.crt", "ca_directory": None},
         "backup": {"interval_seconds": 3600, "age_seconds": 60, "failures": {}}
         | {"newest": "first", "recipients": "", "keys": "current"},

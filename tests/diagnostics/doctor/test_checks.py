@@ -151,6 +151,17 @@ def test_harmless_states_pass(changes):
     assert problems(changes) == []
 
 
+def test_the_advised_protocol_is_one_that_every_member_supports():
+    def finding_at(current):
+        reports = reports_with({"*.status.protocol_version": current, "node2.is_pinned": True})
+        del reports[2].document["newest_protocol"]  # as in the report of 0.4.0
+        [finding] = CHECKS["versions"](Cluster("node1", reports))
+        return finding
+
+    assert "--stay-at-protocol 6" in finding_at(5).fix.command
+    assert finding_at(6).result is Result.PASS
+
+
 def test_a_late_report_is_no_clock_skew():
     reports = reports_with({"node2.received_at": 1003.0, "node2.responded_at": 1003.0})
     reports[1] = reports[1]._replace(round_trip_seconds=3.2)
