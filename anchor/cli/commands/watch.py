@@ -258,7 +258,9 @@ SUBCOMMANDS = {
         'JSON output has a progress line {"revision": N} every few seconds, which means that all '
         "changes up to N were printed; --since N resumes from there. With COMMAND, watch prints "
         "nothing and runs the command at the start and after changes. Runs never overlap: changes "
-        "during a run trigger one more run. ANCHOR_WATCH_CHANGED lists the changed keys, one per "
+        "during a run trigger one more run. A failed run is not repeated until the next change. "
+        "The command inherits the endpoints and credentials. "
+        "ANCHOR_WATCH_CHANGED lists the changed keys, one per "
         "line, and is empty if any key may have changed. ANCHOR_WATCH_REVISION is the revision of "
         "those changes. watch reconnects after failures and runs until it is stopped.",
         options=(SINCE_OPTION,), switches=(PREFIX_SWITCH,), check=check_read,
