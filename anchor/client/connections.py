@@ -401,7 +401,7 @@ class _Hedging:
         if await original.wait_readable(silence):
             return original, *await original.read_response(self._request)
         self._pending = [original]
-        hedge_at = clock()
+        hedge_at, copies = clock(), 0
         try:
             while self._pending:
                 if clock() >= self._deadline:
@@ -409,10 +409,14 @@ class _Hedging:
                 if clock() >= hedge_at and original in self._pending:
                     self._pool.distrust(self._endpoint, clock() - silence / 2)
                     if await on_silence() and not await original.wait_readable(0):
-                        await self._send_copy()
-                    hedge_at = clock() + silence * len(self._pending)
+                        copies = copies if len(self._pending) > 1 else 0  # those still unanswered
+                        copies += await self._send_copy()
+                    # The intervals grow, because each copy adds to the load of a slow node.
+                    hedge_at = clock() + silence * max(copies + 1, 2 ** (copies - 1))
+                is_alone = self._pending == [original]
+                seconds = max(_POLL_SECONDS, hedge_at - clock() if is_alone else 0.0)
                 for connection in self._pending.copy():
-                    if result := await self._receive(connection, original):
+                    if result := await self._receive(connection, original, seconds):
                         if connection is original:
                             self._pool.record_slow_response(self._endpoint, clock() - sent_at)
                         return connection, *result
@@ -421,12 +425,13 @@ class _Hedging:
             for connection in self._pending:
                 connection.close()
 
-    async def _send_copy(self) -> None:
+    async def _send_copy(self) -> bool:
+        """Return whether a copy was sent."""
         seconds = min(self._connect_timeout, 2 * SILENCE_SECONDS, self._deadline - clock())
         try:
             connection = await self._pool.take(self._endpoint, seconds)
         except (NotSent, ClientError):
-            return
+            return False
         self._pending.append(connection)
         if len(self._pending) > 1 + MAX_HEDGES:
             self._discard(self._pending[1], None)
@@ -435,13 +440,15 @@ class _Hedging:
             await connection.write_request(self._request, self._deadline)
         except _IO_ERRORS:
             self._discard(connection, None)
+            return False
+        return True
 
     async def _receive(
-        self, connection: Connection, original: Connection
+        self, connection: Connection, original: Connection, seconds: float
     ) -> tuple[Response, bool] | None:
-        """Return the connection's response, if it has arrived and is conclusive."""
+        """Return the connection's response, if it arrives in time and is conclusive."""
         try:
-            if not await connection.wait_readable(_POLL_SECONDS):
+            if not await connection.wait_readable(seconds):
                 return None
             response, reusable = await connection.read_response(self._request)
         except _IO_ERRORS:

@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from anchor.client import Client, CommitUnknown, connections
+from anchor.client import Client, CommitUnknown, Unreachable, connections
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, problem
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
@@ -45,6 +45,14 @@ def test_error_for_a_copy_does_not_settle_the_original() -> None:
         client.put("k", "1")
         with pytest.raises(CommitUnknown):
             client.put("k", "2", timeout=0.6)
+
+
+def test_slow_node_gets_few_copies(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connections, "SILENCE_SECONDS", 0.02)
+    with FakeNode(Act.HANG) as node, Client(node.endpoint, timeout=1.2) as client:
+        with pytest.raises(Unreachable):
+            client.get("k")
+        assert len(node.seen) <= 7
 
 
 def test_write_that_cannot_be_deduplicated_is_not_copied() -> None:

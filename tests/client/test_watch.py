@@ -162,6 +162,17 @@ def test_silent_node_is_abandoned_and_the_silence_limit_doubles(
         assert watch._watch._silence_seconds >= 0.4
 
 
+def test_progress_restores_the_silence_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(watch_resume, "MAX_SILENCE_SECONDS", 0.1)
+    with (
+        FakeNode([Act.FALL_SILENT, watch_reply(b'{"revision": 3}\n' + put(4, "k"))]) as node,
+        Client(node.endpoint) as client,
+        client.watch("k") as watch,
+    ):
+        assert next(watch).revision == 4
+        assert watch._watch._silence_seconds == 0.1
+
+
 def test_another_node_is_tried_after_a_silence(monkeypatch: pytest.MonkeyPatch) -> None:
     """The silent nodes still accept connections and report their status."""
     monkeypatch.setattr(watch_resume, "MAX_SILENCE_SECONDS", 0.1)

@@ -182,7 +182,7 @@ class LockProtocol:
                         break
                     max_age = SAFE_FRACTION  # A slow network may allow no better.
                 elif clock() >= deadline:
-                    await self._give_up()
+                    await self._give_up(session, is_waiting=state == WAITING)
                 early_seconds = session.ttl_seconds * (_HEARTBEAT_FRACTION - _FRESH_FRACTION)
                 await self._keep_position(session, deadline, backoff, early_seconds)
         except QueueEntryLost:
@@ -268,10 +268,16 @@ class LockProtocol:
                 return
             await backoff.pause()
 
-    async def _give_up(self) -> None:
-        """Raise Locked with the first holder's value, unless this client has just become it."""
+    async def _give_up(self, session: Session, *, is_waiting: bool) -> None:
+        """Raise Locked with the first holder's value, unless this client has just become one."""
         try:
             first, count = await self._queue.read_holders()
+            if count > 1 and self._limit > 1 and not is_waiting:  # The stream may be dropped.
+                budget = self._waiter_budget(session)
+                turn = await self._queue.open_turn(self._key, MAX_HEARTBEAT_SECONDS, budget)
+                with contextlib.closing(turn):
+                    if await turn.next_state(budget.remaining) == HOLDING:
+                        return
         except ClientError:
             raise Locked(None) from None
         if first is None:

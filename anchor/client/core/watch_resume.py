@@ -8,7 +8,8 @@ It relies on these properties of ``/watch``:
    changes are delivered only once all have arrived.
 3. A reconnecting client can resume at any node from the last revision that it received in full.
 4. A node that is silent for longer than its progress interval is considered dead. A busy node can
-   be silent for longer, so the limit doubles after each such timeout.
+   be silent for longer, so the limit doubles after each such timeout, until the next progress
+   notification.
 5. The node that was used last is tried last, because a node can accept connections and report its
    status but send no changes.
 6. Whitespace before a line is a keepalive from a node that has not yet reached our revision.
@@ -211,6 +212,7 @@ class ResumingWatch:
                 self._incomplete = []
             else:
                 self._ready.append(int(message["revision"]))
+                self._silence_seconds = MAX_SILENCE_SECONDS
             self._received_revision = int(message["revision"])
         except PARSE_ERRORS:
             raise not_anchor(self._response) from None

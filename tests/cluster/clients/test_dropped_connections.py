@@ -104,11 +104,30 @@ def test_candidate_keeps_its_position(relay, key):
         first.campaign("first")
         waiting = pool.submit(second.campaign, "second")
         eventually("it is queued", lambda: len(client.keys(key).entries) == 2)
+        assert relay.has_waiter.wait(READY_SECONDS)
         position = max(each.create_revision for each in client.keys(key).entries)
         relay.drop_silently()
         first.resign()
         assert waiting.result(READY_SECONDS).token == position
         second.resign()
+
+
+def test_semaphore_waiter_takes_a_free_place_at_its_deadline(node, relay, key):
+    def acquire():
+        with client.semaphore(key, 2, ttl=60, wait=3) as share:
+            return share.token
+
+    with (
+        Client(f"127.0.0.1:{node.http_port}") as direct,
+        Client(relay.endpoint) as client,
+        ThreadPoolExecutor(1) as pool,
+        direct.semaphore(key, 2),
+    ):
+        with direct.semaphore(key, 2):
+            waiting = pool.submit(acquire)
+            assert relay.has_waiter.wait(READY_SECONDS)
+            relay.drop_silently()
+        assert waiting.result(READY_SECONDS)
 
 
 def test_watch_and_config_resume(node, relay, key, monkeypatch):

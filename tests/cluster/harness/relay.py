@@ -20,6 +20,7 @@ class Relay(socketserver.ThreadingTCPServer):
         self.port = port
         self.watch_bytes = math.inf
         self.clients = set()
+        self.has_waiter = threading.Event()  # a client was told to wait for a lock
         self.dropped = {}  # by client, how many more bytes it receives
         self.delivers_requests = False  # on dropped connections
         self._thread = threading.Thread(target=self.serve_forever, args=(0.01,))
@@ -54,6 +55,8 @@ class _Handler(socketserver.BaseRequestHandler):
             else:
                 with socket.create_connection(("127.0.0.1", port)) as node:
                     self._forward(self.request, node)
+                while self.request in self.server.dropped and self.request.recv(1 << 16):
+                    pass  # A dropped connection does not pass on the node's FIN either.
         self.server.clients.discard(self.request)
 
     def _forward(self, client, node):
@@ -80,4 +83,9 @@ class _Handler(socketserver.BaseRequestHandler):
                 allowed = 0 if is_withheld else min(len(data), relay.watch_bytes)
                 is_withheld, data = allowed < len(data), data[:allowed]
                 relay.watch_bytes -= allowed
-            sink.sendall(data)
+            self._send(sink, data)
+
+    def _send(self, sink, data):
+        sink.sendall(data)
+        if b'"waiting"}' in data:
+            self.server.has_waiter.set()
