@@ -2,8 +2,10 @@
 
 Each member runs in its own network namespace, which needs root. After a warm-up, runs alternate
 between the stores. Every response is checked, and the medians are printed: the rate, the CPU time
-per request of all three members and of the client, and the latencies. Use a quiet machine. The data
-is stored below TMPDIR, which should be on a real disk. Set FILE_UNDER_TEST to measure a built file.
+per request of all three members and of the client, and the latencies. Writes overwrite keys that
+were written twice before, and also report the mean kilobytes that the members write per request.
+Use a quiet machine. The data is stored below TMPDIR, which should be on a real disk. Set
+FILE_UNDER_TEST to measure a built file.
 
 Without a NAME, all workloads are measured. These names select the other sections:
 

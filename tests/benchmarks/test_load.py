@@ -39,6 +39,17 @@ def test_every_kind_of_workload_runs(node):
 
 
 @pytest.mark.parametrize(
+    ("name", "prefix"), [("put-20k", b"/registry/written/"), ("update-26k", b"/registry/objects/")]
+)
+def test_every_key_is_written_twice_before_a_write_is_measured(node, name, prefix):
+    node.call(pb.DeleteRangeRequest(key=b"/", range_end=b"0"))
+    load_keys([node.address], ROWS[name]._replace(**SIZES))
+    found = node.call(pb.RangeRequest(key=b"/", range_end=b"0")).kvs
+    written = [(kv.key[: len(prefix)], kv.version, len(kv.value)) for kv in found]
+    assert written == [(prefix, 2, ROWS[name].value_bytes)] * SIZES["keys"]
+
+
+@pytest.mark.parametrize(
     ("name", "damage", "message"),
     [
         ("list", pb.PutRequest(key=KEY, value=bytes(2048)), "a value that was never written"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from tests.benchmarks import page
-from tests.benchmarks.comparison.results import ETCD, OURS, Row
+from tests.benchmarks.comparison.results import DISK, ETCD, OURS, Row
 from tests.benchmarks.comparison.workloads import draw as draw_workloads
 from tests.benchmarks.publishing import saved, tables
 from tests.benchmarks.publishing.chart import draw
@@ -40,6 +40,15 @@ def test_the_table_shows_medians_and_the_geometric_mean():
         "| **Mean of the writes** | | | | **8.00** | |",
         "| **Mean of the reads** | | | | **0.50** | |",
     ]
+
+
+def test_bytes_written_are_the_mean_over_all_requests():
+    row = compared("put", 10, 10)
+    for store, written in (OURS, (0, 0, 9)), (ETCD, (14, 14, 14)):
+        for run, kilobytes in zip(row.samples[store], written, strict=True):
+            run[DISK] = kilobytes
+    assert "| 7.00 | 14.0 |" in tables.costs([row])
+    assert str(row).endswith("disk ratio 0.50")
 
 
 def test_the_headline_and_the_chart_show_where_etcd_is_ahead():

@@ -78,6 +78,11 @@ def prepared(endpoints: Sequence[str], workload: Workload, seconds: float = 0) -
 
 
 def load_keys(endpoints: Sequence[str], workload: Workload) -> None:
-    """Write the keys that a workload reads."""
-    with prepared(endpoints, workload._replace(kind="load", clients=6)) as load:
-        load.run()
+    """Write the keys that a workload reads, and write twice those that it overwrites.
+
+    In the steady state every write replaces a value, and the store already holds replaced values.
+    """
+    kinds = ["load"] * workload.needs_keys + ["fill"] * (2 * workload.puts_keys)
+    for kind in kinds * (2 if workload.kind == "update" else 1):
+        with prepared(endpoints, workload._replace(kind=kind, clients=6)) as load:
+            load.run()

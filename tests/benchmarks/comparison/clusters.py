@@ -126,6 +126,11 @@ class Member:
         texts = (Path(f"/proc/{pid}/smaps_rollup").read_text() for pid in self.pids())
         return sum(int(text.partition(f"\n{kind}:")[2].split()[0]) for text in texts) / 1024
 
+    def written_bytes(self) -> int:
+        """Return the bytes that all processes have sent to the disk or its page cache."""
+        texts = (Path(f"/proc/{pid}/io").read_text() for pid in self.pids())
+        return sum(int(text.partition("\nwrite_bytes:")[2].split()[0]) for text in texts)
+
     def freeze(self) -> None:
         """Send SIGSTOP and wait until it has taken effect."""
         stats = [Path(f"/proc/{pid}/stat") for pid in self.pids()]
@@ -215,6 +220,10 @@ class Cluster:
                 with suppress(OSError):  # the process of a full backup exits
                     total += cpu_seconds(pid)
         return total
+
+    def written_bytes(self) -> int:
+        """Return the bytes that all members have written to disk."""
+        return sum(member.written_bytes() for member in self.members)
 
     def settle(self) -> None:
         """Wait for background work, such as compactions, so that it cannot slow the next run."""

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from statistics import median
+from statistics import fmean, median
 from typing import NamedTuple
 
 OURS, ETCD = "anchor", "etcd"
+DISK = "disk_kb"  # the figure of the kilobytes that all members write per request
 
 Samples = dict[str, list[dict[str, float]]]
 """The figures of each run, by the store's name. The version under test comes first."""
@@ -22,6 +23,16 @@ class Row(NamedTuple):
     def median(self, store: str, figure: str = "value") -> float:
         """Return the median of a store's runs."""
         return median(run[figure] for run in self.samples[store])
+
+    def typical(self, store: str, figure: str) -> float:
+        """Return a figure's median, but the mean over all requests for the bytes written.
+
+        A flush may come only once in several runs, so their median could leave it out.
+        """
+        if figure != DISK:
+            return self.median(store, figure)
+        runs = self.samples[store]
+        return fmean([run[DISK] for run in runs], [run["rate"] for run in runs])
 
     def ratios(self, figure: str = "rate") -> list[float]:
         """Return the sorted ratios of the first store to the second, one per pair of runs."""
@@ -41,7 +52,7 @@ class Row(NamedTuple):
         lines = [f"{self.name}: {self.title}{clients}"]
         for store, runs in self.samples.items():
             figures = [
-                f"{name}={number(self.median(store, name))}"
+                f"{name}={number(self.typical(store, name))}"
                 for name in runs[0]
                 if name != "elections" and any(run[name] for run in runs)
             ]
@@ -52,8 +63,11 @@ class Row(NamedTuple):
             lines.append(f"  {store:9} {' '.join(figures)}")
         if self.has_ratio():
             low, high = min(self.ratios()), max(self.ratios())
-            cpu = f"CPU ratio {self.ratio('cpu_us'):.2f}"
-            lines.append(f"  rate ratio {self.ratio():.2f} ({low:.2f} to {high:.2f}), {cpu}")
+            costs = f"CPU ratio {self.ratio('cpu_us'):.2f}"
+            if self.has_ratio(DISK):
+                ours, theirs = (self.typical(store, DISK) for store in self.samples)
+                costs += f", disk ratio {ours / theirs:.2f}" if theirs else ""  # 0 on tmpfs
+            lines.append(f"  rate ratio {self.ratio():.2f} ({low:.2f} to {high:.2f}), {costs}")
         return "\n".join(lines)
 
 

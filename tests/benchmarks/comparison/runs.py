@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from tests.benchmarks.comparison.client import LoadError, load_keys, prepared
 from tests.benchmarks.comparison.clusters import cpu_seconds, running
-from tests.benchmarks.comparison.results import OURS, Row, Samples
+from tests.benchmarks.comparison.results import DISK, OURS, Row, Samples
 from tests.benchmarks.comparison.workloads import ROWS
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from tests.benchmarks.comparison.workloads import Workload
 
 HOOK_SECONDS = 30
-WARM_UP_SECONDS = 2.0  # at most, on each cluster before the first run of a row
+WARM_UP_SECONDS = 1.0  # at most, on each cluster before the first run of a row
 
 
 class Plan(NamedTuple):
@@ -47,14 +47,22 @@ def compare(
 ) -> Iterator[Row]:
     """Measure these rows. Each that writes gets new clusters, so that no row depends on another."""
     rows = [(name, rows_by_name[name]._replace(**plan.sizes)) for name in names]
-    for _, group in groupby(rows, lambda row: row[1].is_read_only or row[0]):
+    if "keys" not in plan.sizes:
+        rows = [(name, workload.bounded()) for name, workload in rows]
+    for _, group in groupby(rows, _cluster_key):
         workloads = dict(group)
         first = next(iter(workloads.values()))
         with running(plan.stores) as clusters:
-            for cluster in clusters if first.needs_keys else ():
+            for cluster in clusters:
                 load_keys(cluster.endpoints(), first)
             for name, workload in workloads.items():
                 yield Row(name, workload.title, workload.clients, measure(plan, clusters, workload))
+
+
+def _cluster_key(row: tuple[str, Workload]) -> object:
+    """Return a value that is equal for the rows that can share clusters."""
+    name, workload = row
+    return (workload.keys, workload.stored_bytes) if workload.is_read_only else name
 
 
 def measure(plan: Plan, clusters: Sequence[Cluster], workload: Workload) -> Samples:
@@ -73,9 +81,10 @@ def measure(plan: Plan, clusters: Sequence[Cluster], workload: Workload) -> Samp
 
 
 def _run(plan: Plan, cluster: Cluster, workload: Workload) -> dict[str, float]:
-    """Run once. The servers' CPU time includes the background work that the run leaves behind."""
+    """Run once. The servers' costs include the background work that the run leaves behind."""
     term = cluster.term()
     with prepared(cluster.endpoints(), workload, plan.seconds) as load, hooked(plan, cluster):
+        written = cluster.written_bytes()
         servers, client = cluster.cpu_seconds(), cpu_seconds(load.pid)
         with ThreadPoolExecutor(1) as pool:
             other_load = plan.beside and pool.submit(plan.beside, cluster, plan.seconds)
@@ -84,12 +93,14 @@ def _run(plan: Plan, cluster: Cluster, workload: Workload) -> dict[str, float]:
             other_load.result()
         cluster.settle()
         servers, client = cluster.cpu_seconds() - servers, cpu_seconds(load.pid) - client
+        written = cluster.written_bytes() - written
         result = load.result()
     requests = result.pop("requests")
     return {
         "rate": requests / result.pop("seconds"),
         "cpu_us": 1e6 * servers / requests,
         "client_cpu_us": 1e6 * client / requests,
+        **({} if workload.is_read_only else {DISK: written / 1000 / requests}),
         "elections": cluster.term() - term,
         **result,
     }

@@ -6,6 +6,7 @@ import random
 from typing import NamedTuple
 
 KIB = 1024
+MAX_LOADED_BYTES = 64 << 20
 
 
 class Workload(NamedTuple):
@@ -25,25 +26,36 @@ class Workload(NamedTuple):
 
     @property
     def needs_keys(self) -> bool:
-        """Whether the keys must be loaded first."""
+        """Whether the workload reads or updates keys of ``stored_bytes``."""
         return self.kind not in {"put", "watch"}
+
+    @property
+    def puts_keys(self) -> bool:
+        """Whether the workload puts keys of its own."""
+        return self.kind in {"put", "watch", "mixed"}
 
     @property
     def is_read_only(self) -> bool:
         """Whether the workload leaves the keys and values unchanged."""
         return self.kind in {"get", "page", "list", "count"}
 
+    def bounded(self) -> Workload:
+        """Return the workload with so few keys that writing all of them takes only seconds."""
+        size = max(self.stored_bytes * self.needs_keys, self.value_bytes * (not self.is_read_only))
+        return self._replace(keys=max(self.clients, min(self.keys, MAX_LOADED_BYTES // size)))
+
     @property
     def title(self) -> str:
         """The description in tables."""
         written, stored = _size(self.value_bytes), _size(self.stored_bytes)
         changing = f", {self.changes} puts/s" if self.changes else ""
+        listed = "keys" if self.stored_bytes == 2 * KIB else f"values of {stored}"
         return {
             "put": f"Put, {written}",
             "update": f"Kubernetes update, {written}",
             "get": f"Linearizable get, {stored}",
             "page": f"Page of {self.page_keys:,} keys{changing}",
-            "list": f"List {self.keys:,} keys{changing}",
+            "list": f"List {self.keys:,} {listed}{changing}",
             "count": f"Count {self.keys:,} keys",
             "watch": f"Events to {self.watchers:,} watchers",
             "mixed": "Put during listings",
@@ -51,16 +63,22 @@ class Workload(NamedTuple):
 
 
 def _size(count: int) -> str:
-    return f"{count:,} B" if count % KIB else f"{count // KIB} KiB"
+    for unit, name in (KIB * KIB, "MiB"), (KIB, "KiB"), (1000, "KB"):
+        if count % unit == 0:
+            return f"{count // unit} {name}"
+    return f"{count:,} B"
 
 
 ROWS = {
     "put-1": Workload("put", 1),
     "put": Workload("put", 64),
     "put-4k": Workload("put", 64, 4 * KIB),
+    "put-20k": Workload("put", 32, 20_000),
     "put-64k": Workload("put", 16, 64 * KIB),
+    "put-1m": Workload("put", 16, KIB * KIB),
     "update-1": Workload("update", 1, 2 * KIB),
     "update": Workload("update", 64, 2 * KIB),
+    "update-26k": Workload("update", 22, 26_000, 26_000),
     "get-1": Workload("get", 1),
     "get": Workload("get", 64),
     "page": Workload("page", 4),
@@ -68,16 +86,37 @@ ROWS = {
     "page-changing": Workload("page", 4, changes=100),
     "list-changing": Workload("list", 1, changes=100),
     "count": Workload("count", 1),
+    "get-20k": Workload("get", 64, stored_bytes=20_000, keys=2000),
+    # With puts, because the range cache would otherwise hide how large values are stored.
+    "list-20k": Workload("list", 1, stored_bytes=20_000, keys=2000, changes=100),
     "watch": Workload("watch", 8, KIB),
     "mixed": Workload("mixed", 4),
 }
 GROUPS = {  # Each has a mean. Counting is left out: its ratio alone would raise that of the reads.
-    "writes": ("put-1", "put", "put-4k", "put-64k", "update-1", "update"),
-    "reads": ("get-1", "get", "page", "list", "page-changing", "list-changing"),
+    "writes": (
+        "put-1",
+        "put",
+        "put-4k",
+        "put-20k",
+        "put-64k",
+        "put-1m",
+        "update-1",
+        "update",
+        "update-26k",
+    ),
+    "reads": (
+        "get-1",
+        "get",
+        "page",
+        "list",
+        "page-changing",
+        "list-changing",
+        "get-20k",
+        "list-20k",
+    ),
     "watches": ("watch",),
 }
 DRAWN_KINDS = "put", "put", "put", "update", "update", "watch"
-MAX_LOADED_BYTES = 64 << 20
 
 
 def draw(seed: int) -> dict[str, Workload]:
@@ -87,6 +126,5 @@ def draw(seed: int) -> dict[str, Workload]:
         max_bytes = 16 * KIB if kind == "watch" else KIB * KIB  # each event goes to 100 watchers
         size = round(100 * (max_bytes / 100) ** rng.random())
         clients = round(256 ** rng.random())
-        keys = max(clients, min(20_000, MAX_LOADED_BYTES // size))
-        rows[f"seed-{seed}/{number}"] = Workload(kind, clients, size, size, keys)
+        rows[f"seed-{seed}/{number}"] = Workload(kind, clients, size, size).bounded()
     return rows

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from tests.benchmarks.comparison.results import Row
 
-_WIDTH, _LEFT, _RIGHT, _BAR, _GAP, _HEAD = 760, 270, 60, 18, 8, 38
+_WIDTH, _LEFT, _RIGHT, _BAR, _GAP, _HEAD = 800, 310, 60, 18, 8, 38
 _TITLE = "Throughput of anchor ÷ etcd, with the same gRPC client (logarithmic scale)"
 # Readable on light and dark backgrounds.
 _STYLE = (

@@ -7,7 +7,7 @@ import textwrap
 from statistics import geometric_mean
 from typing import TYPE_CHECKING
 
-from tests.benchmarks.comparison.results import ETCD, OURS, number
+from tests.benchmarks.comparison.results import DISK, ETCD, OURS, number
 from tests.benchmarks.comparison.workloads import GROUPS
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ def _listed(items: Iterable[object], conjunction: str = "and") -> str:
 
 
 def _both(row: Row, figure: str) -> list[str]:
-    return [number(row.median(store, figure)) for store in _STORES]
+    return [number(row.typical(store, figure)) for store in _STORES]
 
 
 def means(rows: Sequence[Row]) -> dict[str, float]:
@@ -103,9 +103,18 @@ def rates(rows: Sequence[Row]) -> str:
 
 
 def costs(rows: Sequence[Row]) -> str:
-    """Tabulate the CPU time per request and the 99th percentile of the latency."""
-    lines = ([row.title, row.clients, *_both(row, "cpu_us"), *_both(row, "p99_ms")] for row in rows)
-    return table(["", "Clients", "CPU µs", ETCD, "p99 ms", ETCD], lines)
+    """Tabulate the CPU time and the bytes written per request, and the 99th percentile latency."""
+    lines = (
+        [
+            row.title,
+            row.clients,
+            *_both(row, "cpu_us"),
+            *(_both(row, DISK) if row.has_ratio(DISK) else ("", "")),
+            *_both(row, "p99_ms"),
+        ]
+        for row in rows
+    )
+    return table(["", "Clients", "CPU µs", ETCD, "KB written", ETCD, "p99 ms", ETCD], lines)
 
 
 def rates_and_costs(rows: Sequence[Row]) -> str:

@@ -79,7 +79,8 @@ func main() {
 	log.SetFlags(0)
 	flag.Parse()
 	workload := map[string]func() result{
-		"load":     load,
+		"load":     func() result { return load(storedPrefix, *storedBytes) },
+		"fill":     func() result { return load(writtenPrefix, *valueBytes) },
 		"put":      puts,
 		"update":   updates,
 		"get":      func() result { return measure(get) },
@@ -160,7 +161,7 @@ func repeat(length time.Duration, request func(*client)) [][]time.Duration {
 	return latencies
 }
 
-func warmUp(request func(*client)) { repeat(*duration/10, request) }
+func warmUp(request func(*client)) { repeat(*duration/20, request) }
 
 // timed runs the timed part, which returns the latency of everything that it counts.
 func timed(run func() [][]time.Duration) result {

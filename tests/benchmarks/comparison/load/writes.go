@@ -16,16 +16,16 @@ const (
 
 var started = time.Now()
 
-// load writes the keys that the other workloads read.
-func load() result {
-	batch := min(maxTxnKeys, 1+maxTxnBytes/(*storedBytes+1))
+// load writes every key below a prefix once, in transactions.
+func load(prefix string, size int) result {
+	batch := min(maxTxnKeys, 1+maxTxnBytes/(size+1))
 	return timed(func() [][]time.Duration {
 		latencies := make([][]time.Duration, *clients)
 		together(*clients, func(c *client) {
 			for first := *firstKey + c.number*batch; first < *keys; first += *clients * batch {
 				var puts []clientv3.Op
 				for n := first; n < min(first+batch, *keys); n++ {
-					puts = append(puts, clientv3.OpPut(key(storedPrefix, n), value(uint64(n), *storedBytes)))
+					puts = append(puts, clientv3.OpPut(key(prefix, n), value(uint64(n), size)))
 				}
 				start := time.Now()
 				_, err := c.connection().Txn(ctx).Then(puts...).Commit()
@@ -69,7 +69,8 @@ func (l *ledger) put(c *client) {
 	l.record(number, response.Header.Revision)
 }
 
-// update is the transaction with which Kubernetes replaces an object.
+// update is the transaction with which Kubernetes replaces an object. Its comparison never
+// fails, because every key has one writer.
 func (l *ledger) update(c *client) {
 	number, data := l.choose(c)
 	name := key(l.prefix, number)
