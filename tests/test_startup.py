@@ -50,7 +50,15 @@ UNNEEDED = {
     "unittest",
 }
 # Modules that only the worker may import. RocksDB's threads would not survive the fork.
-WORKER_ONLY = {"anchor.fsm", "anchor.node", "anchor.raft", "falcon", "google._upb", "rocksdict"}
+WORKER_ONLY = {
+    "anchor.fsm",
+    "anchor.node",
+    "anchor.raft",
+    "falcon",
+    "google._upb",
+    "rocksdict",
+    "xxhash",
+}
 
 
 def test_neither_process_imports_unneeded_modules(tmp_path: Path) -> None:

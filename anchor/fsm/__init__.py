@@ -132,7 +132,13 @@ transaction's per-operation counts, preceded by their length (2 bytes).
 
 from __future__ import annotations
 
-from anchor.fsm.apply.batch import EXPIRY_INTERVAL_MS, AppliedEntry, BatchOutcome, EntryKind
+from anchor.fsm.apply.batch import (
+    EXPIRY_INTERVAL_MS,
+    MIN_FAST_DIGEST_BYTES,
+    AppliedEntry,
+    BatchOutcome,
+    EntryKind,
+)
 from anchor.fsm.apply.expiry import MAX_ATTACHED
 from anchor.fsm.apply.history import records_without_history
 from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS
@@ -168,6 +174,7 @@ from anchor.fsm.commands import (
     session_id,
 )
 from anchor.fsm.encoding.batches import (
+    FAST_DIGEST_SUFFIX,
     LIMITS_GRACE_SUFFIX,
     UNIQUE_ETAGS_SUFFIX,
     batch_takes_space,
@@ -259,6 +266,7 @@ __all__ = [
     "ANY_TOKEN",
     "BATCH_POSITION_BITS",
     "EXPIRY_INTERVAL_MS",
+    "FAST_DIGEST_SUFFIX",
     "FROM_KEY",
     "IDEMPOTENCY_TTL_MS",
     "KEY_PREFIX",
@@ -270,6 +278,7 @@ __all__ = [
     "MAX_OPERATIONS",
     "MAX_SCANNED_KEYS",
     "MAX_TTL_MS",
+    "MIN_FAST_DIGEST_BYTES",
     "REPLAYED",
     "UNIQUE_ETAGS_SUFFIX",
     "AbortReason",

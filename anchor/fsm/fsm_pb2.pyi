@@ -8,7 +8,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Batch(_message.Message):
-    __slots__ = ("commands", "origin", "number", "clock_ms", "revisions_by_clock", "keeps_no_past", "limits_grace", "authors", "wall_us", "unique_etags")
+    __slots__ = ("commands", "origin", "number", "clock_ms", "revisions_by_clock", "keeps_no_past", "limits_grace", "authors", "wall_us", "unique_etags", "fast_digest")
     COMMANDS_FIELD_NUMBER: _ClassVar[int]
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -19,6 +19,7 @@ class Batch(_message.Message):
     AUTHORS_FIELD_NUMBER: _ClassVar[int]
     WALL_US_FIELD_NUMBER: _ClassVar[int]
     UNIQUE_ETAGS_FIELD_NUMBER: _ClassVar[int]
+    FAST_DIGEST_FIELD_NUMBER: _ClassVar[int]
     commands: _containers.RepeatedCompositeFieldContainer[Command]
     origin: int
     number: int
@@ -29,7 +30,8 @@ class Batch(_message.Message):
     authors: bytes
     wall_us: int
     unique_etags: bool
-    def __init__(self, commands: _Optional[_Iterable[_Union[Command, _Mapping]]] = ..., origin: _Optional[int] = ..., number: _Optional[int] = ..., clock_ms: _Optional[int] = ..., revisions_by_clock: _Optional[int] = ..., keeps_no_past: _Optional[bool] = ..., limits_grace: _Optional[bool] = ..., authors: _Optional[bytes] = ..., wall_us: _Optional[int] = ..., unique_etags: _Optional[bool] = ...) -> None: ...
+    fast_digest: bool
+    def __init__(self, commands: _Optional[_Iterable[_Union[Command, _Mapping]]] = ..., origin: _Optional[int] = ..., number: _Optional[int] = ..., clock_ms: _Optional[int] = ..., revisions_by_clock: _Optional[int] = ..., keeps_no_past: _Optional[bool] = ..., limits_grace: _Optional[bool] = ..., authors: _Optional[bytes] = ..., wall_us: _Optional[int] = ..., unique_etags: _Optional[bool] = ..., fast_digest: _Optional[bool] = ...) -> None: ...
 
 class Command(_message.Message):
     __slots__ = ("put", "delete", "open_session", "keep_alive", "close_session", "transaction", "compact", "leap", "set_access", "condition", "in_session", "by_key", "ttl_ms", "session")

@@ -19,7 +19,13 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.fsm import Compact, batch_takes_space, takes_space
+from anchor.fsm import (
+    FAST_DIGEST_SUFFIX,
+    MIN_FAST_DIGEST_BYTES,
+    Compact,
+    batch_takes_space,
+    takes_space,
+)
 from anchor.raft import NoSpace, NotLeader, RejectedError, Role, limit_size
 from anchor.raft.entry import size_of
 from anchor.replica.auth_revision import (
@@ -36,6 +42,7 @@ from anchor.replica.errors import DiskFull, PermissionsChanged
 from anchor.replica.leader_clock import LeaderClock, WallClock
 from anchor.replica.reads import ReadQueue
 from anchor.replica.writes import Batch, Pending, WriteQueue
+from anchor.settings import FAST_DIGEST_PROTOCOL
 from anchor.system.failpoints import point
 
 if TYPE_CHECKING:
@@ -600,7 +607,13 @@ class Replica:
         self._host.catch_up_with_time()
         suffix = self.clock.suffix() + self.auto_compactor.suffix() + self.wall_clock.suffix()
         suffix += self.auto_compactor.etags_suffix()
-        return [payload + suffix for payload in payloads] if suffix else payloads
+        large = suffix
+        if self.raft.configuration.protocol_version >= FAST_DIGEST_PROTOCOL:
+            large += FAST_DIGEST_SUFFIX
+        return [
+            payload + (suffix if len(payload) < MIN_FAST_DIGEST_BYTES else large)
+            for payload in payloads
+        ]
 
     # ----------------------------------------------------------------- local ReadIndex requests
 

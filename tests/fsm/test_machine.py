@@ -6,8 +6,10 @@ import random
 from hashlib import blake2b, sha256
 
 import pytest
+from xxhash import xxh3_128_digest
 
 from anchor.fsm import (
+    FAST_DIGEST_SUFFIX,
     Condition,
     EntryKind,
     FsmError,
@@ -18,6 +20,7 @@ from anchor.fsm import (
     Result,
     StateMachine,
     Write,
+    check_batch,
     decode_value,
     encode_batch,
     encode_command,
@@ -337,6 +340,21 @@ def test_the_digest_is_sha256_once_protocol_5_is_enabled(machine: StateMachine, 
         header = b"\x01" + (1).to_bytes(8, "big") + 2 * index.to_bytes(8, "big")
         hashed = b"%d 1 1 %d " % (index, len(payload)) + payload + header + b"a"
         assert machine.digest == sha256(before + hashed).digest()[:16]
+
+
+@pytest.mark.parametrize("size", [1, 65_536, 200_000])
+def test_the_digest_takes_the_xxh3_of_a_flagged_batch(machine: StateMachine, size: int) -> None:
+    value = random.Random(size).randbytes(size)
+    payload = command(1, put(b"k", value)).payload + LIMITS_GRACE_SUFFIX + FAST_DIGEST_SUFFIX
+    machine.apply([entry(1, EntryKind.COMMAND, payload)])
+    header = b"\x01" + 3 * (1).to_bytes(8, "big")
+    hashed = b"1 1 1 %d " % len(payload) + xxh3_128_digest(payload) + header + b"a"
+    assert machine.digest == sha256(bytes(16) + hashed).digest()[:16]
+
+
+def test_only_the_leader_flags_a_batch_for_the_fast_digest() -> None:
+    with pytest.raises(MalformedPayloadError, match="only the leader may set"):
+        check_batch(FAST_DIGEST_SUFFIX)
 
 
 def test_recent_digests_are_retained(machine: StateMachine, store: DictStore) -> None:

@@ -4,9 +4,17 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from anchor.fsm import UNIQUE_ETAGS_SUFFIX, Compact, revision_by_clock
-from anchor.settings import HISTORY_PROTOCOL, UNIQUE_IDS_PROTOCOL
-from tests.replica.replicas import WALL_CLOCK_SECONDS, World, put
+import pytest
+
+from anchor.fsm import (
+    FAST_DIGEST_SUFFIX,
+    MIN_FAST_DIGEST_BYTES,
+    UNIQUE_ETAGS_SUFFIX,
+    Compact,
+    revision_by_clock,
+)
+from anchor.settings import FAST_DIGEST_PROTOCOL, HISTORY_PROTOCOL, UNIQUE_IDS_PROTOCOL
+from tests.replica.replicas import WALL_CLOCK_SECONDS, World, converged, put
 
 
 def sweep(world: World) -> None:
@@ -85,6 +93,27 @@ def test_nothing_is_proposed_while_the_last_proposal_is_pending() -> None:
         leader.sweep(0.0)
         world.run()
     assert leader.raft.last_log_index == last + 1
+
+
+@pytest.mark.parametrize(
+    ("protocol", "size", "is_flagged"),
+    [
+        (FAST_DIGEST_PROTOCOL, MIN_FAST_DIGEST_BYTES, True),
+        (FAST_DIGEST_PROTOCOL, 100, False),
+        (FAST_DIGEST_PROTOCOL - 1, MIN_FAST_DIGEST_BYTES, False),
+    ],
+)
+def test_large_batches_get_the_fast_digest_once_all_members_support_it(
+    protocol: int, size: int, *, is_flagged: bool
+) -> None:
+    world = World(protocol_version=protocol)
+    leader = world.elect("n1")
+    put(world.replicas["n2"], b"k", bytes(size))
+    world.run()
+    entries = leader.raft.log.entries(leader.raft.last_log_index, 1 << 20)
+    (payload,) = (entry.payload for entry in entries if bytes(size) in entry.payload)
+    assert payload.endswith(FAST_DIGEST_SUFFIX) == is_flagged
+    assert converged(world)
 
 
 def test_etags_follow_the_revision_before_a_new_leader_has_applied_the_bump() -> None:

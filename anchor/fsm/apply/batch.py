@@ -11,6 +11,8 @@ from functools import cached_property
 from hashlib import blake2b, sha256
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
+from xxhash import xxh3_128
+
 from anchor.fsm.apply.context import EntryContext, Grace
 from anchor.fsm.apply.expiry import ExpiringKeys
 from anchor.fsm.apply.history import StagedHistory
@@ -197,15 +199,19 @@ class StagedEntries:
         self._check_order(entry)
         outcome: BatchOutcome | None = None
         trace: list[bytes] = []
+        content = entry.payload
         if entry.term != self.applied_term:
             self._grace = self._grace.after_election(self._clock_ms)
         if entry.kind == EntryKind.COMMAND:
-            outcome = self._apply_batch(entry, trace)
+            batch = _batch_of(entry)
+            outcome = self._apply_batch(entry, batch, trace)
+            if batch.fast_digest:
+                content = fast_hash(content)
         elif entry.kind == EntryKind.CONFIGURATION:
             self.configuration = (entry.index, entry.payload)
         elif entry.kind != EntryKind.NOOP:
             raise FsmError(f"entry {entry.index} has unknown kind {entry.kind:d}")
-        self._advance_digest(entry, trace)
+        self._advance_digest(entry, content, trace)
         return outcome
 
     def finish(self) -> dict[bytes, bytes | None]:
@@ -222,12 +228,8 @@ class StagedEntries:
             message = f"entry {entry.index} of term {entry.term} follows term {self.applied_term}"
             raise OutOfOrderError(message)
 
-    def _apply_batch(self, entry: AppliedEntry, trace: list[bytes]) -> BatchOutcome:
+    def _apply_batch(self, entry: AppliedEntry, batch: Batch, trace: list[bytes]) -> BatchOutcome:
         index = entry.index
-        try:
-            batch = decode_batch(entry.payload)
-        except MalformedPayloadError as error:
-            raise MalformedPayloadError(f"entry {index}: {error}") from None
         origin, number, clock_ms = batch[:3]
         previous_ms = self._clock_ms
         self._clock_ms = max(previous_ms, clock_ms)  # the clock never goes back
@@ -400,14 +402,21 @@ class StagedEntries:
             self._changes[_origin_key(oldest)] = None
         return True
 
-    def _advance_digest(self, entry: AppliedEntry, trace: Sequence[bytes]) -> None:
-        """Extend the digest's hash chain with the entry and its effects."""
+    def _advance_digest(self, entry: AppliedEntry, content: bytes, trace: Sequence[bytes]) -> None:
+        """Extend the digest's hash chain. ``content`` is the entry's payload or its hash."""
         head = b"%d %d %d %d " % (entry.index, entry.term, entry.kind, len(entry.payload))
-        parts = head, entry.payload, b"".join(trace)
+        parts = head, content, b"".join(trace)
         extend = extend_digest if self._grace.has_protocol_5 else extend_digest_before_protocol_5
         self.digest = extend(self.digest, parts)
         self.digests.append((entry.index, self.digest))
         self.applied_index, self.applied_term = entry.index, entry.term
+
+
+def _batch_of(entry: AppliedEntry) -> Batch:
+    try:
+        return decode_batch(entry.payload)
+    except MalformedPayloadError as error:
+        raise MalformedPayloadError(f"entry {entry.index}: {error}") from None
 
 
 def _idle_writes(results: Sequence[ResultFields | SessionResult], revision: int) -> list[int]:
@@ -431,12 +440,29 @@ def _origin_key(origin: int) -> bytes:
 #
 # Every member hashes every byte that is written. Since protocol 5 the hash is SHA-256, which
 # current x86 and ARM processors compute in hardware, in about half the time of the earlier BLAKE2b.
+# Since protocol 7 the leader flags large batches, and the chain takes their XXH3-128 hash instead
+# of their bytes. That hash is not cryptographic, but the digest detects faults, not attacks. The
+# flag is part of the entry, so replaying a log or an archive needs no other state.
+
+# The flag halves the digest's CPU time at this size. At 20 KB it takes 3 µs instead of 20, or
+# instead of 46 on a processor without SHA instructions.
+MIN_FAST_DIGEST_BYTES = 2048
+# xxhash releases the GIL for larger inputs, although it hashes a mebibyte in 40 µs.
+FAST_HASH_CHUNK_BYTES = 64 << 10
 
 # hashlib releases the GIL for larger inputs. Reacquiring it from a busy thread takes longer than
 # hashing hundreds of chunks of this size.
 HASH_CHUNK_BYTES = 2047
 # An entry of this size is rare enough to release the GIL, as the system calls that carried it did.
 MIN_UNCHUNKED_BYTES = 64 << 10
+
+
+def fast_hash(payload: bytes) -> bytes:
+    """Return the XXH3-128 hash of a payload, without releasing the GIL."""
+    state, view = xxh3_128(), memoryview(payload)
+    for start in range(0, len(view), FAST_HASH_CHUNK_BYTES):
+        state.update(view[start : start + FAST_HASH_CHUNK_BYTES])
+    return state.digest()
 
 
 def extend_digest(digest: bytes, parts: Iterable[bytes]) -> bytes:

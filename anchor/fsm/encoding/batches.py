@@ -42,6 +42,7 @@ LIMITS_GRACE_SUFFIX = b"\x38\x01"  # field 7, true: see anchor.fsm.apply.context
 _AUTHORS_TAG = b"\x42"  # field 8, bytes
 _WALL_TAG = b"\x49"  # field 9, fixed 64 bits
 UNIQUE_ETAGS_SUFFIX = b"\x50\x01"  # field 10, true: see anchor.fsm.mvcc.revision_bump
+FAST_DIGEST_SUFFIX = b"\x58\x01"  # field 11, true: see anchor.fsm.apply.batch
 _pack_wall = struct.Struct("<cQ").pack
 MAX_WALL_US = 253_402_128_000_000_000  # 9999-12-30, which is a valid date in every time zone
 # Times derived from the state machine's clock must still fit in 64 bits.
@@ -68,6 +69,7 @@ class Batch(NamedTuple):
     authors: bytes = b""
     wall_us: int = 0
     unique_etags: bool = False
+    fast_digest: bool = False
 
 
 def keys_written(commands: Sequence[bytes]) -> list[bytes]:
@@ -184,6 +186,7 @@ def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
         message.authors,
         message.wall_us,
         message.unique_etags,
+        message.fast_digest,
     )
     return make_tuple(Batch, fields), message, rest
 
@@ -200,7 +203,7 @@ def check_batch(payload: bytes) -> int:
     if known.SerializeToString() != rest:
         raise MalformedPayloadError("the batch is not canonically encoded")
     has_time = batch.clock_ms or batch.wall_us
-    has_flags = batch.skips_history or batch.limits_grace or batch.unique_etags
+    has_flags = batch.skips_history or batch.limits_grace or batch.unique_etags or batch.fast_digest
     if has_time or has_flags or batch.revisions_by_clock:
         raise MalformedPayloadError("the batch has a field that only the leader may set")
     count = len(batch.writes) + len(batch.others)

@@ -87,8 +87,8 @@ STATE = (
         "digest-of-the-log-alone",
         "members that apply an entry differently have the same digest",
         "fsm/apply/batch.py",
-        'parts = head, entry.payload, b"".join(trace)',
-        "parts = head, entry.payload",
+        'parts = head, content, b"".join(trace)',
+        "parts = head, content",
         Tested("tests/fsm/test_machine.py::test_the_digest_covers_the_state_that_an_entry_touches"),
     ),
     Mutant(
