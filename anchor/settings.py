@@ -35,6 +35,7 @@ VERSION = "0.4.0"
 #    have an identity besides their name, names may contain punctuation, and tokens may have an
 #    expiry and a label (anchor.security.users).
 #    The digest of the state uses XXH3 for large entries (anchor.fsm.apply.batch).
+#    Large values are stored once (anchor.fsm.bodies).
 OLDEST_PROTOCOL = 1
 HISTORY_PROTOCOL = 4
 COMPACTION_PERMISSION_PROTOCOL = 5
@@ -46,6 +47,7 @@ ANY_NAME_PROTOCOL = 7
 TOKEN_DETAILS_PROTOCOL = 7
 LOGIN_RULES_PROTOCOL = 7
 FAST_DIGEST_PROTOCOL = 7
+SHARED_VALUES_PROTOCOL = 7
 NEWEST_PROTOCOL = 7
 
 S3_SCHEME = "s3://"

@@ -21,6 +21,7 @@ from anchor.fsm.mvcc.records import (
     history_key,
     last_revision_of,
     revoked_session,
+    whole_bytes,
 )
 from anchor.node.consistency import Consistency
 from anchor.node.diskspace.manager import history_room_bytes
@@ -105,7 +106,7 @@ def _sample_keys(view: StateView, first: int, last: int) -> Counter[bytes]:
     if not oldest or not newest:
         return keys
     start = decode_history_header(oldest).bytes_before
-    size_bytes = decode_history_header(newest).bytes_before + len(newest) - start
+    size_bytes = decode_history_header(newest).bytes_before + whole_bytes(newest) - start
     deadline = time.monotonic() + SAMPLING_SECONDS
     for sample in random.sample(range(SAMPLES), SAMPLES):
         offset = start + int(size_bytes * (sample + random.random()) / SAMPLES)  # noqa: S311
@@ -126,7 +127,7 @@ def _record_with(view: StateView, offset: int, first: int, last: int) -> bytes:
         header = decode_history_header(record)
         if offset < header.bytes_before:
             last = min(header.first_revision, (first + last) // 2) - 1
-        elif offset >= header.bytes_before + len(record):
+        elif offset >= header.bytes_before + whole_bytes(record):
             first = revision + 1
         else:
             return record

@@ -1,7 +1,7 @@
 """The replicated state machine: applies committed log entries to an MVCC key-value store.
 
 It is deterministic and performs no I/O of its own. All durable state is in the :class:`StateStore`
-passed to it, and the same entries produce the same bytes on every member.
+passed to it, and the same entries produce the same keys, results and digest on every member.
 
 ``machine.py`` has the state machine and ``commands.py`` its inputs. ``apply/`` executes commands,
 ``mvcc/`` reads the history, and ``encoding/`` has the byte formats.
@@ -100,6 +100,8 @@ and an unknown format is an error.
                        ``03``, like 02 with ttl_ms, since_ms and due_ms before the value
                        ``04``, like 02 with a session ID before the value
                        ``83``, ``84``: in the history, a 03 or 04 record that expired
+                       ``fe``, ``ff``: the stub of a large record (``bodies.py``)
+``00`` + ...           the body of a large record
 ``t`` + due_ms         + ``k`` + key: ``01``; the queue of keys with a TTL
 ``l`` + session ID     + ``k`` + key: ``01``; the keys attached to a session
 ``o`` + origin         ``01``, number of its last batch, index of that batch's entry

@@ -114,6 +114,7 @@ class StateMachine(KeyReader):
         self._staged_type: Callable[..., StagedEntries] = StagedEntries
         # The bytes of payloads and of replaced or compacted records that ``apply`` has processed.
         self.work_bytes = 0
+        self.referenced_bytes = 0  # of the history that it has added without writing them
         self.purge_steps = 0  # how often revoked keys have been purged
         # ``apply`` stops after the entry with which it has replaced or compacted more than this.
         self.max_apply_bytes = float("inf")
@@ -144,7 +145,7 @@ class StateMachine(KeyReader):
         # A ring buffer of (index, digest after that index).
         self._digests: list[tuple[int, bytes]] = [(-1, b"")] * MAX_DIGESTS
         self._digests[applied.last_index % MAX_DIGESTS] = (applied.last_index, applied.digest)
-        self.recent = RecentChanges(applied.revision)
+        self.recent = RecentChanges(applied.revision, get=store.get)
         # The large sessions whose keys are left to ``purge``. The readers share this dictionary.
         self.revocations = load_revocations(store)
         self._awaits_purge = False  # whether the next entry cannot be applied before that is done
@@ -310,7 +311,9 @@ class StateMachine(KeyReader):
                 return []
             staged.history.complete()
             applied = staged.applied
-            # Replaced records are written again, as history.
+            if staged.history.released_revision:
+                self._prepare_release(staged)
+            # Replaced records may be written again, as history.
             size_bytes = applied.written_bytes - self._applied.written_bytes + staged.payload_bytes
             self._store_changes(staged.finish(), applied, size_bytes + staged.purged_bytes)
         except PurgeNeededError:
@@ -322,8 +325,18 @@ class StateMachine(KeyReader):
             raise
         self._accept(staged, applied)
         self.work_bytes += staged.payload_bytes + staged.history.work_bytes + staged.purged_bytes
+        self.referenced_bytes += staged.history.referenced_bytes
         self._pauses = 0
         return staged.outcomes
+
+    def _prepare_release(self, staged: StagedEntries) -> None:
+        """Leave no stub in memory whose body the staged entries delete."""
+        revision = staged.history.released_revision
+        self._history.discard_through(revision)
+        self.recent.read_values_through(revision)  # Watchers may not have received them yet.
+        for changes, _ in staged.history.recent:
+            if changes[0][0] <= revision:
+                self.recent.read_values(changes)
 
     def _apply_after_purge(self, entries: Sequence[AppliedEntry]) -> list[BatchOutcome | None]:
         while self._awaits_purge:

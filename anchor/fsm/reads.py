@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import chain
 from typing import TYPE_CHECKING, TypeAlias
 
+from anchor.fsm.bodies import with_value
 from anchor.fsm.encoding import records
 from anchor.fsm.mvcc.key_counts import END_OF_KEYS
 from anchor.fsm.mvcc.revocations import LiveKeys, PurgeNeededError, SkipLimit, without_revoked
@@ -73,12 +74,15 @@ class KeyReader:
         stored_key = b"k" + key
         if revision >= self.recent.since:
             # Undo the key's changes since that revision, if there are any.
-            record = self._live.get(stored_key)
-            for changes in self.recent.after(revision):
-                for changed_at, each, _, previous in reversed(changes):
-                    if each == stored_key and changed_at > revision:
-                        record = previous
-            return record
+            replaced = [
+                previous
+                for changes in self.recent.after(revision, with_values=False)
+                for changed_at, each, _, previous in reversed(changes)
+                if each == stored_key and changed_at > revision
+            ]
+            if replaced:
+                return with_value(stored_key, replaced[-1], self._store.get)
+            return self._live.get(stored_key)
         return self._history.get(stored_key, revision)
 
     def get_range(
@@ -149,7 +153,9 @@ class KeyReader:
         entry = self._history.entry_after(revision - 1)
         changed = [] if entry is None else entry.changes
         return [
-            (each.stored_key[1:], each.previous) for each in changed if each.revision == revision
+            (each.stored_key[1:], self._history.previous(each))
+            for each in changed
+            if each.revision == revision
         ]
 
     def can_read(self, revision: int) -> bool:

@@ -30,6 +30,12 @@ class StateStore(Protocol):
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         """Return the records at ``keys``, in the same order."""
 
+    def peek(self, key: bytes) -> bytes | None:
+        """Like ``get``, but return a Stub for a record that has a body (:mod:`.bodies`)."""
+
+    def peek_many(self, keys: list[bytes]) -> list[bytes | None]:
+        """Return the ``peek`` of each key."""
+
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
         """Apply all changes atomically. None deletes a key, whether or not it exists."""
 

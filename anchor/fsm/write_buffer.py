@@ -33,7 +33,18 @@ class WriteBuffer:
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         """Return the records at ``keys``, in the same order."""
-        found = self._store.get_many(keys)
+        return self._overlay(keys, self._store.get_many(keys))
+
+    def peek(self, key: bytes) -> bytes | None:
+        """Like ``get``, but a large record may be a Stub."""
+        changes = self._changes
+        return changes[key] if key in changes else self._store.peek(key)
+
+    def peek_many(self, keys: list[bytes]) -> list[bytes | None]:
+        """Return the ``peek`` of each key."""
+        return self._overlay(keys, self._store.peek_many(keys))
+
+    def _overlay(self, keys: list[bytes], found: list[bytes | None]) -> list[bytes | None]:
         if not self._changes:
             return found
         return [self._changes.get(key, record) for key, record in zip(keys, found, strict=True)]

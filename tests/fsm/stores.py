@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from anchor.fsm import bodies
 from anchor.fsm.queries import ChangesQuery, HistorySource, read_changes
 
 if TYPE_CHECKING:
@@ -16,15 +17,28 @@ _AFTER_ALL = b"\xff" * 5000  # keys are shorter
 
 @dataclass
 class DictStore:
-    """The simplest ``StateStore``. ``fail_writes`` simulates a full disk."""
+    """The simplest ``StateStore``. ``fail_writes`` simulates a full disk.
+
+    With ``separates``, it splits large records into stubs and bodies, as from protocol 7 on.
+    """
 
     records: dict[bytes, bytes] = field(default_factory=dict)
     writes: int = 0
     fail_writes: bool = False
+    separates: bool = False
 
     def get(self, key: bytes) -> bytes | None:
         """Return the record at ``key``."""
-        return self.records.get(key)
+        return bodies.with_value(key, self.peek(key), self.records.get)
+
+    def peek(self, key: bytes) -> bytes | None:
+        """Return the record at ``key``, or its Stub."""
+        record = self.records.get(key)
+        is_stub = record and key[:1] == b"k" and record[0] == bodies.STUB_FORMAT
+        return bodies.decode_stub(record) if is_stub else record
+
+    def peek_many(self, keys: list[bytes]) -> list[bytes | None]:
+        return [self.peek(key) for key in keys]
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         """Return the records at ``keys``."""
@@ -40,15 +54,23 @@ class DictStore:
                 self.records.pop(key, None)
             else:
                 self.records[key] = record
+        for key, record in changes.items() if self.separates else ():
+            if record is not None and bodies.is_large(key, record):
+                self.records[key] = bodies.encode_stub(record)
+                self.records[bodies.body_key(key, record)] = record
         for start, end in getattr(changes, "gaps", ()):
             assert not [key for key in self.records if start <= key < end]
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Return the items with ``prefix`` from ``start`` on, in order."""
-        start, end = max(prefix, start), _end_of(prefix)
+        start, end = max(prefix, start, b"\x01"), _end_of(prefix)
         found = [key for key in self.records if start <= key < end]
         found.sort()
-        return iter([(key, self.records[key]) for key in found])
+        return iter([(key, self._whole(key)) for key in found])
+
+    def _whole(self, key):
+        record = self.records[key]
+        return DictStore.get(self, key) if record[:1] == b"\xfe" else record
 
     def scan(self, start: bytes, **_options: bool) -> Iterator[tuple[bytes, bytes]]:
         return self.iterate(b"", start)

@@ -273,7 +273,7 @@ def test_prepared_entries_are_not_executed_again(machine: StateMachine, store: D
     entries = [command(index, put(b"k%d" % index, b"v")) for index in (1, 2, 3)]
     machine.prepare(entries[:2])
     looked_up: list[bytes] = []
-    store.get = looked_up.append  # type: ignore[method-assign,assignment]
+    store.peek = looked_up.append  # type: ignore[method-assign,assignment]
     machine.apply(entries)
     assert looked_up == [b"kk3"]
 

@@ -77,6 +77,8 @@ class DictStore:
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         return [self.get(key) for key in keys]
 
+    peek, peek_many = get, get_many
+
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
         for key, record in changes.items():
             if record is None:

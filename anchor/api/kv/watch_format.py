@@ -34,6 +34,11 @@ class ChangeFormat(NamedTuple):
     as_events: bool = False
     chunked: bool = True
 
+    @property
+    def has_previous(self) -> bool:
+        """Whether it encodes previous values."""
+        return self.previous
+
     def changes(self, changes: Sequence[Change]) -> Iterator[bytes]:
         """Encode these changes."""
         lines: list[bytes] = []

@@ -49,6 +49,11 @@ class EventFormat(NamedTuple):
     as_json: bool = False
     compacted: int = 0
 
+    @property
+    def has_previous(self) -> bool:
+        """Whether it encodes previous values."""
+        return self.prev_kv
+
     def starting_at(self, start_revision: int, compacted: int) -> EventFormat:
         """Return the format for a watch with this start. Most are equal, and share their events."""
         is_affected = self.prev_kv and start_revision == compacted > 1

@@ -15,6 +15,7 @@ from itertools import islice
 from operator import itemgetter
 from typing import TYPE_CHECKING
 
+from anchor.fsm import bodies
 from anchor.fsm.attribution import has_several_authors
 from anchor.fsm.commands import SESSION_ID_BYTES, Compact, Status
 from anchor.fsm.encoding.records import (
@@ -27,6 +28,7 @@ from anchor.fsm.encoding.records import (
     SESSION_PREFIX,
     TOMBSTONE_PREFIX,
     UNSAVED_ACCESS_PREFIX,
+    Stub,
     decode_applied,
     encode_applied,
 )
@@ -41,8 +43,10 @@ from anchor.fsm.mvcc.records import (
     history_key,
     last_revision_of,
     next_time,
+    referenced_bodies,
     revoked_session,
     tombstone_key,
+    whole_bytes,
 )
 from anchor.fsm.mvcc.revision_bump import unused_revision
 from anchor.fsm.mvcc.revocations import Revocation
@@ -95,6 +99,8 @@ class StagedHistory:
         self.was_bumped = False
         self.revoked_at = 0  # the last revision at which these entries ended a large session
         self.work_bytes = 0  # of the records that these entries replaced, deleted or compacted
+        self.referenced_bytes = 0  # how much of their history is in bodies, and was not written
+        self.released_revision = 0  # the last change that has lost the body of its previous record
         # The changes of each entry that made any, with the approximate size of their records.
         self.recent: list[tuple[list[Change], int]] = []
         # The large sessions that they ended, each with the changes since the one before.
@@ -173,6 +179,8 @@ class StagedHistory:
         kv.events = []
         if not keep_history:
             self._stamp(events[0][0], kv.revision, context)
+            self._release_bodies(events, keep_stubs=False)
+            self.released_revision = kv.revision
             replaced_bytes = sum([len(before or b"") for _, _, _, before in events])
             self.recent.append((events, payload_bytes + replaced_bytes))
             self.work_bytes += replaced_bytes
@@ -199,10 +207,26 @@ class StagedHistory:
         """Stage the history record of some whole revisions, and return its size."""
         last = events[-1][0]
         trailer = self._stamp(events[0][0], last, context)
-        record = encode_changes(context.clock_ms, self.written_bytes, events, trailer)
-        self.written_bytes += len(record) + (_RECORD_KEY_BYTES if trailer else 0)
+        has_stubs = self._release_bodies(events, keep_stubs=True)
+        record = encode_changes(
+            context.clock_ms, self.written_bytes, events, trailer, has_stubs=has_stubs
+        )
+        size_bytes = whole_bytes(record) if has_stubs else len(record)
+        self.referenced_bytes += size_bytes - len(record)
+        self.written_bytes += size_bytes + (_RECORD_KEY_BYTES if trailer else 0)
         self._kv.changes[history_key(last)] = record
-        return len(record)
+        return size_bytes
+
+    def _release_bodies(self, events: list[Change], *, keep_stubs: bool) -> bool:
+        """Delete the bodies of replaced records, unless a stub is kept. Return whether one is."""
+        has_stubs, min_bytes = False, bodies.MIN_SEPARATED_BYTES
+        for _, stored_key, _, previous in events:
+            if previous is not None and len(previous) >= min_bytes:
+                if keep_stubs and type(previous) is Stub:
+                    has_stubs = True
+                else:
+                    self._kv.changes.update(dict.fromkeys(bodies.body_keys(stored_key, previous)))
+        return has_stubs
 
     def add_revocation(self, session: bytes, size_bytes: int, context: EntryContext) -> None:
         """Delete a large session's keys, whose records have ``size_bytes``, at one revision."""
@@ -243,7 +267,7 @@ class StagedHistory:
         for last, key, record in _removable(items, self.compacted, command, now):
             if last > self.compacted and context.grace.has_protocol_5:
                 break
-            self.work_bytes += len(record)
+            self.work_bytes += whole_bytes(record)
             self._remove(key, record)
             self.trimmed = last
             self.compacted = max(self.compacted, last)
@@ -251,6 +275,9 @@ class StagedHistory:
     def _remove(self, key: bytes, record: bytes) -> None:
         changes = self._kv.changes
         changes[key] = None
+        if names := referenced_bodies(record):
+            changes.update(dict.fromkeys(names))
+            self.released_revision = max(self.released_revision, last_revision_of(key))
         if session := revoked_session(record):
             self._kv.schedule_purge(session, Revocation(last_revision_of(key), is_compacted=True))
         if not has_deletions(record):  # Decoding 4 MiB of small changes takes 100 ms.
@@ -281,7 +308,7 @@ def _removable(
         if last >= compacted and not _exceeds_retention(limits, last, record, now):
             return
         yield last, key, record
-        removed_bytes += len(record)
+        removed_bytes += whole_bytes(record)
         if removed_bytes > MAX_TRIMMED_BYTES:
             return
 

@@ -6,6 +6,7 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm.apply.expiry_index import ExpiryIndex, compute_expiry
+from anchor.fsm.bodies import body_keys, with_value
 from anchor.fsm.commands import EXISTED, Status
 from anchor.fsm.encoding.records import (
     ATTACHED_PREFIX,
@@ -93,17 +94,21 @@ class StagedKv:
         return self._ttl_queue if self._expiry_index is None else self._expiry_index.ttl_queue
 
     def record(self, stored_key: bytes) -> bytes | None:
-        """Return a record, including the effects of earlier commands."""
+        """Return a record, including the effects of earlier commands. It may be a Stub."""
         if stored_key in self.changes:
             return self.changes[stored_key]
-        record = self._store.get(stored_key)
+        record = self._store.peek(stored_key)
         return self._unless_revoked(stored_key, record) if self.revocations else record
+
+    def whole_record(self, stored_key: bytes) -> bytes | None:
+        """Like ``record``, but always with its value."""
+        return with_value(stored_key, self.record(stored_key), self._store.get)
 
     def records(self, stored_keys: list[bytes]) -> list[bytes | None]:
         """Return the ``record`` of each key. Many keys are looked up in one call."""
         if len(stored_keys) < MIN_BULK_KEYS or self.revocations:
             return [*map(self.record, stored_keys)]
-        return [*map(self.changes.get, stored_keys, self._store.get_many(stored_keys))]
+        return [*map(self.changes.get, stored_keys, self._store.peek_many(stored_keys))]
 
     def iterate(self, prefix: bytes, start: bytes = b"", end: bytes | None = None) -> Items:
         """Yield the records with ``prefix`` from ``start`` until ``end``, with staged changes.
@@ -145,7 +150,7 @@ class StagedKv:
             return [self.write(write, context) for write in writes]
         changes = self.changes
         stored_keys = [KEY_PREFIX + write[0] for write in writes]
-        stored = self._store.get_many(stored_keys)
+        stored = self._store.peek_many(stored_keys)
         results: list[ResultFields] = []
         for write, stored_key, record in zip(writes, stored_keys, stored, strict=True):
             previous = changes.get(stored_key, record)
@@ -158,7 +163,7 @@ class StagedKv:
         stored_key = KEY_PREFIX + key
         changes = self.changes
         # ``record``, inlined because every write runs this.
-        previous = changes[stored_key] if stored_key in changes else self._store.get(stored_key)
+        previous = changes[stored_key] if stored_key in changes else self._store.peek(stored_key)
         if self.revocations:
             previous = self._unless_revoked(stored_key, previous)
         return self._write(stored_key, previous, value, condition, context)
@@ -258,6 +263,7 @@ class StagedKv:
         revocation = self.revocations.get(session_of(record))
         if revocation is None:
             return record
+        record = with_value(stored_key, record, self._store.get)
         self.changes.update(move_to_history(stored_key, record, revocation.revision))
         self.purged_bytes += len(record)
         return None
@@ -313,6 +319,7 @@ class StagedKv:
         self, stored_key: bytes, record: bytes, expiry: Expiry, context: EntryContext
     ) -> None:
         """Move a key to a later position in the TTL queue, without creating a revision."""
+        record = with_value(stored_key, record, self._store.get)
         after = self.changes[stored_key] = with_expiry(record, expiry)
         context.trace.append(after[: header_bytes(after)])
         self.expiry_index.replace(stored_key, record, after)
@@ -354,6 +361,7 @@ def move_to_history(stored_key: bytes, record: bytes, revision: int) -> dict[byt
         stored_key: None,
         purged_key(revision, stored_key): as_expired(record),
         tombstone_key(stored_key, revision): b"",
+        **dict.fromkeys(body_keys(stored_key, record)),
     }
 
 

@@ -120,10 +120,10 @@ class TransactionExecutor:
             return None
         if key != comparison.key or comparison.range_end:
             return None
-        stored_key = KEY_PREFIX + key
-        record = self._kv.record(stored_key)
+        record = _compared_record(self._kv, comparison)
         if not matches(record, comparison):
             return None
+        stored_key = KEY_PREFIX + key
         _, _, index, version, revision, _ = self._kv.replace(stored_key, record, value, context)
         return EXISTED, 0, index, 0, revision, encode_counts([version])
 
@@ -132,7 +132,7 @@ class TransactionExecutor:
         if type(step) is Put:
             key, value, lifetime, keeps_lifetime = step
             if value is None:
-                value = value_of(kv.record(KEY_PREFIX + key) or b"")
+                value = value_of(kv.whole_record(KEY_PREFIX + key) or b"")
             if (lifetime or keeps_lifetime) and (lifetime := self._lifetime_of(step)):
                 return kv.write_expiring((key, value, None, None), lifetime, context)[3]
             return kv.write((key, value, None, None), context)[3]
@@ -148,7 +148,7 @@ class TransactionExecutor:
             if isinstance(step, Put) and (lifetime := self._lifetime_of(step)) is not None:
                 value = step.value
                 if value is None:
-                    value = value_of(self._kv.record(KEY_PREFIX + step.key) or b"")
+                    value = value_of(self._kv.whole_record(KEY_PREFIX + step.key) or b"")
                 puts.append((step.key, len(value), lifetime))
         if puts:
             expiring_keys = ExpiringKeys(self._kv, self._history, self._sessions)
@@ -217,7 +217,7 @@ class _Plan:
 
     def _holds(self, comparison: Comparison) -> bool:
         if not comparison.range_end:
-            return matches(self._kv.record(KEY_PREFIX + comparison.key), comparison)
+            return matches(_compared_record(self._kv, comparison), comparison)
         found = False
         for _, record in self._scan(comparison.key, comparison.range_end):
             found = True
@@ -258,6 +258,12 @@ class _Plan:
             if self._scanned_keys > MAX_SCANNED_KEYS or self._scanned_bytes > MAX_SCANNED_BYTES:
                 raise AbortError(AbortReason.TOO_LARGE)
             yield item
+
+
+def _compared_record(kv: StagedKv, comparison: Comparison) -> bytes | None:
+    """Return the record of a comparison's key, with a large value only if that is compared."""
+    read = kv.whole_record if comparison.target is Target.VALUE else kv.record
+    return read(KEY_PREFIX + comparison.key)
 
 
 def matches(record: bytes | None, comparison: Comparison) -> bool:

@@ -75,6 +75,26 @@ Header: TypeAlias = tuple[int, int, int, int, int]
 """A key's metadata: create_index, mod_index, version, create_revision and mod_revision."""
 
 
+class Stub(bytes):
+    """A large record whose value has not been read (:mod:`anchor.fsm.bodies`).
+
+    Its bytes are the record's header. Its length is that of the whole record, so that no size
+    depends on how a member has stored the record.
+    """
+
+    _size_bytes: int
+
+    @classmethod
+    def of(cls, header: bytes, size_bytes: int) -> Stub:
+        """Return the stub of a record of this size."""
+        stub = cls(header)
+        stub._size_bytes = size_bytes
+        return stub
+
+    def __len__(self) -> int:
+        return self._size_bytes
+
+
 class Expiry(NamedTuple):
     """When a key expires: ``ttl_ms`` after its last write at ``since_ms``, or with a session.
 
@@ -216,7 +236,8 @@ def permanent_header(record: bytes) -> bytes:
 
 def as_expired(record: bytes) -> bytes:
     """Return a record marked as expired, for the history."""
-    return bytes((record[0] | EXPIRED_FLAG,)) + record[1:]
+    expired = bytes((record[0] | EXPIRED_FLAG,)) + record[1:]
+    return Stub.of(expired, len(record)) if type(record) is Stub else expired
 
 
 def has_expired(record: bytes) -> bool:

@@ -18,6 +18,7 @@ from itertools import groupby, islice, repeat
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
+from anchor.fsm.bodies import with_value
 from anchor.fsm.encoding.records import APPLIED_KEY, HISTORY_PREFIX, decode_applied, unpack_header
 from anchor.fsm.errors import MalformedStateError
 from anchor.fsm.mvcc.records import (
@@ -125,6 +126,15 @@ class HistoryReader:
         insort(self._last_revisions, entry.last)
         self._size_bytes += entry.size_bytes
 
+    def discard_through(self, revision: int) -> None:
+        """Evict the entries up to ``revision``, which the store no longer has."""
+        while self._last_revisions and self._last_revisions[0] <= revision:
+            self._size_bytes -= self._entries.pop(self._last_revisions.pop(0)).size_bytes
+
+    def previous(self, change: StoredChange) -> bytes | None:
+        """Return the whole record that a change replaced, or None."""
+        return with_value(change.stored_key, change.previous, self._store.get)
+
     def changes_after(
         self, revision: int, matches: Callable[[bytes], bool]
     ) -> Iterator[tuple[int, list[Change] | RevokedChanges]]:
@@ -147,11 +157,12 @@ class HistoryReader:
             entry = self.entry_after(entry.last)
 
     def _complete(self, change: StoredChange, entry: HistoryEntry) -> Change:
-        after = self._record_written_by(change, entry)
-        return change.revision, change.stored_key, after, change.previous
+        revision, stored_key, _, _ = change
+        after = with_value(stored_key, self._record_written_by(change, entry), self._store.get)
+        return revision, stored_key, after, self.previous(change)
 
     def _record_written_by(self, change: StoredChange, entry: HistoryEntry) -> bytes | None:
-        """Return the record that a change wrote, or None for a deletion."""
+        """Return the record that a change wrote, which may be a Stub, or None for a deletion."""
         _, stored_key, is_deletion, _ = change
         if is_deletion:
             return None
@@ -184,12 +195,12 @@ class HistoryReader:
             entry = self._require_entry_after(scanned_to)
             later = entry.next_change(stored_key, revision)
             if later is not None:
-                return later.previous
+                return self.previous(later)
             scanned_to = entry.last
             record = self.change(stored_key, changed_at).previous
             # If that change created the key, an earlier deletion may precede it.
             changed_at = self._changed_at(stored_key, record, changed_at)
-        return record
+        return with_value(stored_key, record, self._store.get)
 
     def _changed_at(self, stored_key: bytes, record: bytes | None, before: int) -> int | None:
         """Return the revision that wrote ``record`` or, if it is None, deleted the key."""
@@ -293,7 +304,8 @@ class KeysAtRevision:
     def _old_item(self, stored_key: bytes, revision: int) -> Iterator[tuple[bytes, bytes]]:
         self._on_change(stored_key)
         is_new = self._changed.first_changes.get(stored_key) == -revision
-        record = None if is_new else self._history.change(stored_key, revision).previous
+        history = self._history
+        record = None if is_new else history.previous(history.change(stored_key, revision))
         if record is not None:
             yield stored_key, record
 

@@ -1,9 +1,15 @@
-"""An in-memory cache of the newest changes, so that synced watchers never read the disk."""
+"""An in-memory cache of the newest changes, so that synced watchers never read the disk.
+
+A large previous record is read only when a caller asks for it, or before its body is deleted.
+"""
 
 from __future__ import annotations
 
 from collections import deque
 from typing import TYPE_CHECKING
+
+from anchor.fsm import bodies
+from anchor.fsm.encoding.records import Stub
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -30,8 +36,13 @@ class RecentChanges:
     The newest entry is always kept, because the request that caused it may need to read it.
     """
 
-    def __init__(self, since: int, max_changes: int = MAX_CHANGES) -> None:
+    def __init__(
+        self, since: int, max_changes: int = MAX_CHANGES, get: bodies.Get = lambda _: None
+    ) -> None:
+        """``get`` reads the bodies of stubs."""
         self.since = since
+        self._get = get
+        self._unread: deque[list[Change]] = deque()  # the entries that may have stubs
         self._max_changes = max_changes
         self._entries: deque[tuple[list[Change], int]] = deque()
         self._count = self._size_bytes = 0
@@ -49,6 +60,8 @@ class RecentChanges:
             count = len(changes)
             size_bytes = records_bytes + _OVERHEAD_BYTES * count
             self._entries.append((changes, size_bytes))
+            if records_bytes >= bodies.MIN_SEPARATED_BYTES:
+                self._unread.append(changes)
             self._count += count
             self._size_bytes += size_bytes
         delivered = self.delivered_revision
@@ -61,6 +74,8 @@ class RecentChanges:
             if is_undelivered and self._size_bytes <= MAX_UNDELIVERED_BYTES:
                 return
             self._entries.popleft()
+            if self._unread and self._unread[0] is changes:
+                self._unread.popleft()
             self._count -= len(changes)
             self._size_bytes -= size_bytes
             self.since = changes[-1][0]
@@ -68,11 +83,31 @@ class RecentChanges:
     def reset(self, since: int) -> None:
         """Discard all changes and restart at revision ``since``, which is not cached."""
         self._entries.clear()
+        self._unread.clear()
         self._count = self._size_bytes = 0
         self.since = since
 
-    def after(self, revision: int) -> Iterator[list[Change]]:
-        """Yield the entries with changes after ``revision`` (at least ``since``), newest first."""
+    def read_values(self, changes: list[Change]) -> None:
+        """Replace the stubs in a list of changes with whole records."""
+        for position, (revision, key, after, previous) in enumerate(changes):
+            if type(previous) is Stub:
+                whole = bodies.with_value(key, previous, self._get)
+                changes[position] = revision, key, after, whole
+
+    def read_values_through(self, revision: int) -> None:
+        """Read the previous records of the changes up to ``revision``."""
+        while self._unread and self._unread[0][0][0] <= revision:
+            self.read_values(self._unread[0])
+            self._unread.popleft()
+
+    def after(self, revision: int, *, with_values: bool = True) -> Iterator[list[Change]]:
+        """Yield the entries with changes after ``revision`` (at least ``since``), newest first.
+
+        Without ``with_values``, a previous record may be a Stub.
+        """
+        while with_values and self._unread and self._unread[-1][-1][0] > revision:
+            self.read_values(self._unread[-1])
+            self._unread.pop()
         for changes, _ in reversed(self._entries):
             if changes[-1][0] <= revision:
                 return

@@ -3,7 +3,8 @@
 A record lists the changed keys with their revisions and previous records. The value that a change
 wrote is the key's current value, or the previous record of its next change. Each value is thus
 stored once, and history adds only one record per entry, shared by all of its writes. A large entry
-may have several records, each with whole revisions.
+may have several records, each with whole revisions. Since protocol 7 a large previous record may be
+a stub (:mod:`anchor.fsm.bodies`), and the history record then lists the bodies that it refers to.
 
 A tombstone is an empty record whose key gives the revision of a deletion. Without it, nothing would
 lead from a deleted key to its history.
@@ -19,11 +20,13 @@ from __future__ import annotations
 import struct
 from array import array
 from bisect import bisect_right
+from itertools import accumulate, pairwise
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from anchor.fsm.attribution import Stamp, decode_author, decode_authors
+from anchor.fsm.bodies import STUB_FORMAT, body_key, decode_stub, encode_stub
 from anchor.fsm.commands import NUMBER_BYTES, SESSION_ID_BYTES
-from anchor.fsm.encoding.records import FORMAT, HISTORY_PREFIX, TOMBSTONE_PREFIX
+from anchor.fsm.encoding.records import FORMAT, HISTORY_PREFIX, TOMBSTONE_PREFIX, Stub
 from anchor.fsm.errors import MalformedPayloadError, MalformedStateError
 
 if TYPE_CHECKING:
@@ -38,6 +41,8 @@ _REVISION = struct.Struct(">Q")
 _TOMBSTONE_HEAD = struct.Struct(">cI")  # the prefix, the size of the stored key
 _FORMAT_OF_REVOCATION = 2  # the header is followed by a session ID
 _STAMPED, _STAMPED_REVOCATION = 3, 4  # like formats 1 and 2, with a trailer
+_REFERRING, _STAMPED_REFERRING = 5, 6  # like formats 1 and 3, with references before any trailer
+_WITH_TRAILER = _STAMPED, _STAMPED_REVOCATION, _STAMPED_REFERRING
 _REVOCATIONS = _FORMAT_OF_REVOCATION, _STAMPED_REVOCATION
 _IS_LITTLE_ENDIAN = struct.pack("=H", 1)[0] == 1
 _LOWEST_BIT = bytes(number % 2 for number in range(256))
@@ -45,7 +50,7 @@ _NUMBERS_PER_CHANGE = 3  # 4-byte numbers per change: see ``encode_changes``
 
 
 class StoredChange(NamedTuple):
-    """A change as stored in the history, without the new value."""
+    """A change as stored in the history, without the new value. ``previous`` may be a Stub."""
 
     revision: int
     stored_key: bytes
@@ -113,7 +118,12 @@ def tombstone_revision(key: bytes) -> int:
 
 
 def encode_changes(
-    clock_ms: int, bytes_before: int, events: Sequence[Change], trailer: bytes = b""
+    clock_ms: int,
+    bytes_before: int,
+    events: Sequence[Change],
+    trailer: bytes = b"",
+    *,
+    has_stubs: bool = False,
 ) -> bytes:
     """Encode one entry's changes as a history record.
 
@@ -122,6 +132,10 @@ def encode_changes(
     keys and the previous records follow. ``HistoryHeader`` explains the first two arguments.
     """
     number = _STAMPED if trailer else FORMAT
+    if has_stubs:
+        number = _STAMPED_REFERRING if trailer else _REFERRING
+        events, references = _encode_stubs(events)
+        trailer = references + trailer
     if len(events) == 1:  # fast path for a single client, where this cost is measurable
         ((revision, key, after, old),) = events
         sizes = len(key), 0 if old is None else len(old) + 1, after is None
@@ -161,12 +175,12 @@ def revoked_session(record: bytes) -> bytes:
 
 def times_of(record: bytes) -> RecordTimes | None:
     """Return the times of a history record, or None if it has none."""
-    return decode_times(record) if record[0] >= _STAMPED else None
+    return decode_times(record) if record[0] in _WITH_TRAILER else None
 
 
 def stamp_trailer(record: bytes) -> bytes:
     """Return the end of a history record that ``Stamps`` decodes, or ``b""`` if it has none."""
-    return record[-trailer_bytes(record) :] if record[0] >= _STAMPED else b""
+    return record[_end_of_changes(record) :]
 
 
 def decode_history_header(record: bytes) -> HistoryHeader:
@@ -195,14 +209,25 @@ def decode_changes(record: bytes, *, with_previous: bool = True) -> list[StoredC
         previous: bytes | None = None
         if previous_bytes:
             end = previous_at + previous_bytes - 1
-            previous, previous_at = record[previous_at:end] if with_previous else b"", end
+            previous = decode_previous(record[previous_at:end]) if with_previous else b""
+            previous_at = end
         key = record[keys_at : keys_at + key_bytes]
         keys_at += key_bytes
         changes.append(StoredChange(first + revision // 2, key, revision % 2 == 1, previous))
     end = previous_at + (SESSION_ID_BYTES if record[0] in _REVOCATIONS else 0)
-    if end + (trailer_bytes(record) if record[0] >= _STAMPED else 0) != len(record):
+    if end != _locate_references(record)[0]:
         raise MalformedStateError(f"a record of {len(changes)} changes has {len(record)} bytes")
     return changes
+
+
+def decode_previous(stored: bytes) -> bytes:
+    """Return a previous record, given its bytes in a history record."""
+    return decode_stub(stored) if stored and stored[0] == STUB_FORMAT else stored
+
+
+def _end_of_changes(record: bytes) -> int:
+    """Return the offset of the trailer, or the size of a record without one."""
+    return len(record) - (trailer_bytes(record) if record[0] in _WITH_TRAILER else 0)
 
 
 def decode_layout(
@@ -223,10 +248,66 @@ def decode_layout(
 
 
 def _read_header(record: bytes) -> tuple[int, int, int, int]:
-    if len(record) < _HEADER.size or not FORMAT <= record[0] <= _STAMPED_REVOCATION:
+    if len(record) < _HEADER.size or not FORMAT <= record[0] <= _STAMPED_REFERRING:
         raise MalformedStateError(f"invalid history record of format {record[:1].hex()}")
     _, clock_ms, bytes_before, first, count = _HEADER.unpack_from(record)
     return clock_ms, bytes_before, first, count
+
+
+# --------------------------------------------------------------------- references
+# The bodies that a history record refers to, so that trimming need not decode its changes.
+#
+# They are stored as their names, the sizes of those (4 bytes each), and a ``_REFERENCES_FOOTER``.
+
+_REFERENCES_FOOTER = struct.Struct(">QI")  # the bytes that the stubs save, and their number
+
+
+def _encode_stubs(events: Sequence[Change]) -> tuple[list[Change], bytes]:
+    """Return the changes with their stubs encoded, and the references to their bodies."""
+    encoded: list[Change] = []
+    names: list[bytes] = []
+    saved_bytes = 0
+    for event in events:
+        revision, stored_key, after, previous = event
+        if isinstance(previous, Stub):
+            stored = encode_stub(previous)
+            saved_bytes += len(previous) - len(stored)
+            names.append(body_key(stored_key, previous))
+            encoded.append((revision, stored_key, after, stored))
+        else:
+            encoded.append(event)
+    sizes = struct.pack(f">{len(names)}I", *map(len, names))
+    return encoded, b"".join((*names, sizes, _REFERENCES_FOOTER.pack(saved_bytes, len(names))))
+
+
+def _locate_references(record: bytes) -> tuple[int, Sequence[int], int]:
+    """Return the offset of the references, the sizes of the names, and the bytes saved."""
+    end = _end_of_changes(record)
+    if record[0] < _REFERRING:
+        return end, (), 0
+    end -= _REFERENCES_FOOTER.size
+    try:
+        saved_bytes, count = _REFERENCES_FOOTER.unpack_from(record, end)
+        sizes = struct.unpack_from(f">{count}I", record, end - 4 * count)
+    except struct.error:
+        raise MalformedStateError("the references of a history record are truncated") from None
+    return end - 4 * count - sum(sizes), sizes, saved_bytes
+
+
+def referenced_bodies(record: bytes) -> list[bytes]:
+    """Return the names of the bodies that a history record refers to."""
+    if record[0] < _REFERRING:
+        return []
+    start, sizes, _ = _locate_references(record)
+    return [record[begin:end] for begin, end in pairwise(accumulate(sizes, initial=start))]
+
+
+def whole_bytes(record: bytes) -> int:
+    """Return the size that a history record would have without stubs, as on every member."""
+    if record[0] < _REFERRING:
+        return len(record)
+    start, _, saved_bytes = _locate_references(record)
+    return start + saved_bytes + len(record) - _end_of_changes(record)
 
 
 # --------------------------------------------------------------------- stamps

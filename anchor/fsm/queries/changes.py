@@ -74,9 +74,8 @@ def read_changes(source: HistorySource, query: ChangesQuery) -> Page[LoggedChang
             if is_deletion:
                 kind = "expire" if previous and has_expired(previous) else "delete"
             record = None
-            if not query.with_values:
-                previous = None
-            elif not is_deletion:
+            previous = source.previous(stored_key, revision) if query.with_values else None
+            if query.with_values and not is_deletion:
                 record = record_before(source, stored_key, replaced_at[position])
             key = stored_key[len(KEY_PREFIX) :]
             changes.append(LoggedChange(revision, key, kind, stamp, record, previous))

@@ -129,9 +129,7 @@ def next_changes(
 
 def record_before(source: HistorySource, stored_key: bytes, revision: int | None) -> bytes | None:
     """Return the record that a key's change replaced, or for None its current record."""
-    return (
-        source.get(stored_key) if revision is None else source.change(stored_key, revision).previous
-    )
+    return source.get(stored_key) if revision is None else source.previous(stored_key, revision)
 
 
 def _follow(

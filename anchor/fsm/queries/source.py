@@ -8,6 +8,7 @@ from itertools import accumulate
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias, TypeVar
 
 from anchor.fsm.attribution import Stamp
+from anchor.fsm.bodies import with_value
 from anchor.fsm.encoding.records import (
     APPLIED_KEY,
     HISTORY_PREFIX,
@@ -21,6 +22,7 @@ from anchor.fsm.mvcc.records import (
     Stamps,
     decode_history_header,
     decode_layout,
+    decode_previous,
     history_key,
     last_revision_of,
     revoked_session,
@@ -66,7 +68,10 @@ _TOMBSTONE_HEAD_BYTES = len(tombstone_prefix(b""))
 
 
 class KeyChange(NamedTuple):
-    """A change as stored: with the record that it replaced, but not the one that it wrote."""
+    """A change as stored: with the record that it replaced, but not the one that it wrote.
+
+    That record may be a Stub: see ``HistorySource.previous``.
+    """
 
     is_deletion: bool
     previous: bytes | None
@@ -236,6 +241,10 @@ class HistorySource:
         self.charge(CHANGE_COST)
         return change
 
+    def previous(self, stored_key: bytes, revision: int) -> bytes | None:
+        """Return the whole record that a key's change replaced, or None."""
+        return with_value(stored_key, self.change(stored_key, revision).previous, self.get)
+
     def last_change(self, stored_key: bytes) -> int:
         """Return the revision of a key's last change, or 0 if none is retained."""
         return self._written_at(stored_key, self.get(stored_key), self.revision + 1)
@@ -348,7 +357,7 @@ class HistoryRecord:
         for begin in range((len(starts) - 1) * STEP_CHANGES, step * STEP_CHANGES, STEP_CHANGES):
             starts.append(starts[-1] + self._bytes_of(begin, begin + STEP_CHANGES))
         start = starts[step] + self._bytes_of(step * STEP_CHANGES, index)
-        return self._record[start : start + size - 1]
+        return decode_previous(self._record[start : start + size - 1])
 
     def _bytes_of(self, start: int, end: int) -> int:
         """Return the size of the previous records of some changes."""

@@ -73,9 +73,10 @@ class GrowthTracker:
         """Return the size of the data. Both arguments are sizes on disk."""
         state, machine = self._directory.state, self._machine
         buffered_bytes = machine.buffered_bytes()
-        # What is written to the history is no data, and about as much data has been replaced.
+        # What is added to the history is no data, and about as much data has been replaced.
         replaced_bytes = machine.trimmed_history()[0] + machine.history_bytes()
-        net_bytes = state.written_bytes + buffered_bytes - 2 * replaced_bytes
+        added_bytes = state.written_bytes + buffered_bytes + machine.referenced_bytes
+        net_bytes = added_bytes - 2 * replaced_bytes
         if self._state is None or self._state() is not state:  # a snapshot can replace it
             self._state, self._data_bytes = weakref.ref(state), estimated_bytes
         else:

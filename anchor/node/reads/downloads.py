@@ -185,6 +185,8 @@ class PinnedState:
         """Return the records at these keys."""
         return [self.get(key) for key in keys]
 
+    peek, peek_many = get, get_many
+
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
         while batch := self._read_batch(prefix, start):

@@ -34,7 +34,7 @@ from anchor.replica.errors import Compacted, Stopping
 from anchor.system.yielding import MIN_SLEEP_SECONDS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Collection, Iterator, Sequence
 
     from anchor.fsm import Change, StateMachine
     from anchor.replica.errors import NodeError
@@ -74,6 +74,10 @@ class WatchFormat(Protocol):
     they may get ``fall_behind`` or ``cancel`` late, even after unsubscribing; see ``is_dropping``.
     """
 
+    @property
+    def has_previous(self) -> bool:
+        """Whether it encodes previous values. If not, it may get only their records' headers."""
+
     def changes(self, changes: Sequence[Change]) -> Iterator[bytes]:
         """Encode these changes, which are complete revisions, as pieces of one payload.
 
@@ -95,6 +99,8 @@ class WatchFormat(Protocol):
 
 class NullFormat:
     """A watch format that encodes nothing, for a watcher that only needs to wake up."""
+
+    has_previous = False
 
     def changes(self, _changes: Sequence[Change]) -> Iterator[bytes]:
         return iter(())
@@ -394,7 +400,8 @@ class WatchHub:
         """Queue the changes after this revision for the groups that watch their keys."""
         key_changes: dict[bytes, list[Change]] = {}
         prefix_changes: dict[bytes, list[Change]] = {}
-        for changes in reversed(list(self._machine.recent.after(before))):
+        recent = self._machine.recent
+        for changes in reversed(list(recent.after(before, with_values=False))):
             for change in changes:
                 key = change[1]
                 if key in self._by_key:
@@ -404,19 +411,24 @@ class WatchHub:
                         prefix_changes.setdefault(key[:size], []).append(change)
         for batches, groups in ((key_changes, self._by_key), (prefix_changes, self._by_prefix)):
             for key, batch in batches.items():
-                size = sum(map(size_of, batch))
-                for group in groups[key]:
-                    delivery = group.mergeable
-                    if (
-                        delivery is None
-                        or delivery.size + size > PAYLOAD_BYTES
-                        or delivery.after < self._barrier_revision
-                    ):
-                        delivery = group.mergeable = self._queue(group, before)
-                    delivery.batches.append(batch)
-                    delivery.size += size
-                    self._served += len(group.watchers)
-                    delivery.revision = self.revision
+                self._queue_batch(batch, groups[key], before)
+
+    def _queue_batch(self, batch: list[Change], groups: Collection[_Group], before: int) -> None:
+        size = sum(map(size_of, batch))
+        if any(group.encoder.has_previous for group in groups):
+            self._machine.recent.read_values(batch)
+        for group in groups:
+            delivery = group.mergeable
+            if (
+                delivery is None
+                or delivery.size + size > PAYLOAD_BYTES
+                or delivery.after < self._barrier_revision
+            ):
+                delivery = group.mergeable = self._queue(group, before)
+            delivery.batches.append(batch)
+            delivery.size += size
+            self._served += len(group.watchers)
+            delivery.revision = self.revision
 
     def _queue(self, group: _Group, after: int) -> _Delivery:
         group.queued_at, group.mergeable = self._clock(), None

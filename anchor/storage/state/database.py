@@ -8,36 +8,39 @@ together.
 from __future__ import annotations
 
 import shutil
+from functools import partial
 from typing import TYPE_CHECKING
 from weakref import WeakSet
 
 from rocksdict import Cache, ReadOptions, WriteBatch
 
+from anchor.fsm.bodies import (
+    BODY_PREFIX,
+    MIN_SEPARATED_BYTES,
+    STUB_FORMAT,
+    body_key,
+    decode_stub,
+    encode_stub,
+    is_large,
+)
 from anchor.fsm.encoding.records import CONFIGURATION_KEY, KEY_PREFIX
 from anchor.fsm.store import ChangesWithGaps
+from anchor.settings import SHARED_VALUES_PROTOCOL
 from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError, StorageError, translate, translate_os
 from anchor.storage.rocksdb_files import current_manifest, read_manifest
 from anchor.storage.state import separation
-from anchor.storage.state.separation import (
-    AFTER_BODIES,
-    BODY_PREFIX,
-    MIN_SEPARATED_BYTES,
-    LargeRecords,
-    is_stub,
-)
+from anchor.storage.state.separation import AFTER_BODIES, BodyCache, LargeRecords, is_stub
 from anchor.system.cgroup_limits import memory_bytes
 from anchor.system.failpoints import point
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping
     from pathlib import Path
 
     from rocksdict import Rdict
 
     from anchor.storage.hard_links import TableLinker
-
-_STUB_FORMAT = separation.STUB_MARK[0]
 
 
 class RocksState:
@@ -56,6 +59,7 @@ class RocksState:
         self._buffer_bytes = rocks.sizes_on(path.parent).state_buffer_bytes
         self._written_bytes = self._flushed_bytes = 0  # since it was opened
         self.large_records = LargeRecords()
+        self._bodies = BodyCache(min(_limit_bytes(), _MIN_BYTES) // 2)
         # The open point-in-time views.
         self.views: WeakSet[object] = WeakSet()
         self._may_separate = separation.allows_separation(self._get_stored(CONFIGURATION_KEY))
@@ -64,13 +68,23 @@ class RocksState:
     def get(self, key: bytes) -> bytes | None:
         """Return the record at ``key``, or None. Raises CorruptionError if it is damaged."""
         record = self._get_stored(key)
-        return self._body_of(key) if self.has_stubs and is_stub(key, record) else record
+        if self.has_stubs and record and is_stub(key, record):
+            return self._whole(key, record)
+        return record
 
-    def _body_of(self, key: bytes) -> bytes:
-        body = self._get_stored(BODY_PREFIX + key)
-        if body is None:
-            raise separation.missing_body(self.path, key)
-        return body
+    def peek(self, key: bytes) -> bytes | None:
+        """Like ``get``, but return a Stub for a record that has a body."""
+        record = self._get_stored(key)
+        if self.has_stubs and record and is_stub(key, record):
+            return self._peeked(key, record)
+        return record
+
+    def _whole(self, key: bytes, stub: bytes) -> bytes:
+        get = partial(self._bodies.get, self._get_stored)
+        return separation.whole_record(key, stub, get, self.path)
+
+    def _peeked(self, key: bytes, stub: bytes) -> bytes:
+        return decode_stub(stub) if stub[0] == STUB_FORMAT else self._whole(key, stub)
 
     def _get_stored(self, key: bytes) -> bytes | None:
         try:
@@ -81,13 +95,21 @@ class RocksState:
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         """Return the records at these keys, for two thirds of the cost of separate gets."""
-        if len(keys) == 1:  # MultiGet takes half as long again for a single key.
-            return [self.get(keys[0])]
-        records = self._get_many_stored(keys)
+        return self._read_many(keys, self._whole)
+
+    def peek_many(self, keys: list[bytes]) -> list[bytes | None]:
+        """Return the ``peek`` of each key."""
+        return self._read_many(keys, self._peeked)
+
+    def _read_many(
+        self, keys: list[bytes], read_stub: Callable[[bytes, bytes], bytes]
+    ) -> list[bytes | None]:
+        # MultiGet takes half as long again for a single key.
+        records = [self._get_stored(keys[0])] if len(keys) == 1 else self._get_many_stored(keys)
         if self.has_stubs:
             for position, record in enumerate(records):
-                if record and record[0] == _STUB_FORMAT and is_stub(keys[position], record):
-                    records[position] = self._body_of(keys[position])
+                if record and record[0] >= STUB_FORMAT and is_stub(keys[position], record):
+                    records[position] = read_stub(keys[position], record)
         return records
 
     def _get_many_stored(self, keys: list[bytes]) -> list[bytes | None]:
@@ -98,7 +120,10 @@ class RocksState:
         return records
 
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
-        """Apply the changes atomically. They are not durable before the next ``flush``."""
+        """Apply the changes atomically. They are not durable before the next ``flush``.
+
+        The caller deletes the bodies of the records that it replaces (:mod:`anchor.fsm.bodies`).
+        """
         batch = WriteBatch(raw_mode=True)
         put, delete = batch.put, batch.delete
         self.large_records.discard(changes)
@@ -112,15 +137,11 @@ class RocksState:
                 large_changes.append((key, record))
         if CONFIGURATION_KEY in changes:
             self._may_separate |= separation.allows_separation(changes[CONFIGURATION_KEY])
-        if self.has_stubs:
-            self._delete_bodies(changes, batch)
         has_new_stubs = bool(large_changes) and self._put_large(large_changes, batch)
         if isinstance(changes, ChangesWithGaps):
             # Without these, one step of an iterator reads all deleted values, and holds the GIL.
             for start, end in changes.gaps:
                 batch.delete_range(start, end)
-                if self.has_stubs and start.startswith(KEY_PREFIX):
-                    batch.delete_range(BODY_PREFIX + start, BODY_PREFIX + end)
         self._written_bytes += batch.size_in_bytes()
         point("apply.before")
         try:
@@ -130,29 +151,21 @@ class RocksState:
         self.has_stubs |= has_new_stubs
         point("apply.after")
 
-    def _delete_bodies(self, changes: Mapping[bytes, bytes | None], batch: WriteBatch) -> None:
-        """Delete the bodies of the keys that are deleted or get a small record."""
-        keys = [
-            key
-            for key, record in changes.items()
-            if key[:1] == KEY_PREFIX and (record is None or len(record) < MIN_SEPARATED_BYTES)
-        ]
-        for key, stored in zip(keys, self._get_many_stored(keys) if keys else (), strict=True):
-            if stored and stored[0] == _STUB_FORMAT:
-                batch.delete(BODY_PREFIX + key)
-
     def _put_large(self, changes: list[tuple[bytes, bytes]], batch: WriteBatch) -> bool:
-        """Add large records to the batch, and return whether any of them was separated."""
-        separated = [each for each in changes if self._may_separate and each[0][:1] == KEY_PREFIX]
-        for key, record in separated:
-            batch.put(key, separation.stub_of(record))
-        if separated and not self.has_stubs:
-            batch.put(BODY_PREFIX, b"")
+        """Add large records to the batch, and return whether any of them was split."""
+        has_stubs = False
         # The batch is one buffer that is copied whenever it grows, so the largest record goes last.
         for key, record in sorted(changes, key=lambda change: len(change[1])):
-            batch.put(BODY_PREFIX + key if separated and key[:1] == KEY_PREFIX else key, record)
             self.large_records.add(key, record)
-        return bool(separated)
+            if not self._may_separate or not is_large(key, record):
+                batch.put(key, record)
+                continue
+            if not has_stubs and not self.has_stubs:
+                batch.put(BODY_PREFIX, b"")
+            has_stubs = True
+            batch.put(key, encode_stub(record))
+            batch.put(body_key(key, record), record)
+        return has_stubs
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
@@ -162,7 +175,8 @@ class RocksState:
         items = rocks.iterate(iterator, self.path, prefix, max(start, AFTER_BODIES))
         if prefix[:1] not in (b"", KEY_PREFIX):
             return items
-        return separation.with_bodies(items, self._rocks.iter(ReadOptions()), self.path)
+        bodies = separation.PinnedBodies(self._rocks, self.path, ReadOptions())
+        return separation.with_bodies(items, bodies.get, self.path)
 
     def scan(self, start: bytes, *, keys_only: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Yield all keys from ``start`` on with their records, without caching them."""
@@ -171,7 +185,7 @@ class RocksState:
         items = rocks.scan(self._rocks, self.path, max(start, AFTER_BODIES))
         if keys_only:
             return separation.with_headers(items)
-        return separation.with_bodies(items, self._rocks.iter(rocks.scan_options()), self.path)
+        return separation.with_bodies(items, self._get_stored, self.path)
 
     def flush(self) -> None:
         """Make all writes so far durable."""
@@ -397,7 +411,7 @@ class BulkState(RocksState):
     def __init__(self, path: Path, protocol_version: int = 0) -> None:
         super().__init__(path, create=True)
         # The configuration is written after the keys.
-        self._may_separate = protocol_version >= separation.FIRST_PROTOCOL
+        self._may_separate = protocol_version >= SHARED_VALUES_PROTOCOL
 
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
         super().write(changes)

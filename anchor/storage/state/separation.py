@@ -1,28 +1,32 @@
-"""Stores large records apart from their keys, so that a scan of the keys does not read them.
+"""Reads the large records of a state, which are stored as stubs and bodies.
 
-RocksDB reads and decompresses whole blocks, and cannot read a part of a record. Counts and
-``keys_only`` ranges would therefore cost as much as the values that they omit. A large record is
-instead stored as two:
-
-==================  =====================================================================
-``k`` + key         a stub: ``ff`` and the start of the record, which includes its header
-``00 6b`` + key     the body: the whole record
-``00``              empty; present once any record has been separated
-==================  =====================================================================
-
-Bodies sort before all other records, so no iteration runs into them. The split is local to the
-database: its readers, and therefore digests and backups, see whole records. Snapshots consist of
-the database's files, so records are separated only from protocol 5 on. Older records stay whole
-until they are written again.
+:mod:`anchor.fsm.bodies` has the formats. Bodies sort before all other records, so no iteration runs
+into them, and a scan of the keys alone reads no large value. The empty record ``00`` is present
+once any record has been split. Snapshots consist of the database's files, so records are split only
+once all members can read them. Older records stay as they are until they are written again.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from anchor.fsm.encoding.records import KEY_PREFIX, MAX_HEADER_BYTES, decode_configuration
+from anchor.fsm.bodies import (
+    BODY_PREFIX,
+    OLD_STUB_FORMAT,
+    STUB_FORMAT,
+    body_key,
+    decode_stub,
+    describe_missing,
+    header_of_stub,
+    is_old_body_key,
+    old_body_key,
+    with_header,
+)
+from anchor.fsm.encoding.records import KEY_PREFIX, decode_configuration
 from anchor.fsm.errors import MalformedStateError
 from anchor.raft import Configuration
+from anchor.settings import SHARED_VALUES_PROTOCOL
 from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError
 
@@ -30,23 +34,13 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
     from pathlib import Path
 
-    from rocksdict import RdictIter
+    from rocksdict import Rdict, ReadOptions
 
+    from anchor.fsm.bodies import Get
     from anchor.fsm.store import Items
 
-MIN_SEPARATED_BYTES = 8 << 10
-"""A smaller record costs about as much to read as a second record costs to write."""
-
-MAX_STEPPED_KEYS = 16
-"""After this many keys with small records, the next body is found with a seek.
-
-Each of them may have had a body, and one step reads all deleted bodies while it holds the GIL.
-"""
-
-FIRST_PROTOCOL = 5
-BODY_PREFIX = b"\x00"
 AFTER_BODIES = b"\x01"
-STUB_MARK = b"\xff"  # No record has this format.
+_FIRST_STUB = bytes((STUB_FORMAT,))
 
 
 def allows_separation(configuration_record: bytes | None) -> bool:
@@ -57,56 +51,95 @@ def allows_separation(configuration_record: bytes | None) -> bool:
         configuration = Configuration.decode(decode_configuration(configuration_record)[1])
     except (MalformedStateError, ValueError):
         return False  # The code that loads the state reports this.
-    return configuration.protocol_version >= FIRST_PROTOCOL
+    return configuration.protocol_version >= SHARED_VALUES_PROTOCOL
 
 
-def stub_of(record: bytes) -> bytes:
-    """Return the stub that stands for a record."""
-    return STUB_MARK + record[:MAX_HEADER_BYTES]
+def is_stub(key: bytes, record: bytes) -> bool:
+    """Return whether a stored record is a stub of either format."""
+    return record >= _FIRST_STUB and key[:1] == KEY_PREFIX
 
 
-def is_stub(key: bytes, record: bytes | None) -> bool:
-    """Return whether a stored record is a stub."""
-    return record is not None and record[:1] == STUB_MARK and key[:1] == KEY_PREFIX
-
-
-def missing_body(path: Path, key: bytes) -> CorruptionError:
-    """Return the error for a stub without a body."""
-    return CorruptionError(path, f"the value of the key {key[1:][:100]!r} is missing")
+def whole_record(key: bytes, stub: bytes, get: Get, path: Path) -> bytes:
+    """Return the record of an encoded stub. Raises CorruptionError if its body is missing."""
+    header = header_of_stub(stub)
+    is_old = stub[0] == OLD_STUB_FORMAT
+    body = get(old_body_key(key) if is_old else body_key(key, header))
+    if body is None:
+        raise CorruptionError(path, describe_missing(key))
+    return body if is_old else with_header(body, header)
 
 
 def with_headers(items: Items) -> Items:
     """Replace each stub with the start of its record, without reading the body."""
     for item in items:
-        yield (item[0], item[1][1:]) if item[1][:1] == STUB_MARK and is_stub(*item) else item
-
-
-def with_bodies(items: Items, bodies: RdictIter, path: Path) -> Items:
-    """Replace each stub with its body. ``bodies`` must see the same state as ``items``."""
-    passed = MAX_STEPPED_KEYS  # the keys without a stub since the last body
-    for item in items:
-        if item[1][:1] != STUB_MARK or not is_stub(*item):
-            passed += 1
+        if item[1] >= _FIRST_STUB and is_stub(*item):
+            yield item[0], header_of_stub(item[1])
+        else:
             yield item
-            continue
-        body_key = BODY_PREFIX + item[0]
-        is_near, passed = passed < MAX_STEPPED_KEYS, 0
-        if is_near:  # A seek loads a block from every level, and a step only one.
-            bodies.next()
-        if not is_near or bodies.key() != body_key:
-            bodies.seek(body_key)
-            if bodies.key() != body_key:
-                rocks.check_status(bodies, path)
-                raise missing_body(path, item[0])
-        yield item[0], bodies.value()
+
+
+def with_bodies(items: Items, get: Get, path: Path) -> Items:
+    """Replace each stub with its whole record. ``get`` must have the bodies of ``items``."""
+    for item in items:
+        if item[1] >= _FIRST_STUB and is_stub(*item):
+            yield item[0], whole_record(*item, get, path)
+        else:
+            yield item
+
+
+class PinnedBodies:
+    """The bodies of a state as they are now, which later writes may delete."""
+
+    def __init__(self, family: Rdict, path: Path, options: ReadOptions) -> None:
+        self._family = family
+        self._path = path
+        self._iterator = family.iter(options)
+
+    def get(self, name: bytes) -> bytes | None:
+        """Return a body, or None. Raises CorruptionError."""
+        if not is_old_body_key(name):
+            # A lookup in the current state is cheaper than a seek, which reads every level. If it
+            # fails because the state has been closed, the seek succeeds, and otherwise reports why.
+            with suppress(Exception):
+                body: bytes | None = self._family.get(name)
+                if body is not None:
+                    return body
+        self._iterator.seek(name)
+        if self._iterator.key() == name:
+            return self._iterator.value()  # type: ignore[no-any-return]
+        rocks.check_status(self._iterator, self._path)
+        return None
+
+
+class BodyCache:
+    """The bodies that were read last. RocksDB's block cache does not hold blob files."""
+
+    def __init__(self, max_bytes: int) -> None:
+        self._spare_bytes = max_bytes
+        self._bodies: dict[bytes, bytes] = {}  # the least recently used first
+
+    def get(self, read: Get, name: bytes) -> bytes | None:
+        """Return a body, or None. ``read`` supplies one that is not cached."""
+        if is_old_body_key(name):
+            return read(name)
+        body = self._bodies.pop(name, None)
+        if body is None:
+            body = read(name)
+            if body is None:
+                return None
+            self._spare_bytes -= len(body)
+        self._bodies[name] = body
+        while self._spare_bytes < 0:
+            self._spare_bytes += len(self._bodies.pop(next(iter(self._bodies))))
+        return body
 
 
 # --------------------------------------------------------------------- large records
 # An in-memory index of the sizes of large values.
 #
-# A write that replaces or deletes a value copies that value into the history, so a command of a few
-# bytes can cost megabytes. The write queue asks this index in order to split its batches by that
-# cost, because reading the value would be as expensive as the write itself.
+# A write that replaces or deletes a value may have to read it, for a watcher or for the history, so
+# a command of a few bytes can cost megabytes. The write queue asks this index in order to split its
+# batches by that cost, without a lookup for each write.
 #
 # The index is only an estimate, and the contents of the state never depend on it. Writes keep it
 # current. After a restart or a snapshot installation it starts empty, and the scrub fills it.
@@ -130,7 +163,9 @@ class LargeRecords:
         return self._sizes.get(hash(KEY_PREFIX + key), 0) if self._sizes else 0
 
     def add(self, stored_key: bytes, record: bytes) -> None:
-        """Add the record if it holds a large value. The key may be that of a separated body."""
+        """Add the record if it holds a large value. The key may be that of an old body."""
+        if is_stub(stored_key, record) and record[0] == STUB_FORMAT:
+            record = decode_stub(record)
         stored_key = stored_key.removeprefix(BODY_PREFIX)
         is_large_value = len(record) >= LARGE_RECORD_BYTES and stored_key.startswith(KEY_PREFIX)
         if is_large_value and len(self._sizes) < MAX_RECORDS:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from rocksdict import ReadOptions
 
 from anchor.fsm import LiveKeys, load_revocations
+from anchor.fsm.bodies import BODY_PREFIX
 from anchor.storage import rocks
 from anchor.storage.errors import StorageError, translate
 from anchor.storage.state import separation
@@ -32,7 +33,9 @@ class _StoredRecords:
         options = ReadOptions() if fill_cache else rocks.scan_options()
         try:
             self._iterator = state.family().iter(options)
-            self._bodies = state.family().iter(options) if state.has_stubs else None
+            self._bodies = None
+            if state.has_stubs:
+                self._bodies = separation.PinnedBodies(state.family(), state.path, options)
         except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
             raise translate(error, self._path) from None
 
@@ -42,6 +45,8 @@ class _StoredRecords:
         A miss steps over RocksDB's tombstones up to the next key. After 100,000 deletions that
         takes 10 ms, and readers of the history look up each of those keys in turn.
         """
+        if key[:1] == BODY_PREFIX and self._bodies is not None:
+            return self._bodies.get(key)
         start, end = self._gaps.get(key[:1], (b"", b""))
         if start <= key and (end is None or key < end):
             return None
@@ -58,7 +63,7 @@ class _StoredRecords:
         items = rocks.iterate(self._iterator, self._path, prefix, start)
         if self.keys_only:
             return separation.with_headers(items)
-        return separation.with_bodies(items, self._bodies, self._path)
+        return separation.with_bodies(items, self._bodies.get, self._path)
 
     def close(self) -> None:
         del self._iterator, self._bodies
@@ -96,6 +101,8 @@ class StateView:
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         """Return the records at these keys."""
         return [self.get(key) for key in keys]
+
+    peek, peek_many = get, get_many
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""

@@ -89,8 +89,8 @@ HISTORY = (
         "watch-events-reversed",
         "a watch receives the changes of several entries newest first",
         "node/watch/fan_out.py",
-        "for changes in reversed(list(self._machine.recent.after(before))):",
-        "for changes in self._machine.recent.after(before):",
+        "for changes in reversed(list(recent.after(before, with_values=False))):",
+        "for changes in recent.after(before, with_values=False):",
         Simulated(plans.WATCHES, "wrong watch events"),
     ),
     Mutant(
