@@ -24,12 +24,18 @@ from contextlib import suppress
 from time import perf_counter
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.system.cgroup_limits import memory_bytes
+
 if TYPE_CHECKING:
     from pathlib import Path
 
 # Write-ahead logs (12 MiB), and a flush of the memtables.
 RESERVE_BYTES = 32 << 20
 SMALL_BYTES = 8 * RESERVE_BYTES  # smaller disks scale all thresholds down
+# With at least this disk and this memory, the memtables are larger, and the reserve with them.
+LARGE_BYTES = 8 << 30
+LARGE_MEMORY_BYTES = 4 << 30
+LARGE_RESERVE_BYTES = 96 << 20
 # The temporary output of compactions: two at once, across several levels.
 COMPACTIONS_BYTES = 256 << 20
 BALLAST_BYTES = 16 << 20
@@ -56,6 +62,11 @@ def size_bytes(directory: Path) -> int:
 def is_small(directory: Path) -> bool:
     """Return whether the directory's disk is so small that all sizes must be scaled down."""
     return size_bytes(directory) < SMALL_BYTES
+
+
+def is_large(directory: Path) -> bool:
+    """Return whether the directory's disk and the memory both have room for larger memtables."""
+    return size_bytes(directory) >= LARGE_BYTES and memory_bytes() >= LARGE_MEMORY_BYTES
 
 
 class Inodes(NamedTuple):
@@ -93,6 +104,7 @@ class DiskSpace:
     def __init__(self, directory: Path) -> None:
         self._ballast = directory / BALLAST_FILE
         self._scale = min(1.0, size_bytes(directory) / SMALL_BYTES)
+        self._is_large = is_large(directory)
         self.minimum_bytes = MINIMUM_BYTES
         self._name = str(directory)
         self._next_check_at = 0.0
@@ -108,8 +120,9 @@ class DiskSpace:
 
     def reserve_bytes(self, table_bytes: int = 0) -> int:
         """Return the space that must stay free, given tables of this total size."""
+        base_bytes = LARGE_RESERVE_BYTES if self._is_large else RESERVE_BYTES
         # A compaction's need does not shrink with the disk.
-        return int(self._scale * RESERVE_BYTES) + min(COMPACTIONS_BYTES, table_bytes)
+        return int(self._scale * base_bytes) + min(COMPACTIONS_BYTES, table_bytes)
 
     @property
     def flush_reserve_bytes(self) -> int:
@@ -184,5 +197,5 @@ class DiskSpace:
 
     def free_space_for_startup(self) -> None:
         """Release the ballast if opening the databases, which replays and flushes, might fail."""
-        if self.free_bytes() < START_BYTES:
+        if self.free_bytes() < (self.flush_reserve_bytes if self._is_large else START_BYTES):
             self.release_ballast()

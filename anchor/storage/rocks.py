@@ -37,7 +37,7 @@ from rocksdict import (
 )
 
 from anchor.fsm import prefix_end
-from anchor.storage.disk_space import is_small
+from anchor.storage.disk_space import is_large, is_small
 from anchor.storage.errors import translate
 from anchor.storage.rocksdb_files import check_kinds, current_manifest
 
@@ -93,6 +93,15 @@ SMALL = Sizes(
 Writing a 40 MiB state needs up to 20 MiB extra instead of 30, and freeing deleted data needs 8 MiB
 instead of a second copy.
 """
+LARGE = ORDINARY._replace(
+    state_buffer_bytes=16 * _MEBIBYTE,
+    # Its table must fit into the ballast, for a node to start on a full disk.
+    log_buffer_bytes=12 * _MEBIBYTE,
+)
+"""For large disks with enough memory.
+
+The log takes a sixth less CPU time for entries from 4 KiB on. A buffer of 32 MiB saves no more.
+"""
 # Measured: the peak temporary space of a slice compaction, as a multiple of the slice.
 SLICE_SPACE_FACTOR = 1.5
 
@@ -105,6 +114,8 @@ BACKLOG_MEMTABLES = 2
 BACKLOG_LEVEL_ZERO_TABLES = 20
 _UNREACHABLE_COUNT = 1 << 20
 
+_MEMTABLE_FILTER_BYTES = 160 << 10  # allocated with the memtable, even for an empty state
+
 # One system call reads several blocks. More gains nothing, and a seek reads this from each level.
 _SCAN_READAHEAD_BYTES = 16 << 10
 
@@ -113,8 +124,10 @@ STABLE_FAMILY = "stable"
 
 
 def sizes_on(directory: Path) -> Sizes:
-    """Return the sizes that suit the disk of this directory."""
-    return SMALL if is_small(directory) else ORDINARY
+    """Return the sizes that suit the disk of this directory and the memory."""
+    if is_small(directory):
+        return SMALL
+    return LARGE if is_large(directory) else ORDINARY
 
 
 def _database_options() -> Options:
@@ -242,9 +255,10 @@ def open_state(path: Path, cache: Cache, *, create: bool = False, read_only: boo
     _configure_memtables(options, size_bytes=sizes.state_buffer_bytes)
     _configure_levels(options, sizes)
     options.set_block_based_table_factory(_state_tables(cache))
-    # Each write first looks up its key, which usually is not in the memtable. A 160 KiB filter
-    # finds that out in a third of the time.
-    options.set_memtable_prefix_bloom_ratio(0.02)
+    # Each write first looks up its key, which usually is not in the memtable. A filter finds that
+    # out in a third of the time.
+    filter_ratio = min(0.02, _MEMTABLE_FILTER_BYTES / sizes.state_buffer_bytes)
+    options.set_memtable_prefix_bloom_ratio(filter_ratio)
     options.set_memtable_whole_key_filtering(True)
     options.set_compression_type(DBCompressionType.lz4())
     # Without explicit options, the binding derives those of an existing family from the stored
@@ -275,7 +289,8 @@ def state_backlog(family: Rdict, buffer_bytes: int) -> float:
     """
     active_bytes = measure(family, "cur-size-active-mem-table")
     waiting_bytes = measure(family, "cur-size-all-mem-tables") - active_bytes
-    return _backlog(waiting_bytes / buffer_bytes, measure(family, "num-files-at-level0"))
+    memtables = _count_memtables(waiting_bytes, buffer_bytes, ORDINARY.state_buffer_bytes)
+    return _backlog(memtables, measure(family, "num-files-at-level0"))
 
 
 def log_backlog(entries: Rdict, stable: Rdict, sizes: Sizes) -> float:
@@ -286,7 +301,18 @@ def log_backlog(entries: Rdict, stable: Rdict, sizes: Sizes) -> float:
     is_flushing = any(measure(family, "num-immutable-mem-table") for family in (entries, stable))
     waiting_bytes = measure(entries, "cur-size-active-mem-table") if is_flushing else 0
     tables = measure(entries, "num-files-at-level0") - sizes.log_level_zero_tables
-    return _backlog(waiting_bytes / sizes.log_buffer_bytes, tables)
+    memtables = _count_memtables(waiting_bytes, sizes.log_buffer_bytes, ORDINARY.log_buffer_bytes)
+    return _backlog(memtables, tables)
+
+
+def _count_memtables(waiting_bytes: int, buffer_bytes: int, ordinary_bytes: int) -> float:
+    """Return how many memtables these bytes count as.
+
+    Only the first can be larger than an ordinary one. A larger buffer thus adds to the memory that
+    a slow disk can tie up, instead of multiplying it.
+    """
+    unit_bytes = min(buffer_bytes, ordinary_bytes)
+    return max(0, waiting_bytes - (buffer_bytes - unit_bytes)) / unit_bytes
 
 
 def _backlog(memtables: float, level_zero_tables: int) -> float:

@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.storage import DiskSpace, rocks
+from anchor.storage import DiskSpace, disk_space, rocks
 from anchor.storage.disk_space import (
     BALLAST_BYTES,
     BALLAST_FILE,
     BALLAST_PIECES,
     COMPACTIONS_BYTES,
+    LARGE_RESERVE_BYTES,
     RESERVE_BYTES,
 )
 from anchor.storage.state.database import RocksState
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 MIB = 1 << 20
+GIB = 1 << 30
 
 
 def test_ballast_allocates_real_blocks_and_can_be_released(tmp_path: Path) -> None:
@@ -77,9 +79,41 @@ def test_ballast_is_written_where_it_cannot_be_preallocated(
 def test_reserve_grows_with_the_tables_up_to_a_limit(tmp_path: Path) -> None:
     disk = DiskSpace(tmp_path)
     base = disk.reserve_bytes(0)
-    assert base <= RESERVE_BYTES
+    assert base <= LARGE_RESERVE_BYTES
     assert base < disk.reserve_bytes(1 << 20) < disk.reserve_bytes(1 << 60)
-    assert disk.reserve_bytes(1 << 60) <= RESERVE_BYTES + COMPACTIONS_BYTES
+    assert disk.reserve_bytes(1 << 60) == base + COMPACTIONS_BYTES
+
+
+@pytest.mark.parametrize(
+    ("disk_bytes", "memory_bytes", "sizes", "reserve_bytes"),
+    [
+        (128 * MIB, 64 * GIB, rocks.SMALL, RESERVE_BYTES // 2),
+        (4 * GIB, 64 * GIB, rocks.ORDINARY, RESERVE_BYTES),
+        (100 * GIB, 2 * GIB, rocks.ORDINARY, RESERVE_BYTES),
+        (8 * GIB, 4 * GIB, rocks.LARGE, LARGE_RESERVE_BYTES),
+    ],
+)
+def test_memtables_and_reserve_grow_with_the_disk_and_the_memory(  # noqa: PLR0913, PLR0917 - cases
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    disk_bytes: int,
+    memory_bytes: int,
+    sizes: rocks.Sizes,
+    reserve_bytes: int,
+) -> None:
+    monkeypatch.setattr(disk_space, "size_bytes", lambda _: disk_bytes)
+    monkeypatch.setattr(disk_space, "memory_bytes", lambda: memory_bytes)
+    with opened(tmp_path / "d") as directory:
+        assert directory.disk.reserve_bytes() == reserve_bytes
+        flush_bytes = sizes.state_buffer_bytes + 2 * sizes.log_buffer_bytes
+        assert flush_bytes <= directory.disk.flush_reserve_bytes
+        state = directory.state.family()
+        assert rocks.measure(state, "cur-size-active-mem-table") < 200 << 10
+        written_bytes = 0
+        while not rocks.measure(state, "num-immutable-mem-table", "num-files-at-level0"):
+            directory.state.write({b"%d" % written_bytes: bytes(MIB // 4)})
+            written_bytes += MIB // 4
+        assert written_bytes == pytest.approx(sizes.state_buffer_bytes, abs=MIB)
 
 
 def test_one_piece_of_ballast_is_released_just_before_a_write_on_a_full_disk(

@@ -202,7 +202,7 @@ def test_small_disk_needs_less_free_space_for_a_snapshot(
 ) -> None:
     """As long as writes are accepted, the log must be truncated too."""
     member.grow(5)
-    member.directory.disk._scale = 1 / 4
+    member.directory.disk._scale, member.directory.disk._is_large = 1 / 4, False
     monkeypatch.setattr(member.directory, "free_bytes", lambda: 9 << 20)
     assert member.directory.disk.reserve_bytes() == 8 << 20
     member.snapshots.take().release()

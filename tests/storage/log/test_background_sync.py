@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.raft import Entry, EntryKind, HardState
-from anchor.storage import DataDirectory
+from anchor.storage import DataDirectory, rocks
 from anchor.storage.errors import StorageError, SyncError
 from anchor.storage.log.raft_database import KernelSync
 from tests.cluster.harness.loop_disk import Disk, unavailable_reason
@@ -37,8 +37,11 @@ def large_entry(index: int) -> Entry:
 
 
 @pytest.mark.system
-def test_entries_reported_durable_are_in_the_synced_file(tmp_path: Path) -> None:
+def test_entries_reported_durable_are_in_the_synced_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """RocksDB may start a new log between two writes that share a sync."""
+    monkeypatch.setattr(rocks, "sizes_on", lambda _: rocks.ORDINARY)
     with opened(tmp_path / "d") as directory:
         log, current = directory.log, directory._database._current_log
         log.append([], HardState(1))
