@@ -57,6 +57,7 @@ class Sizes(NamedTuple):
     log_buffer_bytes: int
     level_zero_tables: int  # this many level-0 tables trigger a compaction
     log_level_zero_tables: int  # likewise in the log
+    log_postponed_tables: int  # with fewer level-0 tables, reclaiming dropped entries can wait
     level_bytes: int  # target size of level 1
     table_bytes: int
     max_compaction_bytes: int  # soft limit on the input of one state compaction
@@ -71,6 +72,7 @@ ORDINARY = Sizes(
     level_zero_tables=8,
     # More than the log has between two snapshots, so most entries are dropped before any rewrite.
     log_level_zero_tables=24,
+    log_postponed_tables=0,
     level_bytes=32 * _MEBIBYTE,
     table_bytes=16 * _MEBIBYTE,
     max_compaction_bytes=64 * _MEBIBYTE,
@@ -82,6 +84,7 @@ SMALL = Sizes(
     log_buffer_bytes=2 * _MEBIBYTE,
     level_zero_tables=2,
     log_level_zero_tables=4,
+    log_postponed_tables=0,
     level_bytes=4 * _MEBIBYTE,
     table_bytes=2 * _MEBIBYTE,
     max_compaction_bytes=8 * _MEBIBYTE,
@@ -97,10 +100,12 @@ LARGE = ORDINARY._replace(
     state_buffer_bytes=16 * _MEBIBYTE,
     # Its table must fit into the ballast, for a node to start on a full disk.
     log_buffer_bytes=12 * _MEBIBYTE,
+    log_level_zero_tables=28,
+    log_postponed_tables=18,
 )
 """For large disks with enough memory.
 
-The log takes a sixth less CPU time for entries from 4 KiB on. A buffer of 32 MiB saves no more.
+The log takes a sixth less CPU time for entries from 20 KB on. A buffer of 32 MiB saves no more.
 """
 # Measured: the peak temporary space of a slice compaction, as a multiple of the slice.
 SLICE_SPACE_FACTOR = 1.5

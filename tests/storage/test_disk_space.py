@@ -93,7 +93,7 @@ def test_reserve_grows_with_the_tables_up_to_a_limit(tmp_path: Path) -> None:
         (8 * GIB, 4 * GIB, rocks.LARGE, LARGE_RESERVE_BYTES),
     ],
 )
-def test_memtables_and_reserve_grow_with_the_disk_and_the_memory(  # noqa: PLR0913, PLR0917 - cases
+def test_memtables_and_reserve_grow_with_the_disk_and_the_memory(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     disk_bytes: int,

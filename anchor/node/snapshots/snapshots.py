@@ -43,6 +43,8 @@ MAX_REST_SECONDS = 30.0
 DISK_FULL_SECONDS = 10.0  # retry interval after a full disk
 DEMAND_SECONDS = 10.0  # much longer than a heartbeat interval
 MIN_TAIL_BYTES = 4 << 20  # log kept for slow members, however small the state is
+RECLAIM_SECONDS = 10.0  # how long dropped entries may wait to be reclaimed with the next ones
+CHEAP_RECLAIM_BYTES = 4 << 20  # a log of this size is rewritten without waiting
 
 
 def pause_seconds(elapsed: float) -> float:
@@ -100,6 +102,8 @@ class SnapshotManager:
         self._retained_after: dict[str, int] = {}
         self._paused_until = 0.0
         self._disk_was_full = False
+        self._dropped_at = float("-inf")
+        self._is_reclaim_pending = directory.log.has_reclaimable_entries()
         self._before_taking = before_taking
         self.archived_index: Callable[[], int] = lambda: sys.maxsize  # later entries are retained
         self._demand_until = 0.0
@@ -242,6 +246,8 @@ class SnapshotManager:
                 if self._is_due():
                     self._compact()
                 self._drop_prefix(at_least=self._thresholds.tail_entries // 2 + 1)
+                if self._is_reclaim_due():
+                    self._reclaim()
             except DiskFullError as error:
                 self._wait_for_space(error)
 
@@ -320,6 +326,8 @@ class SnapshotManager:
             self._flush()
         tail_bytes = max(MIN_TAIL_BYTES, self._directory.state.table_bytes())
         self._drop_prefix(at_least=1, max_tail_bytes=tail_bytes)
+        if self._is_reclaim_pending:
+            self._reclaim()
 
     def drop_log(self, index: int) -> None:
         """Drop the entries up to ``index``, even if a member needs them. Non-blocking.
@@ -344,7 +352,33 @@ class SnapshotManager:
         last_dropped = min(last_dropped, self.archived_index())
         if last_dropped - log.first_index() + 1 >= at_least:
             log.drop_prefix(last_dropped)
-            self.run_exclusive(log.reclaim)
+            self._is_reclaim_pending = True
+            is_cheap = log.sizes.bytes_after(last_dropped) <= CHEAP_RECLAIM_BYTES
+            is_postponed = not is_cheap and self._can_postpone_reclaim()
+            self._dropped_at = time.monotonic()
+            if not is_postponed:
+                self._reclaim()
+
+    def _can_postpone_reclaim(self) -> bool:
+        """Return whether dropped entries can wait, because more will be dropped soon.
+
+        Reclaiming rewrites all remaining entries. Under sustained large writes, doing so after
+        every snapshot wrote 1.74 bytes for each byte of half-random 20 KB entries instead of 1.59.
+        """
+        is_busy = time.monotonic() < self._dropped_at + RECLAIM_SECONDS
+        return is_busy and self._directory.log.can_postpone_reclaim(self._directory.spare_bytes())
+
+    def _is_reclaim_due(self) -> bool:
+        """Return whether a postponed reclaim should run now, and its output fits on the disk."""
+        if not self._is_reclaim_pending or self._can_postpone_reclaim():
+            return False
+        directory = self._directory
+        needed_bytes = directory.disk.flush_reserve_bytes + directory.log.sizes.bytes_after(0)
+        return directory.free_bytes() > needed_bytes
+
+    def _reclaim(self) -> None:
+        self._is_reclaim_pending = False
+        self.run_exclusive(self._directory.log.reclaim)
 
     def free_space(self) -> None:
         """If disk space is low, delete all snapshots that no member is about to receive.

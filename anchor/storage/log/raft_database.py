@@ -232,6 +232,11 @@ class RaftDatabase:
         except Exception as error:  # noqa: BLE001 - as above
             raise translate(error, self.path) from None
 
+    def has_tables_up_to(self, index: int) -> bool:
+        """Return whether a table starts at or before this entry. Non-blocking."""
+        # This lists the tables of both families, but stable keys sort after every index in use.
+        return any(table["start_key"] <= pack_index(index) for table in self._log.live_files())
+
     def table_bytes(self) -> int:
         """Return the disk space used by the tables of both families. Non-blocking."""
         return sum(rocks.measure(family, "live-sst-files-size") for family in self.families())

@@ -231,6 +231,20 @@ class RocksLog:
         self._database.compact_entries(self._compacted[0])
         point("reclaim.after")
 
+    def has_reclaimable_entries(self) -> bool:
+        """Return whether the tables may still hold dropped entries. Non-blocking."""
+        return self._database.has_tables_up_to(self._compacted[0])
+
+    def can_postpone_reclaim(self, spare_bytes: int) -> bool:
+        """Return whether the disk has room for dropped entries, given this space above the reserve.
+
+        A compaction that RocksDB starts itself must not be near either, because it would rewrite
+        far more entries than ``reclaim`` does right after a drop. Non-blocking.
+        """
+        tables = rocks.measure(self._database.families()[0], "num-files-at-level0")
+        has_room = self._database.table_bytes() < max_log_bytes(spare_bytes)
+        return has_room and tables < self._rocks_sizes.log_postponed_tables
+
     def lacks_write_ahead_log(self) -> bool:
         """Return whether the write-ahead log was deleted, which RocksDB does not notice."""
         return not any(self._database.path.glob("*.log"))

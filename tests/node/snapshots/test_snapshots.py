@@ -13,7 +13,8 @@ from anchor.fsm import StateMachine
 from anchor.node.snapshots import snapshots as snapshots_module
 from anchor.node.snapshots.snapshots import Thresholds
 from anchor.replica.errors import Stopping
-from anchor.storage import DiskFullError
+from anchor.storage import DiskFullError, rocks
+from anchor.storage.log import rocks_log
 from tests.node.snapshots.harness import Member
 from tests.storage.builders import opened
 from tests.storage.snapshots.support import copy_snapshot as copied
@@ -46,6 +47,64 @@ def test_log_is_truncated_automatically_except_for_a_tail(member: Member) -> Non
     member.run_until(lambda: member.first_index == 351)
     assert member.taken == [360, 320]
     assert member.directory.log.last_index() == 390
+
+
+def drop_twice(member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Truncate a log that is costly to rewrite twice in a row, as on a large machine."""
+    monkeypatch.setattr(snapshots_module, "CHEAP_RECLAIM_BYTES", 0)
+    monkeypatch.setattr(snapshots_module, "RECLAIM_SECONDS", 3600.0)
+    monkeypatch.setattr(member.directory.log, "_rocks_sizes", rocks.LARGE)
+    for last_index, is_postponed in ((40, False), (80, True)):
+        member.grow(last_index)
+        member.directory.log.flush()
+        member.snapshots._compact()
+        assert member.first_index == last_index - 9
+        assert member.directory.log.has_reclaimable_entries() == is_postponed
+
+
+@pytest.mark.parametrize("cause", ["writes end", "low space", "many tables", "compaction"])
+def test_dropped_entries_wait_for_the_next_ones_only_while_that_pays(
+    member: Member, monkeypatch: pytest.MonkeyPatch, cause: str
+) -> None:
+    drop_twice(member, monkeypatch)
+    log = member.directory.log
+    if cause == "writes end":
+        monkeypatch.setattr(snapshots_module, "RECLAIM_SECONDS", 0.0)
+    elif cause == "low space":
+        monkeypatch.setattr(rocks_log, "MIN_LOG_BYTES", 1)
+        monkeypatch.setattr(member.directory, "spare_bytes", lambda: 0)
+    elif cause == "many tables":
+        for last_index in range(81, 81 + rocks.LARGE.log_postponed_tables):
+            member.grow(last_index)
+            log.flush()
+    else:
+        member.snapshots.shorten_log()
+        assert not log.has_reclaimable_entries()
+    member.run_until(lambda: not log.has_reclaimable_entries())
+
+
+def test_postponed_reclaim_waits_while_another_process_fills_the_disk(
+    member: Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A compaction that runs out of space would stop the node."""
+    drop_twice(member, monkeypatch)
+    monkeypatch.setattr(snapshots_module, "RECLAIM_SECONDS", 0.0)
+    assert member.snapshots._is_reclaim_due()
+    free_bytes = member.directory.disk.flush_reserve_bytes
+    monkeypatch.setattr(member.directory, "free_bytes", lambda: free_bytes)
+    assert not member.snapshots._is_reclaim_due()
+
+
+def test_entries_dropped_before_a_restart_are_reclaimed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with opened(tmp_path / "d") as directory:
+        drop_twice(Member(directory), monkeypatch)
+    with opened(tmp_path / "d") as directory:
+        assert directory.log.has_reclaimable_entries()
+        member = Member(directory)
+        member.run_until(lambda: not directory.log.has_reclaimable_entries())
+        assert member.snapshots.stop(10)
 
 
 def test_byte_threshold_counts_only_applied_entries(member: Member) -> None:
