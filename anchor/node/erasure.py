@@ -4,7 +4,7 @@ One node compacts the history, and notes its applied index. It then asks all mem
 have erased up to that index, which also starts the work. Each member, while it keeps serving:
 
 1. waits until it has applied the index, and has removed the compacted history records;
-2. defragments, but rewrites every table of the state;
+2. defragments, but rewrites every table of the state, and every blob file with dead records;
 3. drops the log and its cache up to that point, once the archive has it, and rewrites the rest;
 4. deletes its snapshots, because their hard links keep the old tables;
 5. waits until the files that were replaced are gone. A reader may still have them open.

@@ -91,9 +91,9 @@ from anchor.storage.errors import (
 )
 from anchor.storage.log.rocks_log import RocksLog
 from anchor.storage.log.stable import Identity
+from anchor.storage.rocksdb_files import DATA_SUFFIXES
 from anchor.storage.snapshot_manifest import (
     SNAPSHOT_FORMAT,
-    TABLE_SUFFIX,
     SnapshotManifest,
     checked_file,
 )
@@ -101,8 +101,8 @@ from anchor.storage.snapshots import Snapshot, SnapshotStaging, SnapshotStore
 from anchor.storage.state.database import RocksState
 
 __all__ = [
+    "DATA_SUFFIXES",
     "SNAPSHOT_FORMAT",
-    "TABLE_SUFFIX",
     "CorruptionError",
     "DataDirectory",
     "DiskFullError",

@@ -37,6 +37,7 @@ from anchor.storage.log.rocks_log import RocksLog
 from anchor.storage.log.stable import Identity
 from anchor.storage.log.sync_mark import SyncMark
 from anchor.storage.rocks import SLICE_SPACE_FACTOR, sizes_on
+from anchor.storage.rocksdb_files import BLOB_SUFFIX
 from anchor.storage.snapshots import Snapshot, SnapshotStore, metadata_of
 from anchor.storage.state.database import RocksState
 from anchor.system.failpoints import point
@@ -223,10 +224,17 @@ class DataDirectory:
         if self.snapshots.has_any():
             return 0 if self.is_short_of_space() else sizes.slice_bytes
         available = self.free_bytes() - self.disk.flush_reserve_bytes
-        if available >= self.state.table_bytes():
+        if available >= self.state.table_bytes() - self.state.blob_bytes():  # These are not copied.
             return sizes.slice_bytes
         slice_bytes = min(sizes.slice_bytes, int(available / SLICE_SPACE_FACTOR))
         return slice_bytes if slice_bytes >= sizes.min_slice_bytes else 0
+
+    def relocation_bytes(self) -> int:
+        """Return how many live bytes of blob files can be relocated now. Non-blocking."""
+        available = self.free_bytes() - self.disk.flush_reserve_bytes
+        if self.snapshots.has_any() and self.is_short_of_space():  # They keep the old files.
+            return 0
+        return max(0, int(available / SLICE_SPACE_FACTOR))
 
     def full_compaction_limit_bytes(self) -> int:
         """Return the live data size up to which a full compaction fits. Non-blocking.
@@ -259,14 +267,16 @@ class DataDirectory:
         return rocks.live_tables(state.family(), state.path)
 
     def live_tables(self) -> set[Path]:
-        """Return the tables that the state and the log use. Takes a few µs per table."""
+        """Return the tables and blob files that the state and the log use. A few µs for each."""
         state, database = self.state, self._database
         log_tables = rocks.live_tables(database.families()[0], database.path)
-        return log_tables | rocks.live_tables(state.family(), state.path)
+        blob_files = {file.path for file in state.blob_files()}
+        return log_tables | blob_files | rocks.live_tables(state.family(), state.path)
 
     def unused_files(self) -> set[Path]:
-        """Return the other tables, and the generations that are not live. Blocking."""
+        """Return the other data files, and the generations that are not live. Blocking."""
         tables = {*self.state.path.glob("*.sst"), *self._database.path.glob("*.sst")}
+        tables.update(self.state.path.glob(f"*{BLOB_SUFFIX}"))
         generations = set((self.path / STATE).iterdir()) - {self.state.path}
         return (tables - self.live_tables()) | generations
 

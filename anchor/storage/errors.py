@@ -12,8 +12,8 @@ _CORRUPTION_HINT = (
     "stop using this copy: move the data directory away, remove this node from the cluster "
     "and let it join again"
 )
-_FILE_BELOW = r"/((?:[^\s:/]+/)*(?:\d+\.(?:sst|log)|MANIFEST-\d+|CURRENT))"
-_NAME_IN_MESSAGE = re.compile(r"\b(\d{6,}\.(?:sst|log)|MANIFEST-\d+)\b")
+_FILE_BELOW = r"/((?:[^\s:/]+/)*(?:\d+\.(?:sst|blob|log)|MANIFEST-\d+|CURRENT))"
+_NAME_IN_MESSAGE = re.compile(r"\b(\d{6,}\.(?:sst|blob|log)|MANIFEST-\d+)\b")
 
 
 class StorageError(Exception):
@@ -84,7 +84,10 @@ def translate(error: Exception, path: Path) -> StorageError:
         return DiskFullError(f"{path}: {describe_full_disk(path)}, then start again")
     missing = "No such file or directory" in message
     if message.startswith("Corruption") or missing or "file is too short" in message:
-        return CorruptionError(_file_named_in(message, path), message)
+        file = _file_named_in(message, path)
+        if file == path and "blob" in message.replace(str(path), "").lower():
+            message = f"one of its blob files (*.blob): {message}"
+        return CorruptionError(file, message)
     if "lock hold by current process" in message or "LOCK: Resource temporarily" in message:
         return LockedError(f"{path}: is open in another process; stop that one first")
     if "While lock file" in message:

@@ -25,6 +25,7 @@ from anchor.storage.log.raft_database import RaftDatabase
 from anchor.storage.log.rocks_log import RocksLog
 from anchor.storage.log.stable import DIRECTORY_FORMAT, Identity
 from anchor.storage.rocksdb_files import (
+    DATA_SUFFIXES,
     Tail,
     check_checksums,
     check_write_ahead_logs,
@@ -121,7 +122,7 @@ def locating_corruption(database: Path) -> Iterator[None]:
     try:
         yield
     except CorruptionError as error:
-        if error.path.suffix == ".sst" or not error.path.is_relative_to(database):
+        if error.path.suffix in DATA_SUFFIXES or not error.path.is_relative_to(database):
             raise
         for path in (manifest, *sorted(database.glob("*.log"))):
             check_checksums(path)
@@ -256,7 +257,9 @@ def _make_trial_copy(database: Path, trial: Path, tails: list[Tail]) -> None:
         if file in offsets:
             with file.open("rb") as source:
                 copy.write_bytes(source.read(offsets[file]))
-        elif file.suffix in (".sst", ".log") or file.name.startswith(("CURRENT", "MANIFEST-")):
+        elif file.suffix in (*DATA_SUFFIXES, ".log") or file.name.startswith(
+            ("CURRENT", "MANIFEST-")
+        ):
             try:
                 copy.symlink_to(file.absolute())
             except OSError:  # The file system has no symbolic links.
@@ -281,7 +284,7 @@ SLICE_SECONDS = 0.001
 
 
 class Scrub:
-    """Reads all tables of a node, one time slice per ``step``.
+    """Reads all records of a node, one time slice per ``step``.
 
     The caller sets the rate and calls from a native thread. A step holds the GIL for about its
     duration, plus at most one disk read, and does not fill the caches. Cached blocks are read from

@@ -39,7 +39,7 @@ from rocksdict import (
 from anchor.fsm import prefix_end
 from anchor.storage.disk_space import is_large, is_small
 from anchor.storage.errors import translate
-from anchor.storage.rocksdb_files import check_kinds, current_manifest
+from anchor.storage.rocksdb_files import DATA_SUFFIXES, check_kinds, current_manifest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -362,29 +362,33 @@ def check_writable(family: Rdict, path: Path) -> None:
             raise translate(error, path) from None
 
 
-def compression_ratio(family: Rdict) -> float:
-    """Return the tables' size per byte of raw keys and values; 1 if there are no tables."""
+def data_bytes(family: Rdict) -> int:
+    """Return the size of the live tables and blob files. Non-blocking."""
+    return measure(family, "live-sst-files-size", "live-blob-file-size")
+
+
+def table_sizes(family: Rdict) -> tuple[int, int]:
+    """Return the size of the keys and values in the tables: as stored, and uncompressed."""
     properties = family.property_value("rocksdb.aggregated-table-properties") or ""
     sizes = {
         name.strip(): size for name, _, size in (p.partition("=") for p in properties.split(";"))
     }
     raw_bytes = int(sizes.get("raw key size", 0)) + int(sizes.get("raw value size", 0))
     table_bytes = int(sizes.get("data block size", 0)) + int(sizes.get("filter block size", 0))
-    return min(1.0, table_bytes / raw_bytes) if raw_bytes else 1.0
+    return table_bytes, raw_bytes
 
 
 def compaction_bytes(path: Path, families: Iterable[Rdict]) -> int:
-    """Return the size of the table files that are not live. Non-blocking: a few µs per table.
+    """Return the size of the data files that are not live. Non-blocking: a few µs per file.
 
     These are the output of running compactions, which will free at least as much, and obsolete
-    tables that are still being read.
+    files that are still being read.
     """
     size_bytes = 0
     for entry in os.scandir(path):
         with suppress(FileNotFoundError):
-            size_bytes += entry.stat().st_size if entry.name.endswith(".sst") else 0
-    live_bytes = sum(measure(family, "live-sst-files-size") for family in families)
-    return max(0, size_bytes - live_bytes)
+            size_bytes += entry.stat().st_size if entry.name.endswith(DATA_SUFFIXES) else 0
+    return max(0, size_bytes - sum(map(data_bytes, families)))
 
 
 def is_within(family: Rdict, path: Path, size_bytes: int) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import struct
+from collections import Counter
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -15,6 +16,10 @@ from anchor.system.text import counted
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
+
+BLOB_SUFFIX = ".blob"
+DATA_SUFFIXES = (".sst", BLOB_SUFFIX)
+"""Tables and blob files. RocksDB never changes them once they are written."""
 
 
 # --------------------------------------------------------------------- record file
@@ -158,7 +163,7 @@ def _unmask(masked_crc: int) -> int:
 
 
 # --------------------------------------------------------------------- manifest
-# Reads the live tables and the last sequence number from a RocksDB manifest.
+# Reads the live data files and the last sequence number from a RocksDB manifest.
 #
 # A manifest is a file of records, each a version edit. An edit consists of numbered fields, some
 # with a fixed layout and most with a length prefix.
@@ -167,7 +172,8 @@ _CURRENT = re.compile(r"MANIFEST-[0-9]+\n")
 _LAST_SEQUENCE = 4
 _OLDEST_LOG = 10
 _SAFE_TO_IGNORE = 1 << 13  # fields with this bit have a length prefix
-_END_OF_FILE_FIELDS = 1
+_END_OF_FILE_FIELDS, _END_OF_BLOB_FIELDS = 1, 0
+_OLDEST_BLOB_FILE = 4  # among the fields of a table
 
 
 class _Reader:
@@ -193,17 +199,27 @@ class _Reader:
         return length
 
     def file_fields(self) -> int:
+        """Return the oldest blob file that the table refers to, or 0."""
+        oldest_blob_file = 0
+        while (field := self.number()) != _END_OF_FILE_FIELDS:
+            length = self.string()
+            if field == _OLDEST_BLOB_FILE:
+                oldest_blob_file, _ = read_varint(self._edit, self._position - length)
+        return oldest_blob_file
+
+    def blob_fields(self) -> int:
         count = 0
-        while self.number() != _END_OF_FILE_FIELDS:
+        while self.number() != _END_OF_BLOB_FIELDS:
             self.string()
             count += 1
         return count
 
 
-_N, _S, _F = _Reader.number, _Reader.string, _Reader.file_fields
+_N, _S, _F, _B = _Reader.number, _Reader.string, _Reader.file_fields, _Reader.blob_fields
 
 _DELETED_FILE = 6
 _NEW_FILES = (7, 100, 102, 103)  # four formats
+_NEW_BLOB_FILE, _BLOB_GARBAGE = 400, 401  # They start with the file number and a count of records.
 
 # The layout of each field, by number. File fields start with the level and the file number.
 _SHAPES: dict[int, tuple[Callable[[_Reader], int], ...]] = {
@@ -224,15 +240,18 @@ _SHAPES: dict[int, tuple[Callable[[_Reader], int], ...]] = {
     202: (),  # dropped
     203: (_N,),  # highest column family
     300: (_N,),  # atomic group
+    _NEW_BLOB_FILE: (_N, _N, _N, _S, _S, _B),
+    _BLOB_GARBAGE: (_N, _N, _N, _B),
 }
 
 
 class Manifest(NamedTuple):
-    """The combined result of all edits: the last sequence number and the live table numbers."""
+    """The combined result of all edits: the last sequence number and the live file numbers."""
 
     last_sequence: int
     tables: set[int]
     oldest_log: int  # write-ahead logs with a lower number are obsolete
+    blob_files: set[int]
 
 
 def current_manifest(database: Path) -> Path:
@@ -255,7 +274,30 @@ def current_manifest(database: Path) -> Path:
 
 def read_manifest(path: Path, size_bytes: int | None = None) -> Manifest | None:
     """Read all edits; return None for an unknown field. Blocking; raises CorruptionError."""
-    last_sequence, tables, oldest_log = 0, set[int](), 0
+    last_sequence = oldest_log = 0
+    tables: dict[int, int] = {}  # with the oldest blob file of each
+    live_blobs = Counter[int]()  # by file
+    for field, values in _manifest_fields(path, size_bytes):
+        if field not in _SHAPES:
+            return None
+        if field == _LAST_SEQUENCE:
+            last_sequence = max(last_sequence, values[0])
+        elif field == _OLDEST_LOG:
+            oldest_log = max(oldest_log, values[0])
+        elif field == _DELETED_FILE:
+            tables.pop(values[1], None)
+        elif field in _NEW_FILES:
+            tables[values[1]] = values[-1] if field == _NEW_FILES[-1] else 0
+        elif field in (_NEW_BLOB_FILE, _BLOB_GARBAGE):
+            live_blobs[values[0]] += values[1] if field == _NEW_BLOB_FILE else -values[1]
+    # No edit deletes a blob file. It ends when it is all garbage, or older than all references.
+    oldest = min(filter(None, tables.values()), default=float("inf"))
+    blob_files = {number for number in +live_blobs if number >= oldest}
+    return Manifest(last_sequence, set(tables), oldest_log, blob_files)
+
+
+def _manifest_fields(path: Path, size_bytes: int | None) -> Iterator[tuple[int, list[int]]]:
+    """Yield the number and the values of each field. Nothing after an unknown one is valid."""
     for record in records(path, size_bytes):
         edit = _Reader(record)
         try:
@@ -263,21 +305,10 @@ def read_manifest(path: Path, size_bytes: int | None = None) -> Manifest | None:
                 field = edit.number()
                 if field & _SAFE_TO_IGNORE:
                     edit.string()
-                    continue
-                if field not in _SHAPES:
-                    return None
-                values = [read(edit) for read in _SHAPES[field]]
-                if field == _LAST_SEQUENCE:
-                    last_sequence = max(last_sequence, values[0])
-                elif field == _OLDEST_LOG:
-                    oldest_log = max(oldest_log, values[0])
-                elif field == _DELETED_FILE:
-                    tables.discard(values[1])
-                elif field in _NEW_FILES:
-                    tables.add(values[1])
+                else:
+                    yield field, [read(edit) for read in _SHAPES.get(field, ())]
         except (IndexError, ValueError):
             raise CorruptionError(path, "has a truncated edit") from None
-    return Manifest(last_sequence, tables, oldest_log)
 
 
 def live_logs(database: Path, manifest: Manifest | None) -> list[Path]:

@@ -19,7 +19,6 @@ if TYPE_CHECKING:
 SNAPSHOT_FORMAT = 1
 MANIFEST_FILE = "manifest.json"
 _CHUNK_BYTES = 1 << 20
-TABLE_SUFFIX = ".sst"  # RocksDB never changes these once they are written
 
 
 @dataclass(frozen=True, slots=True)

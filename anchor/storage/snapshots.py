@@ -30,9 +30,9 @@ from typing import TYPE_CHECKING
 from anchor.fsm import read_position
 from anchor.raft import Configuration, SnapshotMetadata
 from anchor.storage.errors import CorruptionError, ForeignDirectoryError, StorageError, translate_os
+from anchor.storage.rocksdb_files import DATA_SUFFIXES
 from anchor.storage.snapshot_manifest import (
     MANIFEST_FILE,
-    TABLE_SUFFIX,
     SnapshotFile,
     SnapshotManifest,
     decode_manifest,
@@ -88,14 +88,14 @@ class Snapshot:
     def materialize(self, target: Path, linker: TableLinker) -> None:
         """Create a durable, writable database at ``target`` with this snapshot's content.
 
-        Tables are immutable and are linked. The files that RocksDB modifies are copied.
+        Tables and blob files are linked. The files that RocksDB modifies are copied.
         """
         shutil.rmtree(target, ignore_errors=True)
         target.mkdir(mode=0o700)
         paths = [self.file_path(file) for file in self.manifest.files]
-        linker.share((path for path in paths if path.suffix == TABLE_SUFFIX), target)
+        linker.share((path for path in paths if path.suffix in DATA_SUFFIXES), target)
         for path in paths:
-            if path.suffix != TABLE_SUFFIX:
+            if path.suffix not in DATA_SUFFIXES:
                 shutil.copyfile(path, target / path.name)
                 sync_file(target / path.name)
         sync_directory(target)
@@ -184,7 +184,7 @@ class SnapshotStore:
             if described is None:
                 sync_file(path)
                 described = describe_file(path)
-            if path.suffix == TABLE_SUFFIX:  # the others change
+            if path.suffix in DATA_SUFFIXES:  # the others change
                 self._described[file_key] = described
             files.append(described)
         return tuple(files)
@@ -196,7 +196,7 @@ class SnapshotStore:
             with suppress(CorruptionError, FileNotFoundError):
                 snapshot = self._load(path)
                 for file in snapshot.manifest.files:
-                    if file.name.endswith(TABLE_SUFFIX):
+                    if file.name.endswith(DATA_SUFFIXES):
                         known[_file_key(snapshot.file_path(file))] = file
         return known
 
@@ -327,10 +327,10 @@ class SnapshotStore:
 
 
 def _tables(path: Path) -> Iterator[tuple[int, int]]:
-    """Yield the inode and size of each table in the directory."""
+    """Yield the inode and size of each table and blob file in the directory."""
     with suppress(FileNotFoundError):
         for entry in os.scandir(path):
-            if entry.name.endswith(TABLE_SUFFIX):
+            if entry.name.endswith(DATA_SUFFIXES):
                 with suppress(FileNotFoundError):
                     yield entry.inode(), entry.stat().st_size
 

@@ -1,11 +1,12 @@
 """Searches a data directory as someone with the disk would, without asking RocksDB.
 
-Tables are decompressed block by block, so deleted and overwritten records are found too.
+Tables and blob files are decompressed, so deleted and overwritten records are found too.
 """
 
 from __future__ import annotations
 
 import os
+import struct
 from contextlib import suppress
 from io import BytesIO
 from pathlib import Path
@@ -16,6 +17,8 @@ if TYPE_CHECKING:
 
 _FOOTER_BYTES, _TRAILER_BYTES = 53, 5
 _MAGIC = (0x88E241B785F4CFF7).to_bytes(8, "little")
+_BLOB_MAGIC, _BLOB_HEADER_BYTES = (2395959).to_bytes(4, "little"), 30
+_BLOB_RECORD = struct.Struct("<QQ16x")
 _UNCOMPRESSED, _LZ4 = 0, 4
 
 
@@ -26,10 +29,27 @@ def files_with(directory: Path, secret: bytes) -> set[str]:
     for path in [Path(parent, name) for parent, _, names in os.walk(directory) for name in names]:
         with suppress(FileNotFoundError):
             content = path.read_bytes()
-            is_table = content.endswith(_MAGIC)
-            if secret in content or (is_table and any(secret in b for b in _blocks(content))):
+            if secret in content or any(secret in part for part in _decompressed(content)):
                 found.add(str(path.relative_to(directory)))
     return found
+
+
+def _decompressed(content: bytes) -> Iterator[bytes]:
+    if content.endswith(_MAGIC):
+        yield from _blocks(content)
+    elif content.startswith(_BLOB_MAGIC):
+        yield from _blobs(content)
+
+
+def _blobs(file: bytes) -> Iterator[bytes]:
+    """Yield the values of a blob file, which may still be growing."""
+    offset = _BLOB_HEADER_BYTES
+    while offset + _BLOB_RECORD.size < len(file):
+        key_bytes, value_bytes = _BLOB_RECORD.unpack_from(file, offset)
+        start = offset + _BLOB_RECORD.size + key_bytes
+        offset = start + value_bytes
+        if offset <= len(file):
+            yield _decompress(BytesIO(file[start:offset]))
 
 
 def _blocks(table: bytes) -> Iterator[bytes]:

@@ -9,6 +9,10 @@ removed from the history therefore measures the dead data. When enough has accum
 compacts the state and shortens the log. A pass needs new dead data, so an idle node never repeats
 it. The count at the last pass is kept in a file, so that a restart neither repeats nor skips one.
 
+A pass also relocates the blob files that are partly dead (:mod:`anchor.storage.state.blobs`). While
+values are being replaced, most files die by themselves, so it takes only those that are mostly
+dead. The others follow in another pass once the node has settled.
+
 Snapshots that keep much space for themselves are removed and not replaced. The node needs a
 snapshot only to send it to a member, and takes one at that time.
 """
@@ -16,6 +20,7 @@ snapshot only to send it to a member, and takes one at that time.
 from __future__ import annotations
 
 import time
+from collections import Counter
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
@@ -25,6 +30,7 @@ import gevent
 from anchor.fsm import Compact
 from anchor.node.snapshots.snapshots import MAX_REST_SECONDS, pause_seconds
 from anchor.storage import DiskFullError
+from anchor.storage.state.blobs import GarbagePolicy, files_within
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -33,7 +39,7 @@ if TYPE_CHECKING:
     from anchor.fsm import StateMachine
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
     from anchor.node.snapshots.snapshots import SnapshotManager
-    from anchor.storage import DataDirectory
+    from anchor.storage import DataDirectory, RocksState
 
 CHECK_SECONDS = 2.0
 MAX_WAIT_SECONDS = 20.0
@@ -41,6 +47,9 @@ MAX_WAIT_SECONDS = 20.0
 MIN_GAIN_BYTES = 16 << 20
 MIN_DEAD_SHARE = 0.1
 """The share of the state that must be dead, because a pass may rewrite all live data."""
+NO_GARBAGE = GarbagePolicy()
+WHEN_SETTLED = GarbagePolicy(start_share=MIN_DEAD_SHARE, kept_share=MIN_DEAD_SHARE / 2)
+WHILE_BUSY = WHEN_SETTLED._replace(min_file_share=0.75)
 RECLAIMED_FILE = "reclaimed"
 _POLL_SECONDS = 0.02
 
@@ -64,6 +73,7 @@ class SpaceReclaimer:
         self._check_at = self._paused_until = clock()
         self._removed_bytes = 0  # from the history, as of the last check
         self._dead_since: float | None = None
+        self._has_settled = True
         self._pinned_since: tuple[object, float] | None = None  # with the newest snapshot then
 
     def is_due(self) -> bool:
@@ -110,6 +120,11 @@ class SpaceReclaimer:
     def _needs_pass(self) -> bool:
         state = self._directory.state
         before, (self._removed_bytes, _) = self._removed_bytes, self._machine.trimmed_history()
+        # The records of a large session count as removed before they are purged.
+        is_purging = bool(self._machine.revocations)
+        self._has_settled = self._removed_bytes - before < MIN_GAIN_BYTES // 16 and not is_purging
+        if self._has_settled and self._has_much_garbage():
+            return self._clock() >= self._paused_until
         if self._removed_bytes == before and self._dead_since is None:
             return False
         min_bytes = max(
@@ -121,17 +136,18 @@ class SpaceReclaimer:
         now = self._clock()
         if self._dead_since is None:
             self._dead_since = now
-        # The records of a large session count as removed before they are purged.
-        is_purging = bool(self._machine.revocations)
-        has_settled = self._removed_bytes - before < MIN_GAIN_BYTES // 16 and not is_purging
         return now >= self._paused_until and (
-            has_settled or now >= self._dead_since + MAX_WAIT_SECONDS
+            self._has_settled or now >= self._dead_since + MAX_WAIT_SECONDS
         )
+
+    def _has_much_garbage(self) -> bool:
+        state = self._directory.state
+        return state.garbage_bytes() > max(MIN_GAIN_BYTES, MIN_DEAD_SHARE * state.table_bytes())
 
     def _run_pass(self) -> None:
         started_at, state = self._clock(), self._directory.state
         try:
-            if self._compactor.compact_state():
+            if self._compactor.compact_state(WHEN_SETTLED if self._has_settled else WHILE_BUSY):
                 self._finish_pass(state.path, self._removed_bytes)
         finally:
             self._paused_until = self._clock() + pause_seconds(self._clock() - started_at)
@@ -184,6 +200,8 @@ def _write_count(state: Path, count: int) -> None:
 PAUSE_SECONDS = 2.0  # minimum interval between compactions
 HISTORY_THRESHOLD_BYTES = 32 << 20
 """The history's key range is compacted after this many bytes were removed from it."""
+MAX_RELOCATION_ATTEMPTS = 3
+"""A concurrent compaction can move an old reference out of a relocation's reach."""
 
 
 class StateCompactor:
@@ -248,7 +266,8 @@ class StateCompactor:
         try:
             self._machine.flush()  # otherwise RocksDB may never see the last deletions
             is_purging = bool(self._machine.revocations)  # It deletes more without a new entry.
-            if (self._compact_slices() or self._compact_all(applied_index)) and not is_purging:
+            is_compacted = self._compact_slices() or self._compact_all(applied_index)
+            if is_compacted and self._relocate(NO_GARBAGE) and not is_purging:
                 self._compacted_index = applied_index
         finally:
             self._is_running, ended_at = False, self._clock()
@@ -266,7 +285,7 @@ class StateCompactor:
         return removed_bytes >= self._reclaimed_bytes + HISTORY_THRESHOLD_BYTES
 
     def compact_history_range(self) -> None:
-        """Compact the key range of the removed history. Blocks this greenlet."""
+        """Compact the key ranges of the removed history and its bodies. Blocks this greenlet."""
         self._is_running = True
         try:
             self._machine.flush()
@@ -275,17 +294,18 @@ class StateCompactor:
             self._snapshots.run_exclusive(state.flush)
             if self._directory.state is state and self._directory.slice_bytes():
                 self._snapshots.run_exclusive(partial(state.compact, start, end))
+                self._run_unless_replaced(state, state.compact_references)
         finally:
             self._is_running = False
 
-    def compact_state(self) -> bool:
+    def compact_state(self, garbage: GarbagePolicy) -> bool:
         """Compact the whole state in slices; return whether it completed. Blocks this greenlet."""
         if self._is_running or not self._can_compact_slices():
             return False
         self._is_running = True
         try:
             self._machine.flush()
-            return self._compact_slices()
+            return self._compact_slices() and self._relocate(garbage)
         finally:
             self._is_running = False
 
@@ -296,9 +316,10 @@ class StateCompactor:
         self._is_running = True
         try:
             self._machine.flush()
-            return self._compact_slices(rewrite=rewrite) or self._compact_all(
+            is_compacted = self._compact_slices(rewrite=rewrite) or self._compact_all(
                 self._machine.applied_index, rewrite=rewrite
             )
+            return is_compacted and self._relocate(NO_GARBAGE)
         finally:
             self._is_running = False
 
@@ -323,19 +344,41 @@ class StateCompactor:
         """Compact slice by slice, releasing the file lock in between; return True if complete."""
         state = self._directory.state
         compact = state.rewrite if rewrite else state.compact
-
-        def unless_replaced(call: Callable[[], None]) -> None:
-            if self._directory.state is state:  # It may be closed during the wait for the lock.
-                call()
-
-        self._snapshots.run_exclusive(partial(unless_replaced, state.flush))
+        self._run_unless_replaced(state, state.flush)
         start = None
         while slice_bytes := self._directory.slice_bytes():
             if self._directory.state is not state:
                 break
             end = state.end_of_slice(start, slice_bytes)
-            self._snapshots.run_exclusive(partial(unless_replaced, partial(compact, start, end)))
+            self._run_unless_replaced(state, partial(compact, start, end))
             if end is None:
                 return self._directory.state is state and not state.has_stopped_compacting()
             start = end
         return False
+
+    def _relocate(self, garbage: GarbagePolicy) -> bool:
+        """Relocate blob files in steps that fit the free space; return True if all are gone."""
+        state = self._directory.state
+        pending = garbage.choose(state.blob_files())
+        attempts = Counter[object]()
+        while pending:
+            files = files_within(pending, self._directory.relocation_bytes())
+            if not files and self._directory.snapshots.has_any():
+                self._snapshots.remove_unneeded()  # They keep the files of the earlier steps.
+                files = files_within(pending, self._directory.relocation_bytes())
+            attempts.update(file.path for file in files)
+            if not files or max(attempts.values()) > MAX_RELOCATION_ATTEMPTS:
+                return False
+            self._run_unless_replaced(state, partial(state.relocate, files))
+            if self._directory.state is not state or state.has_stopped_compacting():
+                return False
+            remaining = {file.path: file for file in state.blob_files()}
+            pending = [remaining[file.path] for file in pending if file.path in remaining]
+        return True
+
+    def _run_unless_replaced(self, state: RocksState, call: Callable[[], None]) -> None:
+        def run() -> None:
+            if self._directory.state is state:  # It may be closed during the wait for the lock.
+                call()
+
+        self._snapshots.run_exclusive(run)

@@ -23,8 +23,8 @@ from gevent.lock import BoundedSemaphore
 
 from anchor.raft import Role
 from anchor.storage import (
+    DATA_SUFFIXES,
     SNAPSHOT_FORMAT,
-    TABLE_SUFFIX,
     CorruptionError,
     DiskFullError,
     translate_os,
@@ -252,12 +252,12 @@ class SnapshotSender:
     def _verify(self, snapshot: Snapshot) -> None:
         """Verify the snapshot and discard it if corrupt.
 
-        Raises CorruptionError if the corrupt file is a table that the live state may share.
+        Raises CorruptionError if the corrupt file is one that the live state may share.
         """
         try:
             gevent.get_hub().threadpool.apply(snapshot.verify)
         except CorruptionError as error:
-            if error.path.suffix == TABLE_SUFFIX and _is_hard_linked(error.path):
+            if error.path.suffix in DATA_SUFFIXES and _is_hard_linked(error.path):
                 raise
             text = f"discarding a corrupt snapshot: {error.path}: {error.detail}"
             self._host.events.emit("snapshot", text, logging.WARNING)

@@ -8,7 +8,10 @@ together.
 from __future__ import annotations
 
 import shutil
+from _thread import RLock  # a native lock, which gevent does not replace
+from contextlib import suppress
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING
 from weakref import WeakSet
 
@@ -28,8 +31,8 @@ from anchor.fsm.store import ChangesWithGaps
 from anchor.settings import SHARED_VALUES_PROTOCOL
 from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError, StorageError, translate, translate_os
-from anchor.storage.rocksdb_files import current_manifest, read_manifest
-from anchor.storage.state import separation
+from anchor.storage.rocksdb_files import BLOB_SUFFIX, current_manifest, read_manifest
+from anchor.storage.state import blobs, separation
 from anchor.storage.state.separation import AFTER_BODIES, BodyCache, LargeRecords, is_stub
 from anchor.system.cgroup_limits import memory_bytes
 from anchor.system.failpoints import point
@@ -54,16 +57,37 @@ class RocksState:
         self.path = path
         self._cache = StateCache()
         self._rocks = rocks.open_state(path, self._cache.cache, create=create, read_only=read_only)
+        self._open_blob_files(read_only=read_only)
         self._cache.resize(self.key_count())
         self._write_options = rocks.without_wal()
+        self._write_lock = RLock()  # orders ``write`` and ``relocate``
+        self._live_limit: tuple[int, int] | None = None  # live and written bytes before relocating
         self._buffer_bytes = rocks.sizes_on(path.parent).state_buffer_bytes
         self._written_bytes = self._flushed_bytes = 0  # since it was opened
         self.large_records = LargeRecords()
         self._bodies = BodyCache(min(_limit_bytes(), _MIN_BYTES) // 2)
         # The open point-in-time views.
         self.views: WeakSet[object] = WeakSet()
-        self._may_separate = separation.allows_separation(self._get_stored(CONFIGURATION_KEY))
         self.has_stubs = self._get_stored(BODY_PREFIX) is not None
+
+    def _open_blob_files(self, *, read_only: bool) -> None:
+        """Check the blob files, and write new ones if the protocol allows. Closes on failure."""
+        self._may_separate = False
+        self._blob_compression = blobs.BlobCompression()
+        try:
+            blobs.check_files(self.blob_files())
+            if not read_only and separation.allows_separation(self._get_stored(CONFIGURATION_KEY)):
+                self._start_separating()
+        except StorageError:
+            with suppress(StorageError):
+                self.close()
+            raise
+
+    def _start_separating(self) -> None:
+        """Split large records and write blob files from now on. The first call blocks briefly."""
+        if not self._may_separate:
+            blobs.enable(self._rocks, self.path)
+            self._may_separate = True
 
     def get(self, key: bytes) -> bytes | None:
         """Return the record at ``key``, or None. Raises CorruptionError if it is damaged."""
@@ -135,8 +159,8 @@ class RocksState:
                 put(key, record)
             else:
                 large_changes.append((key, record))
-        if CONFIGURATION_KEY in changes:
-            self._may_separate |= separation.allows_separation(changes[CONFIGURATION_KEY])
+        if separation.allows_separation(changes.get(CONFIGURATION_KEY)):
+            self._start_separating()
         has_new_stubs = bool(large_changes) and self._put_large(large_changes, batch)
         if isinstance(changes, ChangesWithGaps):
             # Without these, one step of an iterator reads all deleted values, and holds the GIL.
@@ -145,7 +169,8 @@ class RocksState:
         self._written_bytes += batch.size_in_bytes()
         point("apply.before")
         try:
-            self._rocks.write(batch, self._write_options)
+            with self._write_lock:
+                self._rocks.write(batch, self._write_options)
         except Exception as error:  # noqa: BLE001 - as above
             raise translate(error, self.path) from None
         self.has_stubs |= has_new_stubs
@@ -213,8 +238,20 @@ class RocksState:
         return self._written_bytes
 
     def table_bytes(self) -> int:
-        """Return the disk space used by the tables. Non-blocking."""
-        return rocks.measure(self._rocks, "live-sst-files-size")
+        """Return the disk space used by the tables and blob files. Non-blocking."""
+        return rocks.data_bytes(self._rocks)
+
+    def blob_bytes(self) -> int:
+        """Return the disk space used by the blob files. Non-blocking."""
+        return rocks.measure(self._rocks, "live-blob-file-size")
+
+    def garbage_bytes(self) -> int:
+        """Return how much of the blob files is known to be garbage. Non-blocking."""
+        return rocks.measure(self._rocks, "live-blob-file-garbage-size")
+
+    def blob_files(self) -> list[blobs.BlobFile]:
+        """Return the blob files in use. Takes a few µs per file."""
+        return blobs.live_files(self._rocks, self.path)
 
     def compaction_bytes(self) -> int:
         """Return the bytes that running compactions have written. Non-blocking."""
@@ -225,7 +262,10 @@ class RocksState:
 
         Deletions count only after they are compacted.
         """
-        return rocks.measure(self._rocks, "estimate-live-data-size") + self.memtable_bytes()
+        live_bytes = rocks.measure(self._rocks, "estimate-live-data-size") + self.memtable_bytes()
+        if limit := self._live_limit:  # RocksDB counts relocated records twice for a while.
+            return min(live_bytes, limit[0] + self._written_bytes - limit[1])
+        return live_bytes
 
     def memtable_bytes(self) -> int:
         """Return the size of the writes that are not in a table yet. Non-blocking."""
@@ -236,8 +276,11 @@ class RocksState:
         )
 
     def compression_ratio(self) -> float:
-        """Return the tables' size as a fraction of their records' size. Takes a few µs."""
-        return rocks.compression_ratio(self._rocks)
+        """Return the stored size of the records as a fraction of their size. Non-blocking."""
+        in_tables = rocks.table_sizes(self._rocks)
+        in_blob_files = self._blob_compression.sizes(self._rocks, self.path)
+        stored_bytes, raw_bytes = map(sum, zip(in_tables, in_blob_files, strict=True))
+        return min(1.0, stored_bytes / raw_bytes) if raw_bytes else 1.0
 
     def key_count(self) -> int:
         """Estimate the number of records, too high while keys are overwritten. Non-blocking."""
@@ -262,6 +305,50 @@ class RocksState:
         """Like ``compact``, but leave none of the range's tables. Blocking, GIL released."""
         rocks.rewrite(self._rocks, self.path, start, end)
 
+    def compact_references(self) -> None:
+        """Drop the references to deleted bodies, and with them the blob files that are dead.
+
+        RocksDB would not do that for a long time, because references are tiny. Blocking.
+        """
+        if self.blob_bytes():
+            self.compact(BODY_PREFIX, AFTER_BODIES)
+
+    def relocate(self, files: list[blobs.BlobFile]) -> None:
+        """Write the live records of these blob files again, so that RocksDB deletes the files.
+
+        Blocking, for a native thread. Reads and writes may continue meanwhile.
+        """
+        written_bytes = self._written_bytes
+        self._live_limit = self.live_bytes(), written_bytes
+        try:
+            ranges: dict[bytes, tuple[bytes, bytes]] = {}  # by the first byte, to keep them narrow
+            unflushed_bytes = 0
+            for record in chain.from_iterable(map(blobs.read_records, files)):
+                key = record.key
+                first, last = ranges.get(key[:1], (key, key))
+                ranges[key[:1]] = min(first, key), max(last, key)
+                unflushed_bytes += self._write_again(record)
+                if unflushed_bytes >= self._buffer_bytes:  # Nothing else bounds the memtables.
+                    self.flush()
+                    unflushed_bytes = 0
+            self.flush()
+            for first, last in ranges.values():
+                self.compact(first, last)
+        finally:
+            self._live_limit = None
+
+    def _write_again(self, record: blobs.BlobRecord) -> int:
+        """Write the key's current record unless it is evidently another; return its size."""
+        with self._write_lock:
+            current = self._get_stored(record.key)
+            if current is None or len(current) != record.value_bytes:
+                return 0
+            try:
+                self._rocks.put(record.key, current, self._write_options)
+            except Exception as error:  # noqa: BLE001 - as above
+                raise translate(error, self.path) from None
+        return len(current)
+
     def has_stopped_compacting(self) -> bool:
         """Return whether RocksDB has silently stopped compacting. Non-blocking.
 
@@ -284,6 +371,7 @@ class RocksState:
         del self._rocks
         rocks.close(self.path, handles)
         self._rocks = rocks.open_state(self.path, self._cache.cache)
+        self._open_blob_files(read_only=False)
 
     def family(self) -> Rdict:
         """Return the column family, for reading. It must not outlive the state."""
@@ -378,7 +466,7 @@ def make_checkpoint(database: Path, copy: Path, linker: TableLinker) -> None:
 
 
 def _copy(database: Path, copy: Path, linker: TableLinker) -> None:
-    """Copy the manifest and link its tables. Raises CorruptionError if a file is missing."""
+    """Copy the manifest and link its data files. Raises CorruptionError if a file is missing."""
     manifest = current_manifest(database)
     try:
         shutil.copyfile(manifest, copy / manifest.name)
@@ -386,6 +474,7 @@ def _copy(database: Path, copy: Path, linker: TableLinker) -> None:
         if parsed is None:
             raise StorageError(f"{manifest}: has an unknown field")
         names = {f"{number:06d}.sst" for number in parsed.tables}
+        names |= {f"{number:06d}{BLOB_SUFFIX}" for number in parsed.blob_files}
         for file in copy.iterdir():  # left by an earlier attempt
             if file.name not in {manifest.name, *names}:
                 file.unlink()
@@ -411,7 +500,8 @@ class BulkState(RocksState):
     def __init__(self, path: Path, protocol_version: int = 0) -> None:
         super().__init__(path, create=True)
         # The configuration is written after the keys.
-        self._may_separate = protocol_version >= SHARED_VALUES_PROTOCOL
+        if protocol_version >= SHARED_VALUES_PROTOCOL:
+            self._start_separating()
 
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
         super().write(changes)

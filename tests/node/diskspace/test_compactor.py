@@ -36,6 +36,8 @@ class FakeDisk:
                 is_within=self.is_within,
                 has_stopped_compacting=lambda: self.has_stopped_compacting,
                 compact=lambda *_: self.compact(),
+                compact_references=lambda: None,
+                blob_files=list,
             ),
         )
         snapshots = SimpleNamespace(run_exclusive=lambda call: call(), reopen_state=self.reopen)

@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
     from anchor.storage import DataDirectory
+    from anchor.storage.state.blobs import GarbagePolicy
 
 VALUE_BYTES = 128 << 10
 KEYS = 16
@@ -65,9 +66,9 @@ class Node(Member):
             self.directory, self.snapshots, compactor, self.machine, lambda: self.now
         )
 
-    def compact_state(self) -> bool:
+    def compact_state(self, garbage: GarbagePolicy) -> bool:
         self.passes += 1
-        return self._compactor.compact_state()
+        return self._compactor.compact_state(garbage)
 
     def commit(self, command: bytes) -> None:
         index = self.directory.log.last_index() + 1
@@ -92,8 +93,12 @@ class Node(Member):
             self._reclaimer.check()
 
     def data_bytes(self) -> int:
-        """Return the size of all tables and write-ahead logs, counting hard links once."""
-        files = [*self.directory.path.rglob("*.sst"), *self.directory.path.rglob("*.log")]
+        """Return the size of all data files and write-ahead logs, counting hard links once."""
+        files = [
+            file
+            for kind in ("sst", "blob", "log")
+            for file in self.directory.path.rglob(f"*.{kind}")
+        ]
         return sum({file.stat().st_ino: file.stat().st_size for file in files}.values())
 
 

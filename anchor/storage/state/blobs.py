@@ -1,0 +1,224 @@
+"""The state's blob files, which hold its large records so that compactions need not rewrite them.
+
+A flush writes each record of ``MIN_SEPARATED_BYTES`` or more to a blob file, and only a reference
+to a table. A blob file never changes. When a compaction drops a reference, RocksDB counts the
+record as *garbage* of its file, and it deletes a file that holds nothing else.
+
+A file that is partly garbage stays until it is *relocated*: its live records are written again,
+and a compaction drops the old references. RocksDB's own garbage collection is off, because it goes
+by age and would rewrite the oldest quarter of the files at every compaction, dead or not.
+
+Releases before protocol 7 leave blob files out of their snapshots, so none is written until the
+cluster has that protocol. Older records move into blob files when their tables are compacted.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import struct
+from contextlib import suppress
+from itertools import islice
+from typing import TYPE_CHECKING, NamedTuple
+
+from anchor.fsm.bodies import MIN_SEPARATED_BYTES
+from anchor.fsm.encoding.fast_path import read_varint
+from anchor.storage import rocks
+from anchor.storage.errors import (
+    CorruptionError,
+    DiskFullError,
+    StorageError,
+    translate,
+    translate_os,
+)
+from anchor.storage.rocksdb_files import BLOB_SUFFIX
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from pathlib import Path
+
+    from rocksdict import Rdict
+
+STEP_BYTES = 32 << 20
+"""A relocation moves at most this much, or one file, before other file operations get a turn."""
+
+_HEADER_BYTES, _FOOTER_BYTES = 30, 32  # of a file
+_RECORD_HEADER = struct.Struct("<QQ16x")  # the sizes of the key and of the compressed value
+_MAX_VARINT_BYTES = 5
+_LISTED_FILE = re.compile(
+    r"^blob_file_number: (\d+) .*? total_blob_bytes: (\d+) .* garbage_blob_bytes: (\d+)$",
+    re.MULTILINE,
+)
+_SAMPLED_RECORDS, _SAMPLED_FILES = 64, 4  # at a time; together they take about half a millisecond
+
+
+class BlobFile(NamedTuple):
+    """A blob file that the database uses. The sizes are those of its compressed records."""
+
+    path: Path
+    total_bytes: int
+    garbage_bytes: int
+
+    @property
+    def live_bytes(self) -> int:
+        """The size of the records that tables refer to."""
+        return self.total_bytes - self.garbage_bytes
+
+    @property
+    def garbage_share(self) -> float:
+        """The fraction of the file that is garbage."""
+        return self.garbage_bytes / self.total_bytes
+
+
+class BlobRecord(NamedTuple):
+    """A record of a blob file, which may be garbage."""
+
+    key: bytes
+    stored_bytes: int  # with its header and key
+    value_bytes: int  # before compression
+
+
+def enable(family: Rdict, path: Path) -> None:
+    """Write blob files from now on, until the database is closed.
+
+    This holds the GIL for a few fsyncs, so it must not be called regularly.
+    """
+    options = {
+        "enable_blob_files": "true",
+        "min_blob_size": str(MIN_SEPARATED_BYTES),
+        "blob_compression_type": "kLZ4Compression",
+        # A relocation needs space for the live records of at least one file.
+        "blob_file_size": str(rocks.sizes_on(path.parent).table_bytes),
+    }
+    try:
+        family.set_options(options)
+    except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
+        # The options apply even if their file, which is never read, does not fit.
+        if not isinstance(failure := translate(error, path), DiskFullError):
+            raise failure from None
+
+
+def live_files(family: Rdict, path: Path) -> list[BlobFile]:
+    """Return the blob files that the database uses, oldest first. Takes a few µs per file."""
+    if not rocks.measure(family, "num-blob-files"):
+        return []
+    listing = family.property_value("rocksdb.sstables") or ""
+    return [
+        BlobFile(path / f"{int(number):06d}{BLOB_SUFFIX}", int(total), int(garbage))
+        for number, total, garbage in _LISTED_FILE.findall(listing)
+    ]
+
+
+def check_files(files: Iterable[BlobFile]) -> None:
+    """Raise CorruptionError for a missing or truncated file. RocksDB opens a database with one."""
+    for file in files:
+        expected = _HEADER_BYTES + file.total_bytes + _FOOTER_BYTES
+        try:
+            actual = file.path.stat().st_size
+        except FileNotFoundError:
+            raise CorruptionError(file.path, "is missing") from None
+        except OSError as error:
+            raise translate_os(error, file.path) from None
+        if actual != expected:
+            raise CorruptionError(file.path, f"has {actual} bytes instead of {expected}")
+
+
+def read_records(file: BlobFile) -> Iterator[BlobRecord]:
+    """Yield the records of a file in key order; none if RocksDB has deleted it. Blocking.
+
+    It skips the values, and verifies no checksums. Raises StorageError.
+    """
+    offset, end = _HEADER_BYTES, _HEADER_BYTES + file.total_bytes
+    try:
+        with file.path.open("rb", buffering=0) as opened:
+            while offset < end:
+                header = os.pread(opened.fileno(), _RECORD_HEADER.size, offset)
+                key_bytes, compressed_bytes = _RECORD_HEADER.unpack(header)
+                stored_bytes = len(header) + key_bytes + compressed_bytes
+                if offset + stored_bytes > end:
+                    raise CorruptionError(file.path, f"has a damaged record at byte {offset}")
+                # A compressed value starts with its original size.
+                start = os.pread(
+                    opened.fileno(), key_bytes + _MAX_VARINT_BYTES, offset + len(header)
+                )
+                yield BlobRecord(start[:key_bytes], stored_bytes, read_varint(start, key_bytes)[0])
+                offset += stored_bytes
+    except FileNotFoundError:
+        return
+    except OSError as error:
+        raise translate_os(error, file.path) from None
+    except (struct.error, IndexError, ValueError):
+        raise CorruptionError(file.path, f"has a damaged record at byte {offset}") from None
+
+
+class BlobCompression:
+    """Estimates how well the blob files are compressed, which RocksDB does not record."""
+
+    def __init__(self) -> None:
+        self._ratios: dict[Path, float] = {}  # original bytes per stored byte, by sampled file
+        self._version = -1
+        self._sizes = 0, 0
+
+    def sizes(self, family: Rdict, path: Path) -> tuple[int, int]:
+        """Return the stored and the original size of the live records.
+
+        Each call samples a few new files, and assumes that the others compress like the known ones.
+        """
+        version = rocks.measure(family, "current-super-version-number")
+        if version != self._version:
+            files, known = live_files(family, path), self._ratios
+            self._ratios = {file.path: known[file.path] for file in files if file.path in known}
+            new_files = [file for file in files if file.path not in known]
+            self._ratios.update({file.path: _sample(file) for file in new_files[:_SAMPLED_FILES]})
+            self._version = version if len(new_files) <= _SAMPLED_FILES else -1
+            sampled = [file for file in files if file.path in self._ratios]
+            ratio = sum(file.live_bytes * self._ratios[file.path] for file in sampled) / max(
+                1, sum(file.live_bytes for file in sampled)
+            )
+            stored_bytes = sum(file.live_bytes for file in files)
+            self._sizes = stored_bytes, int(stored_bytes * ratio)
+        return self._sizes
+
+
+def _sample(file: BlobFile) -> float:
+    records = []
+    with suppress(StorageError):  # Reads and the scrub report damage that matters.
+        records = list(islice(read_records(file), _SAMPLED_RECORDS))
+    stored_bytes = sum(record.stored_bytes for record in records)
+    return sum(record.value_bytes for record in records) / stored_bytes if records else 1.0
+
+
+class GarbagePolicy(NamedTuple):
+    """How much garbage may stay. The default is none."""
+
+    start_share: float = 0.0  # Nothing is relocated unless more of all bytes are garbage.
+    kept_share: float = 0.0  # This much garbage may stay per live byte.
+    min_file_share: float = 0.0  # Files with a lower share of garbage stay.
+
+    def choose(self, files: list[BlobFile]) -> list[BlobFile]:
+        """Return the files to relocate, the highest share of garbage first."""
+        garbage_bytes = sum(file.garbage_bytes for file in files)
+        live_bytes = sum(file.live_bytes for file in files)
+        if garbage_bytes <= self.start_share * (garbage_bytes + live_bytes):
+            return []
+        chosen = []
+        for file in sorted(files, key=lambda file: -file.garbage_share):
+            if (
+                garbage_bytes <= self.kept_share * live_bytes
+                or file.garbage_share < self.min_file_share
+            ):
+                break
+            chosen.append(file)
+            garbage_bytes -= file.garbage_bytes
+        return chosen
+
+
+def files_within(files: Iterable[BlobFile], room_bytes: int) -> list[BlobFile]:
+    """Return the first files whose live records fit into this space and one step together."""
+    fitting: list[BlobFile] = []
+    live_bytes = 0
+    for file in files:
+        if live_bytes + file.live_bytes <= (min(room_bytes, STEP_BYTES) if fitting else room_bytes):
+            fitting.append(file)
+            live_bytes += file.live_bytes
+    return fitting

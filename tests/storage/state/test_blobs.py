@@ -1,0 +1,196 @@
+"""Large records live in blob files, which everything that handles tables must know."""
+
+import os
+import random
+import sys
+import threading
+from collections import deque
+from contextlib import closing
+
+import pytest
+
+from anchor.storage import CorruptionError, RocksState, rocks
+from anchor.storage.hard_links import TableLinker
+from anchor.storage.rocksdb_files import current_manifest, read_manifest
+from anchor.storage.state import blobs
+from anchor.storage.state.blobs import BlobFile, GarbagePolicy
+from anchor.storage.state.database import BulkState
+from anchor.storage.state.view import StateView
+from tests.storage.state.test_separation import with_protocol
+
+RECORD_BYTES = 20_000
+
+
+def large_records(numbers):
+    """Return records of which half compresses."""
+    half = RECORD_BYTES // 2
+    return {b"h%03d" % number: os.urandom(half) + bytes(half) for number in numbers}
+
+
+def store(state, changes):
+    state.write(changes)
+    state.flush()
+    return changes
+
+
+def delete(state, keys):
+    store(state, dict.fromkeys(keys))
+    state.compact()
+
+
+@pytest.fixture
+def state(tmp_path):
+    with closing(RocksState(tmp_path / "state", create=True)) as state:
+        state.write(with_protocol(7))
+        yield state
+
+
+def test_blob_files_are_written_from_protocol_7_on_also_after_reopening(tmp_path):
+    with closing(RocksState(tmp_path / "state", create=True)) as state:
+        store(state, with_protocol(6) | large_records([0]))
+        state.reopen()
+        store(state, large_records([1]))
+        assert not state.blob_files()
+        store(state, with_protocol(7) | large_records([2]))
+        state.reopen()
+        store(state, large_records([3]))
+    with closing(RocksState(tmp_path / "state")) as state:
+        store(state, large_records([4]))
+        assert len(state.blob_files()) >= 3
+        state.rewrite()
+        assert rocks.measure(state.family(), "live-sst-files-size") < RECORD_BYTES // 4
+
+
+@pytest.mark.parametrize(("protocol", "files"), [(6, 0), (7, 1)])
+def test_a_restore_follows_the_protocol_of_its_backup(tmp_path, protocol, files):
+    with closing(BulkState(tmp_path / "state", protocol)) as state:
+        store(state, large_records([0]))
+        assert len(state.blob_files()) == files
+
+
+def test_a_checkpoint_has_exactly_the_blob_files_in_use(state, tmp_path):
+    rng, model = random.Random(1), {}
+    for step in range(6):
+        model |= store(state, large_records(rng.sample(range(12), 5)))
+        if step % 2:
+            doomed = rng.sample(sorted(model), len(model) if step == 3 else 3)
+            delete(state, doomed)
+            model = {key: each for key, each in model.items() if key not in doomed}
+        copy = tmp_path / str(step)
+        state.checkpoint(copy, TableLinker(lambda: 0, deque()))
+        with closing(RocksState(copy, read_only=True)) as opened:
+            assert dict(opened.iterate(b"h")) == model
+            assert {file.path for file in opened.blob_files()} == set(copy.glob("*.blob"))
+    assert read_manifest(current_manifest(state.path)).blob_files
+
+
+def test_sizes_include_blob_files(state):
+    records = store(state, large_records(range(100)))
+    stored_bytes = 100 * RECORD_BYTES // 2
+    assert state.table_bytes() == pytest.approx(stored_bytes, rel=0.05)
+    assert state.live_bytes() == pytest.approx(stored_bytes, rel=0.05)
+    assert state.compression_ratio() == pytest.approx(0.5, rel=0.05)
+    assert state.compaction_bytes() == 0
+    delete(state, list(records)[:60])
+    assert state.table_bytes() == pytest.approx(stored_bytes, rel=0.05)
+    assert state.live_bytes() == pytest.approx(0.4 * stored_bytes, rel=0.05)
+    with closing(StateView(state)):
+        delete(state, records)
+        assert state.table_bytes() < RECORD_BYTES
+        assert state.compaction_bytes() == pytest.approx(stored_bytes, rel=0.05)
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+@pytest.mark.parametrize("damage", [os.unlink, lambda path: os.truncate(path, 5000)])
+def test_a_missing_or_truncated_file_is_found_when_opening(tmp_path, damage, read_only):
+    with closing(RocksState(tmp_path / "state", create=True)) as state:
+        store(state, with_protocol(7) | large_records([0]))
+        (file,) = state.blob_files()
+    damage(file.path)
+    for _ in range(2):  # The first attempt leaves no lock behind.
+        with pytest.raises(CorruptionError) as raised:
+            RocksState(state.path, read_only=read_only)
+        assert raised.value.path == file.path
+
+
+def test_reads_and_the_scrub_find_a_damaged_value(state):
+    store(state, large_records([0]))
+    (file,) = state.blob_files()
+    with file.path.open("r+b") as opened:
+        opened.seek(1000)
+        opened.write(b"damage")
+    for read in (
+        lambda: state.get(b"h000"),
+        lambda: list(state.scan(b"")),
+        lambda: rocks.scan_for(state.family(), state.path, b"", 60),
+    ):
+        with pytest.raises(CorruptionError, match=r"\.blob"):
+            read()
+
+
+def test_a_damaged_record_header_stops_a_relocation(state):
+    store(state, large_records([0]))
+    (file,) = state.blob_files()
+    with file.path.open("r+b") as opened:
+        opened.seek(30)
+        opened.write(b"damage")
+    with pytest.raises(CorruptionError, match="damaged record at byte 30"):
+        state.relocate([file])
+
+
+def test_a_relocation_frees_the_garbage_and_is_no_growth(state, monkeypatch):
+    records = store(state, large_records(range(100)))
+    delete(state, list(records)[::2])
+    (file,) = state.blob_files()
+    written_bytes, live_bytes, compact = state.written_bytes, state.live_bytes(), state.compact
+
+    def measure_and_compact(start, end):
+        assert state.live_bytes() <= live_bytes
+        compact(start, end)
+
+    monkeypatch.setattr(state, "compact", measure_and_compact)
+    kept = list(records.items())[1::2]
+    with closing(StateView(state)) as view:
+        state.relocate([file])
+        assert list(view.iterate(b"h")) == list(state.iterate(b"h")) == kept
+    assert [(each.live_bytes, each.garbage_bytes) for each in state.blob_files()] == [
+        (file.live_bytes, 0)
+    ]
+    assert state.written_bytes == written_bytes
+
+
+def test_a_relocation_never_undoes_a_concurrent_write(state, monkeypatch):
+    store(state, large_records([0]))
+    get_stored = state._get_stored
+    writer = threading.Thread(target=state.write, args=({b"h000": None},))
+
+    def get_and_race(key):
+        record = get_stored(key)
+        if key == b"h000" and writer.ident is None:
+            writer.start()
+            writer.join(20 * sys.getswitchinterval())  # It must not get through.
+        return record
+
+    monkeypatch.setattr(state, "_get_stored", get_and_race)
+    state.relocate(state.blob_files())
+    writer.join()
+    assert state.get(b"h000") is None
+
+
+@pytest.mark.parametrize(
+    ("policy", "chosen"),
+    [
+        (GarbagePolicy(), [90, 40, 10]),
+        (GarbagePolicy(start_share=0.35), []),
+        (GarbagePolicy(start_share=0.3, kept_share=0.05), [90, 40]),
+        (GarbagePolicy(min_file_share=0.5), [90]),
+    ],
+)
+def test_the_files_with_the_most_garbage_go_first(tmp_path, policy, chosen):
+    files = [BlobFile(tmp_path, 100, garbage) for garbage in (10, 0, 90, 40)]
+    assert [file.garbage_bytes for file in policy.choose(files)] == chosen
+
+
+def test_a_step_takes_the_files_whose_live_records_fit(tmp_path):
+    files = [BlobFile(tmp_path, live + 1, 1) for live in (60, 30, 30, 10)]
+    assert [file.live_bytes for file in blobs.files_within(files, 45)] == [30, 10]
