@@ -34,8 +34,8 @@ VERSION = "0.4.0"
 #    (anchor.backup.new_history). Leases are never evicted (anchor.fsm.apply.session_limit). Users
 #    have an identity besides their name, names may contain punctuation, and tokens may have an
 #    expiry and a label (anchor.security.users).
-#    The digest of the state uses XXH3 for large entries (anchor.fsm.apply.batch).
 #    Large values are stored once (anchor.fsm.bodies).
+#    XXH3 hashes large entries (anchor.fsm.apply.batch) and the files of snapshots.
 OLDEST_PROTOCOL = 1
 HISTORY_PROTOCOL = 4
 COMPACTION_PERMISSION_PROTOCOL = 5

@@ -1,6 +1,9 @@
 """A snapshot's manifest: its metadata, and the size and checksum of each file.
 
 It is human-readable JSON with sorted keys. ``checksum`` is the SHA-256 of the other fields.
+
+A file's checksum is its SHA-256 or, since protocol 7, its XXH3-128, and the length tells which.
+Every value that is written ends up in such a file, and XXH3 needs a twentieth of the CPU time.
 """
 
 from __future__ import annotations
@@ -9,6 +12,8 @@ import hashlib
 import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
+
+from xxhash import xxh3_128
 
 from anchor.raft import Configuration, SnapshotMetadata
 from anchor.storage.errors import CorruptionError, UnsupportedFormatError
@@ -27,7 +32,12 @@ class SnapshotFile:
 
     name: str
     size_bytes: int
-    sha256: str
+    checksum: str  # hexadecimal
+
+    @property
+    def has_xxh3(self) -> bool:
+        """Whether the checksum is XXH3-128, which members need protocol 7 to verify."""
+        return len(self.checksum) == 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +62,7 @@ class SnapshotManifest:
             "last_included_term": self.metadata.last_included_term,
             "configuration_index": self.metadata.configuration_index,
             "configuration": self.metadata.configuration.encode().decode(),
-            "files": [[file.name, file.size_bytes, file.sha256] for file in self.files],
+            "files": [[file.name, file.size_bytes, file.checksum] for file in self.files],
         }
         fields["checksum"] = _checksum(fields)
         return json.dumps(fields, sort_keys=True, indent=1).encode() + b"\n"
@@ -87,9 +97,14 @@ def decode_manifest(path: Path, encoded: bytes) -> SnapshotManifest:
     return manifest
 
 
-def describe_file(path: Path) -> SnapshotFile:
+def new_hash(*, is_xxh3: bool) -> hashlib._Hash | xxh3_128:
+    """Return the hash object for a file's checksum."""
+    return xxh3_128() if is_xxh3 else hashlib.sha256()
+
+
+def describe_file(path: Path, *, is_xxh3: bool = False) -> SnapshotFile:
     """Compute a file's size and hash. Blocking, GIL mostly released."""
-    digest = hashlib.sha256()
+    digest = new_hash(is_xxh3=is_xxh3)
     size_bytes = 0
     with path.open("rb", buffering=0) as file:
         while chunk := file.read(_CHUNK_BYTES):
@@ -98,11 +113,11 @@ def describe_file(path: Path) -> SnapshotFile:
     return SnapshotFile(path.name, size_bytes, digest.hexdigest())
 
 
-def checked_file(name: Any, size_bytes: Any, sha256: Any) -> SnapshotFile:  # noqa: ANN401
+def checked_file(name: Any, size_bytes: Any, checksum: Any) -> SnapshotFile:  # noqa: ANN401
     """Build a SnapshotFile from untrusted input. Raises ValueError for a path or bad value."""
     if not isinstance(name, str) or name in ("", ".", "..") or "/" in name or "\0" in name:
         raise ValueError(f"{name!r} is not a file name")
-    return SnapshotFile(name, int(size_bytes), str(sha256))
+    return SnapshotFile(name, int(size_bytes), str(checksum))
 
 
 def _checksum(fields: dict[str, Any]) -> str:

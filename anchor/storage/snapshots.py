@@ -18,7 +18,6 @@ and ``release`` are non-blocking.
 
 from __future__ import annotations
 
-import hashlib
 import os
 import re
 import shutil
@@ -29,6 +28,7 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm import read_position
 from anchor.raft import Configuration, SnapshotMetadata
+from anchor.settings import FAST_DIGEST_PROTOCOL
 from anchor.storage.errors import CorruptionError, ForeignDirectoryError, StorageError, translate_os
 from anchor.storage.rocksdb_files import DATA_SUFFIXES
 from anchor.storage.snapshot_manifest import (
@@ -37,6 +37,7 @@ from anchor.storage.snapshot_manifest import (
     SnapshotManifest,
     decode_manifest,
     describe_file,
+    new_hash,
 )
 from anchor.storage.state.database import RocksState
 from anchor.system.failpoints import point
@@ -44,7 +45,6 @@ from anchor.system.fsync import sync, sync_directory, sync_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from hashlib import _Hash
     from pathlib import Path
 
     from anchor.storage.hard_links import TableLinker
@@ -75,7 +75,7 @@ class Snapshot:
         for file in self.manifest.files:
             path = self.file_path(file)
             try:
-                actual = describe_file(path)
+                actual = describe_file(path, is_xxh3=file.has_xxh3)
             except FileNotFoundError:
                 raise CorruptionError(path, "is missing") from None
             if actual != file:
@@ -144,7 +144,8 @@ class SnapshotStore:
             state.checkpoint(temporary / STATE, self._linker)
             point("checkpoint.after")
             metadata = _read_metadata(temporary / STATE)
-            files = self._describe(temporary / STATE)
+            is_xxh3 = metadata.configuration.protocol_version >= FAST_DIGEST_PROTOCOL
+            files = self._describe(temporary / STATE, is_xxh3=is_xxh3)
             snapshot = self.publish(temporary, SnapshotManifest(cluster_id, metadata, files))
         except OSError as error:
             raise translate_os(error, temporary) from None
@@ -170,7 +171,7 @@ class SnapshotStore:
         sync_directory(self.path)
         return Snapshot(path, manifest)
 
-    def _describe(self, state: Path) -> tuple[SnapshotFile, ...]:
+    def _describe(self, state: Path, *, is_xxh3: bool) -> tuple[SnapshotFile, ...]:
         """Sync and hash all files, reusing the hashes of tables that earlier snapshots have.
 
         Reuse also keeps bit rot detectable, as a table keeps the hash from when it was new. Copies
@@ -181,9 +182,9 @@ class SnapshotStore:
         for path in sorted(state.iterdir()):
             file_key = _file_key(path)
             described = known.get(file_key)
-            if described is None:
+            if described is None or (described.has_xxh3 and not is_xxh3):
                 sync_file(path)
-                described = describe_file(path)
+                described = describe_file(path, is_xxh3=is_xxh3)
             if path.suffix in DATA_SUFFIXES:  # the others change
                 self._described[file_key] = described
             files.append(described)
@@ -388,7 +389,7 @@ class SnapshotStaging:
         self._store = store
         self._path = store.receiving_path()
         self._handle: int | None = None
-        self._digest: _Hash = hashlib.sha256()
+        self._digest = new_hash(is_xxh3=False)  # replaced for each file
         shutil.rmtree(self._path, ignore_errors=True)
         try:
             (self._path / STATE).mkdir(mode=0o700, parents=True)
@@ -410,8 +411,7 @@ class SnapshotStaging:
         point("receive.before")
         try:
             if self._handle is None:
-                flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
-                self._handle = os.open(self._file_path(self._current_file), flags, 0o600)
+                self._handle = self._start_file(os.O_TRUNC)
             view = memoryview(content)
             while view:
                 view = view[os.write(self._handle, view) :]
@@ -453,17 +453,21 @@ class SnapshotStaging:
     def _create_empty_files(self) -> None:
         """Create the empty files that come next, because no data is sent for them."""
         while not self.is_complete and not self._current_file.size_bytes:
-            flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-            self._handle = os.open(self._file_path(self._current_file), flags, 0o600)
+            self._handle = self._start_file(os.O_EXCL)
             self._finish_file()
+
+    def _start_file(self, flag: int) -> int:
+        file = self._current_file
+        self._digest = new_hash(is_xxh3=file.has_xxh3)
+        return os.open(self._file_path(file), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | flag, 0o600)
 
     def _finish_file(self) -> None:
         file, actual = self._current_file, self._digest.hexdigest()
-        if self._handle is not None and actual == file.sha256:
+        if self._handle is not None and actual == file.checksum:
             sync(self._handle)
         self._close()
         self.offset = 0
-        if actual != file.sha256:
+        if actual != file.checksum:
             raise CorruptionError(self._file_path(file), "was corrupted in transit")
         self.file += 1
 
@@ -471,4 +475,3 @@ class SnapshotStaging:
         if self._handle is not None:
             os.close(self._handle)
         self._handle = None
-        self._digest = hashlib.sha256()

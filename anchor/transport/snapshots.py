@@ -18,11 +18,11 @@ MAX_CHUNK_BYTES = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class SnapshotFile:
-    """A file of a snapshot. ``name`` has no directory; ``sha256`` is its 32-byte digest."""
+    """A file of a snapshot. ``name`` has no directory; ``checksum`` has 16 or 32 bytes."""
 
     name: str
     size_bytes: int
-    sha256: bytes
+    checksum: bytes
 
 
 @dataclass(frozen=True, slots=True, order=True)

@@ -69,7 +69,7 @@ class Sink:
     def finish(self) -> None:
         """Verify the checksums."""
         for file, kept in zip(self.manifest.files, self.files, strict=True):
-            if hashlib.sha256(kept).digest() != file.sha256:
+            if hashlib.sha256(kept).digest() != file.checksum:
                 self.position = SnapshotPosition()
                 self.files = [bytearray() for _ in self.manifest.files]
                 raise SnapshotRejected(f"{file.name} is damaged")

@@ -92,7 +92,7 @@ def wait_for_position(receiver: Receiver, position: SnapshotPosition) -> None:
 def test_file_with_wrong_checksum_never_reaches_the_core() -> None:
     with snapshot_network() as (net, b, receiver):
         source = Source()
-        damaged = replace(source.manifest.files[1], sha256=b"\0" * 32)
+        damaged = replace(source.manifest.files[1], checksum=b"\0" * 32)
         files = (source.manifest.files[0], damaged, *source.manifest.files[2:])
 
         class WrongChecksum(Source):
@@ -228,10 +228,10 @@ def edited(**overrides: object) -> bytes:
     return request.SerializeToString()
 
 
-def with_file(name: str, size_bytes: int = 1, sha256: bytes = b"\0" * 32) -> bytes:
+def with_file(name: str, size_bytes: int = 1, checksum: bytes = b"\0" * 32) -> bytes:
     """Encode the manifest with one more file."""
     request = raft_pb2.InstallSnapshotRequest.FromString(MANIFEST_MESSAGE)
-    request.manifest.files.add(name=name, size_bytes=size_bytes, sha256=sha256)
+    request.manifest.files.add(name=name, size_bytes=size_bytes, checksum=checksum)
     return request.SerializeToString()
 
 
@@ -250,7 +250,7 @@ def with_file(name: str, size_bytes: int = 1, sha256: bytes = b"\0" * 32) -> byt
         with_file("x" * 256),
         with_file("0.sst"),
         with_file("y", size_bytes=2**63),
-        with_file("y", sha256=b"short"),
+        with_file("y", checksum=b"short"),
     ],
 )
 def test_manifest_with_invalid_numbers_or_file_names_is_malformed(wire: bytes) -> None:

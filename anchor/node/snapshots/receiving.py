@@ -89,7 +89,7 @@ class SnapshotInbox:
             raise SnapshotRejected(f"format {manifest.format_version} is not supported")
         try:
             files = tuple(
-                checked_file(file.name, file.size_bytes, file.sha256.hex())
+                checked_file(file.name, file.size_bytes, file.checksum.hex())
                 for file in manifest.files
             )
         except ValueError as error:

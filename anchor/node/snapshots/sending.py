@@ -323,7 +323,7 @@ class OutgoingSnapshot:
         self.size_bytes = sum(file.size_bytes for file in files)
         self.manifest = SnapshotManifest(
             SNAPSHOT_FORMAT,
-            tuple(SnapshotFile(f.name, f.size_bytes, bytes.fromhex(f.sha256)) for f in files),
+            tuple(SnapshotFile(f.name, f.size_bytes, bytes.fromhex(f.checksum)) for f in files),
         )
 
     def read(self, position: SnapshotPosition, size_bytes: int) -> bytes:

@@ -53,7 +53,7 @@ def encode_snapshot_manifest(
             configuration=snapshot.configuration.encode(),
             configuration_index=snapshot.configuration_index,
             files=[
-                raft_pb2.SnapshotFile(name=f.name, size_bytes=f.size_bytes, sha256=f.sha256)
+                raft_pb2.SnapshotFile(name=f.name, size_bytes=f.size_bytes, checksum=f.checksum)
                 for f in manifest.files
             ],
         ),
@@ -101,9 +101,9 @@ def decode_snapshot_manifest(wire: bytes) -> tuple[Header, InstallSnapshot, Snap
 def _decode_files(manifest: raft_pb2.SnapshotManifest) -> tuple[SnapshotFile, ...]:
     if len(manifest.files) > _MAX_FILES:
         raise Malformed(f"a snapshot of {len(manifest.files)} files")
-    files = tuple(SnapshotFile(f.name, f.size_bytes, f.sha256) for f in manifest.files)
+    files = tuple(SnapshotFile(f.name, f.size_bytes, f.checksum) for f in manifest.files)
     for file in files:
-        if not _PLAIN_NAME.fullmatch(file.name) or len(file.sha256) != 32:
+        if not _PLAIN_NAME.fullmatch(file.name) or len(file.checksum) not in (16, 32):
             raise Malformed(f"the snapshot has an invalid file {file.name[:64]!r}")
         check_indexes(size_bytes=file.size_bytes)
     if len({file.name for file in files}) != len(files):

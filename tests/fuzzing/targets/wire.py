@@ -90,7 +90,7 @@ def _files(manifest: SnapshotManifest) -> set[str]:
     """Declared: ValueError."""
     try:
         for file in manifest.files:
-            checked_file(file.name, file.size_bytes, file.sha256.hex())
+            checked_file(file.name, file.size_bytes, file.checksum.hex())
     except ValueError as error:
         return {kind_of(error)}
     return {"files"}

@@ -5,11 +5,14 @@ from __future__ import annotations
 import errno
 import os
 from dataclasses import replace
+from hashlib import sha256
 from typing import TYPE_CHECKING
 
 import pytest
+from xxhash import xxh3_128
 
 from anchor.fsm import StateMachine
+from anchor.settings import FAST_DIGEST_PROTOCOL
 from anchor.storage import (
     CorruptionError,
     DataDirectory,
@@ -19,7 +22,7 @@ from anchor.storage import (
     StorageError,
 )
 from anchor.storage.snapshot_manifest import describe_file
-from tests.storage.builders import opened
+from tests.storage.builders import configuration, opened
 from tests.storage.snapshots.support import chunks, fill, grow, join
 
 if TYPE_CHECKING:
@@ -61,6 +64,27 @@ def test_staged_files_become_an_installable_snapshot(
     assert not target.snapshots.receiving_path().exists()
     target.install(snapshot)
     assert StateMachine(target.state).applied_index == 30
+
+
+@pytest.mark.parametrize("protocol", [FAST_DIGEST_PROTOCOL - 1, FAST_DIGEST_PROTOCOL])
+def test_files_have_the_checksum_that_all_members_can_verify(
+    tmp_path: Path, target: DataDirectory, protocol: int
+) -> None:
+    with opened(tmp_path / "source") as directory:
+        directory.bootstrap("c", replace(configuration(), protocol_version=protocol))
+        grow(directory, 5)
+        created = directory.create_snapshot()
+    hash_of = xxh3_128 if protocol == FAST_DIGEST_PROTOCOL else sha256
+    for file in created.manifest.files:
+        assert file.checksum == hash_of(created.file_path(file).read_bytes()).hexdigest()
+    staging = SnapshotStaging(target.snapshots, created.manifest)
+    fill(created, staging)
+    received = staging.finish()
+    received.verify()
+    largest = received.file_path(max(created.manifest.files, key=lambda file: file.size_bytes))
+    largest.write_bytes(largest.read_bytes()[::-1])
+    with pytest.raises(CorruptionError, match="does not match"):
+        received.verify()
 
 
 def test_flipped_byte_restarts_only_the_affected_file(
@@ -119,7 +143,7 @@ def test_empty_file_with_a_wrong_checksum_is_rejected(
     source: Snapshot, target: DataDirectory
 ) -> None:
     files = tuple(
-        file if file.size_bytes else replace(file, sha256="00" * 32)
+        file if file.size_bytes else replace(file, checksum="00" * 32)
         for file in source.manifest.files
     )
     with pytest.raises(CorruptionError, match="was corrupted in transit"):

@@ -108,9 +108,9 @@ def test_each_table_is_hashed_only_once(tmp_path: Path, monkeypatch: pytest.Monk
     measured: list[str] = []
     describe = snapshot_manifest.describe_file
 
-    def recording_describe(path: Path) -> snapshot_manifest.SnapshotFile:
+    def recording_describe(path: Path, *, is_xxh3: bool) -> snapshot_manifest.SnapshotFile:
         measured.append(path.name)
-        return describe(path)
+        return describe(path, is_xxh3=is_xxh3)
 
     with opened(tmp_path / "d") as directory:
         grow(directory, 5)
