@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.methods import METHODS, TIMED_METHODS
+from anchor.fsm.encoding.fast_path import read_plain_put
 from anchor.node.recorders.load_meter import (
     GRPC,
     Access,
@@ -67,7 +68,10 @@ class CallAccounting:
 
     def _record(self, weight: float, host: str, call: Call, message: bytes, size: int) -> None:
         client, name = current_client(GRPC, host), call.handler.name
-        record_call(self._meter, weight, client, name, _parse(name, message), size)
+        if name == "put" and (plain := read_plain_put(message)):  # Parsing copies the value twice.
+            self._meter.record(weight, client, range_access(plain[0], b"", plain[1], is_write=True))
+        else:
+            record_call(self._meter, weight, client, name, _parse(name, message), size)
 
     def time(self, host: str, call: Call, trace: Trace | None, code: int) -> None:
         """Record a call, or one request of a stream, if it was slow."""

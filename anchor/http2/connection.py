@@ -46,6 +46,7 @@ if TYPE_CHECKING:
 
 _MAX_HEADER_FRAMES = 8
 _MAX_GOAWAY_DETAIL_BYTES = 1000  # it may be logged
+_MIN_PIECE_BYTES = 4 << 10  # less data is cheaper to copy than to pass on separately, or as a view
 
 
 class Stream:
@@ -86,9 +87,10 @@ class EventHandler(Protocol[S_contra, R]):
     def on_headers(self, stream: S_contra, headers: Headers, /) -> None:
         """Response headers or trailers arrived."""
 
-    def on_data(self, stream: S_contra, data: bytes, window_bytes: int, /) -> None:
+    def on_data(self, stream: S_contra, data: bytes | memoryview, window_bytes: int, /) -> None:
         """Data arrived, which used ``window_bytes`` of both receive windows with its padding.
 
+        A large frame may arrive in pieces. A view keeps up to four times its size in memory.
         If ``stream.remote_ended``, this is the stream's last event, and the data may be empty.
         """
 
@@ -138,6 +140,8 @@ class Http2Connection(Generic[S, R]):
         self._min_receive_window = min(0, limits.stream_window - frames.DEFAULT_WINDOW)
         self._largest_initial_window = max(limits.stream_window, frames.DEFAULT_WINDOW)
         self._unparsed = b""
+        # The missing bytes, flags and stream ID of a DATA frame whose start has been passed on.
+        self._open_frame: tuple[int, int, int] | None = None
         self._fragments: list[bytes] = []  # of a header block that awaits a CONTINUATION
         self._fragments_start = (0, 0)  # the flags and stream ID of its HEADERS frame
 
@@ -236,7 +240,9 @@ class Http2Connection(Generic[S, R]):
 
     # --- Receiving ---
 
-    def receive(self, data: bytes, should_pause: Callable[[], bool] | None = None) -> bool:
+    def receive(  # noqa: C901 - a call per frame would be a measurable cost
+        self, data: bytes, should_pause: Callable[[], bool] | None = None
+    ) -> bool:
         """Process received bytes. Raises ProtocolError.
 
         Return False if ``should_pause`` was true after a frame; the next call then continues.
@@ -246,26 +252,53 @@ class Http2Connection(Generic[S, R]):
         if self._unparsed:
             data = self._unparsed + data
         offset, end, max_frame_bytes = 0, len(data), self._limits.max_frame_bytes
+        if self._open_frame is not None and data:
+            offset = self._on_piece(data, 0, *self._open_frame)
+            if should_pause is not None and should_pause():
+                self._unparsed = data[offset:]
+                return False
         while end - offset >= 9:
             high, low, frame_type, flags, stream_id = FRAME_HEADER.unpack_from(data, offset)
             start, size = offset + 9, high << 8 | low
             if size > max_frame_bytes:
                 raise ProtocolError(FRAME_SIZE_ERROR, f"a frame of {size} bytes is too large")
-            if start + size > end:
+            is_piece = (
+                size >= _MIN_PIECE_BYTES
+                and end - start >= _MIN_PIECE_BYTES
+                and frame_type == frames.DATA
+                and not flags & PADDED
+            )
+            if start + size > end and not is_piece:
                 break
-            offset = start + size
             if self._fragments and frame_type != CONTINUATION:
                 raise ProtocolError(PROTOCOL_ERROR, "a header block was interrupted")
             if not self.has_settings and frame_type != frames.SETTINGS:
                 raise ProtocolError(PROTOCOL_ERROR, "the first frame is not SETTINGS")
-            on_frame = self._FRAME_HANDLERS.get(frame_type)
-            if on_frame is not None:  # §4.1: unknown types are ignored
+            offset = start + size
+            if is_piece:
+                offset = self._on_piece(data, start, size, flags, stream_id & MAX_UINT31)
+            elif on_frame := self._FRAME_HANDLERS.get(frame_type):  # §4.1: others are ignored
                 on_frame(self, flags, stream_id & MAX_UINT31, data[start:offset])
-                if should_pause is not None and should_pause():
-                    self._unparsed = data[offset:]
-                    return False
+            if should_pause is not None and should_pause():
+                self._unparsed = data[offset:]
+                return False
         self._unparsed = data[offset:]
         return True
+
+    def _on_piece(self, data: bytes, start: int, size: int, flags: int, stream_id: int) -> int:
+        """Pass on what has arrived of ``size`` bytes of a DATA frame, and return where that ends.
+
+        Waiting for the whole frame would copy the following read in order to join the two.
+        """
+        end = start + size
+        if end > len(data):
+            self._open_frame = end - len(data), flags, stream_id
+            end, flags = len(data), 0
+        else:
+            self._open_frame = None
+        is_view = end - start >= _MIN_PIECE_BYTES and 4 * (end - start) >= len(data)
+        self._on_data(flags, stream_id, (memoryview(data) if is_view else data)[start:end])
+        return end
 
     def _strip_preface(self, data: bytes) -> bytes:
         expected = self.missing_preface[: len(data)]
@@ -280,11 +313,11 @@ class Http2Connection(Generic[S, R]):
             raise ProtocolError(PROTOCOL_ERROR, f"stream {stream_id} was never opened")
         return self.streams.get(stream_id)
 
-    def _on_data(self, flags: int, stream_id: int, payload: bytes) -> None:
+    def _on_data(self, flags: int, stream_id: int, payload: bytes | memoryview) -> None:
         size = len(payload)
         self.receive_window -= size
         if flags & PADDED:
-            payload = frames.strip_padding(payload)
+            payload = frames.strip_padding(bytes(payload))
         stream = self.streams.get(stream_id) or self._find_stream(stream_id)
         if stream is None:
             self._handler.on_data_discarded(size)

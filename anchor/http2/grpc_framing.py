@@ -28,9 +28,9 @@ _MAX_TIMEOUT_MS = 99_999_999  # the protocol allows eight digits
 RESPONSE_HEADERS: Headers = [(b":status", b"200"), _CONTENT_TYPE]
 
 
-def prefix_of(wire: bytes) -> bytes:
-    """Return the gRPC length prefix of a message."""
-    return _PREFIX.pack(0, len(wire))
+def prefix_for(size_bytes: int) -> bytes:
+    """Return the gRPC length prefix of a message of this size."""
+    return _PREFIX.pack(0, size_bytes)
 
 
 class Compressed(bytes):
@@ -51,7 +51,7 @@ class MessageAssembler:
         self._max_bytes = max_bytes
         self._prefix = b""  # an incomplete one
         # The current message, once its prefix is complete. Its parts are joined only at the end.
-        self._parts: list[bytes] = []
+        self._parts: list[bytes | memoryview] = []
         self._size = self._missing_bytes = 0  # the size includes the prefix
         self._is_compressed = False
 
@@ -64,7 +64,7 @@ class MessageAssembler:
         """The bytes still needed to complete the current message, or else its prefix."""
         return PREFIX_BYTES - len(self._prefix) if self._prefix else self._missing_bytes
 
-    def feed(self, data: bytes) -> list[bytes]:
+    def feed(self, data: bytes | memoryview) -> list[bytes]:
         """Add received bytes and return the messages that are now complete."""
         if self._prefix:
             data, self._prefix = self._prefix + data, b""
@@ -82,21 +82,23 @@ class MessageAssembler:
             if is_compressed or length > self._max_bytes:
                 self._check_prefix(is_compressed, length)
             end = start + PREFIX_BYTES + length
-            message = data[start + PREFIX_BYTES : end]
+            part = data[start + PREFIX_BYTES : end]
             if end > size:
-                self._parts, self._is_compressed = [message], is_compressed
+                # The short rest of a view would keep the earlier messages in memory.
+                self._parts = [bytes(part) if 2 * start > size else part]
+                self._is_compressed = is_compressed
                 self._size, self._missing_bytes = end - start, end - size
                 return messages
-            messages.append(Compressed(message) if is_compressed else message)
+            messages.append(Compressed(part) if is_compressed else bytes(part))
             start = end
         if start < size:
-            self._prefix = data[start:]
+            self._prefix = bytes(data[start:])
         return messages
 
-    def _add_part(self, data: bytes) -> None:
+    def _add_part(self, data: bytes | memoryview) -> None:
         self._missing_bytes -= len(data)
         if len(self._parts[-1]) < _MIN_PART_BYTES:
-            self._parts[-1] += data
+            self._parts[-1] = b"".join((self._parts[-1], data))
         else:
             self._parts.append(data)
 

@@ -51,14 +51,14 @@ class Entry:
         return _HEADER.pack(self.kind, self.term)
 
     @classmethod
-    def decode(cls, index: int, encoded: bytes) -> Entry:
+    def decode(cls, index: int, encoded: bytes | memoryview) -> Entry:
         """Parse the output of ``encode``. Raises ValueError for invalid input."""
         if len(encoded) < _HEADER.size:
             raise ValueError(f"entry {index}: {len(encoded)} bytes are too few for an entry")
         kind, term = _HEADER.unpack_from(encoded)
         if kind not in _KINDS:
             raise ValueError(f"entry {index}: unknown entry kind {kind}")
-        return cls(index, term, _KINDS[kind], encoded[_HEADER.size :])
+        return cls(index, term, _KINDS[kind], bytes(encoded[_HEADER.size :]))
 
 
 def size_of(entries: Sequence[Entry]) -> int:

@@ -330,3 +330,25 @@ def test_random_frames_raise_only_protocol_errors(received: list[bytes], rest: b
     for endpoint in (client, started_server()):
         with suppress(ProtocolError):
             endpoint.http.receive(GREETING + b"".join(received) + rest)
+
+
+@pytest.mark.parametrize("step", [1000, 5000, 20_000, 10**9])
+@pytest.mark.parametrize("pauses", [False, True])
+def test_large_frames_are_passed_on_as_they_arrive(step: int, *, pauses: bool) -> None:
+    server, body = started_server(), bytes(range(251)) * 300
+    server.http.receive(frame(HEADERS, END_HEADERS, 1, Encoder().encode(REQUEST)))
+    (stream,) = server.accepted
+    sent = frame(frames.DATA, 0, 1, body[:40_000]) + frame(
+        frames.DATA, END_STREAM, 1, body[40_000:]
+    )
+    for offset in range(0, len(sent), step):
+        data = sent[offset : offset + step]
+        while not server.http.receive(data, lambda: pauses):
+            data = b""
+        assert sum(size for _, size, _ in stream.events[1:]) > min(offset + step, len(body)) - 4200
+    pieces, sizes, ends = zip(*stream.events[1:], strict=True)
+    assert b"".join(pieces) == body
+    assert sizes == tuple(map(len, pieces))
+    assert ends == (False,) * (len(ends) - 1) + (True,)
+    views = [each for each in pieces if isinstance(each, memoryview)]
+    assert all(len(each.obj) <= 4 * len(each) for each in views)

@@ -256,7 +256,7 @@ class Connection(ReceiveFlowControl):
             raise ProtocolError(frames.ENHANCE_YOUR_CALM, "too many refused streams")
         self.write(frames.rst_stream(stream_id, code))
 
-    def on_data(self, call: Call, data: bytes, _window_bytes: int) -> None:
+    def on_data(self, call: Call, data: bytes | memoryview, _window_bytes: int) -> None:
         size = len(data)
         if (
             call.remote_ended
@@ -266,10 +266,11 @@ class Connection(ReceiveFlowControl):
         ):  # the common case: a whole uncompressed unary request in one frame
             call.message_deadline = NEVER
             if size <= _UNCOUNTED_BYTES:
-                self._server.dispatch(self, call, data[5:])
+                self._server.dispatch(self, call, bytes(data[5:]))
             elif self.accept_bytes(call, size):
-                self.submit(call, data[5:])
+                self.submit(call, bytes(data[5:]))
             return
+        data = bytes(data)  # A view would hold more memory than the call is charged for.
         if (assembler := call.assembler) is not None:
             if not assembler.count(size, is_last=call.remote_ended):
                 self.reset(call, frames.PROTOCOL_ERROR)

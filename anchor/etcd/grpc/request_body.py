@@ -60,8 +60,8 @@ class PlainBody(RequestBody):
 
     __slots__ = ()
 
-    def feed(self, data: bytes) -> list[bytes]:
-        return [data]
+    def feed(self, data: bytes | memoryview) -> list[bytes]:
+        return [bytes(data)]
 
 
 def decompress_small(message: bytes) -> bytes | None:

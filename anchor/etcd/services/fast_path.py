@@ -36,7 +36,7 @@ from anchor.fsm import (
     written_keys,
 )
 from anchor.fsm.commands import make_tuple
-from anchor.fsm.encoding.fast_path import varint
+from anchor.fsm.encoding.fast_path import read_plain_put, varint, wrap_put
 from anchor.node.consistency import Consistency
 from anchor.node.requests.request import Read, Txn, Write, author_tag
 from anchor.replica.errors import NodeError
@@ -117,18 +117,19 @@ class FastPathService:
         """
         if len(message) >= self._max_value_bytes:
             return False
-        try:
-            put = pb.PutRequest.FromString(message)
-        except DecodeError:
-            return False
-        key = put.key  # Each access copies the field.
-        if not 0 < len(key) <= MAX_KEY_BYTES:
-            return False
-        command = encode_put(key, put.value)
-        # A command encodes its key and value as the request does, so this detects any other field.
-        if not command.endswith(message):
+        if (plain := read_plain_put(message)) is not None:
+            key, command = plain[0], wrap_put(message)
+        else:
+            try:
+                put = pb.PutRequest.FromString(message)
+            except DecodeError:
+                return False
+            key = put.key  # Each access copies the field.
+            if not 0 < len(key) <= MAX_KEY_BYTES:
+                return False
             if put.prev_kv or put.ignore_value or put.ignore_lease:
                 return False
+            command = encode_put(key, put.value)
             if lifetime := lease_expiry(put.lease):
                 command += encode_lifetime(lifetime)
         request = make_tuple(Write, (command, key, self._timeout, self._author_of(call)))

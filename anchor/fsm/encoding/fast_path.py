@@ -90,7 +90,7 @@ def varint(number: int) -> bytes:
     return bytes(encoded)
 
 
-def read_varint(encoded: bytes, offset: int = 0) -> tuple[int, int]:
+def read_varint(encoded: bytes | memoryview, offset: int = 0) -> tuple[int, int]:
     """Return the varint at an offset, and the offset after it.
 
     Raises IndexError if it is incomplete, and ValueError if it is too long.
@@ -117,6 +117,37 @@ def encode_put(key: bytes, value: bytes) -> bytes:
     if value:  # the value may be large, so it is copied only once
         head += _ONE_BYTE[VALUE_TAG] + varint(value_bytes)
     return b"".join((_ONE_BYTE[PUT_TAG], varint(len(head) + value_bytes), head, value))
+
+
+def read_plain_put(fields: bytes) -> tuple[bytes, int] | None:
+    """Return the key and the size of the value in a put's fields, without copying the value.
+
+    etcd's ``PutRequest`` numbers its key and value as a command does. Return None unless the fields
+    are exactly a key of under 128 bytes and a value, encoded as ``encode_put`` would.
+    """
+    size = len(fields)
+    if size < 2 or fields[0] != KEY_TAG or not 0 < fields[1] < _SHORT:
+        return None
+    key_end = 2 + fields[1]
+    value_bytes, value_head = _value_in(size - key_end)
+    if not value_bytes or not fields.startswith(value_head, key_end):
+        return None
+    return fields[2:key_end], value_bytes
+
+
+def wrap_put(fields: bytes) -> bytes:
+    """Return the put command for fields that ``read_plain_put`` accepts."""
+    return _ONE_BYTE[PUT_TAG] + varint(len(fields)) + fields
+
+
+def _value_in(field_bytes: int) -> tuple[int, bytes]:
+    """Return the size of the value that fills such a field, or 0, and its tag and length."""
+    # The length takes one to three bytes.
+    value_bytes = field_bytes - 2 - (field_bytes > _SHORT + 1) - (field_bytes > _MEDIUM + 2)
+    if value_bytes < 1:
+        return 0, b""
+    value_head = _ONE_BYTE[VALUE_TAG] + varint(value_bytes)
+    return value_bytes if len(value_head) + value_bytes == field_bytes else 0, value_head
 
 
 def encode_delete(key: bytes) -> bytes:
@@ -254,12 +285,8 @@ def _layout_of_longer(batch: bytes, begin: int) -> _Layout | None:
         return layout
     size, put_bytes, key_bytes = (read_varint(length)[0] for length in found.groups())
     left_bytes = put_bytes - (len(head) - (found.end(2) - begin)) - key_bytes
-    # The value has a tag, and a length of one to three bytes.
-    value_bytes = left_bytes - 2 - (left_bytes > _SHORT + 1) - (left_bytes > _MEDIUM + 2)
-    if value_bytes < 1:
-        return None
-    value_head = _ONE_BYTE[VALUE_TAG] + varint(value_bytes)
-    if len(value_head) + value_bytes != left_bytes:
+    value_bytes, value_head = _value_in(left_bytes)
+    if not value_bytes:
         return None
     suffix_bytes = size - 1 - len(found[2]) - put_bytes
     layout = _layout((len(head), key_bytes, left_bytes, suffix_bytes), value_head)

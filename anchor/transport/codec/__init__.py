@@ -17,6 +17,7 @@ from anchor.transport.codec.messages import (
     decode_vote,
     decode_vote_response,
     encode_append,
+    encode_append_parts,
     encode_append_response,
     encode_timeout_now,
     encode_vote,

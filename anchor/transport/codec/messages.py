@@ -23,11 +23,12 @@ from anchor.transport.codec.header import (
     check_term,
     parse,
 )
+from anchor.transport.codec.large_fields import bytes_tag, split_field
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-_ENTRIES_TAG = bytes((raft_pb2.AppendEntriesRequest.ENTRIES_FIELD_NUMBER << 3 | 2,))
+_ENTRIES_TAG = bytes_tag(raft_pb2.AppendEntriesRequest.ENTRIES_FIELD_NUMBER)
 
 
 def encode_vote(header: Header, message: RequestVote) -> bytes:
@@ -97,6 +98,11 @@ def decode_timeout_now(wire: bytes) -> tuple[Header, TimeoutNow]:
 
 def encode_append(header: Header, message: AppendEntries) -> bytes:
     """Encode an AppendEntries."""
+    return b"".join(encode_append_parts(header, message))
+
+
+def encode_append_parts(header: Header, message: AppendEntries) -> list[bytes]:
+    """Encode an AppendEntries as consecutive parts, without copying the payloads."""
     parts = [
         raft_pb2.AppendEntriesRequest(
             header=header,
@@ -110,14 +116,17 @@ def encode_append(header: Header, message: AppendEntries) -> bytes:
     ]
     for entry in message.entries:  # The protobuf library would copy each payload three more times.
         head, payload = entry.encode_header(), entry.payload
-        parts += _ENTRIES_TAG, varint(len(head) + len(payload)), head, payload
-    return b"".join(parts)
+        parts += _ENTRIES_TAG + varint(len(head) + len(payload)) + head, payload
+    return parts
 
 
 def decode_append(wire: bytes) -> tuple[Header, AppendEntries]:
     """Decode an AppendEntries."""
-    request = parse(raft_pb2.AppendEntriesRequest, wire)
-    header, term, encoded_entries = request.header, request.term, request.entries
+    split = split_field(wire, _ENTRIES_TAG)
+    request = parse(raft_pb2.AppendEntriesRequest, split[0] if split else wire)
+    # Iterating over a protobuf container ends with an exception, so this takes a slice.
+    encoded_entries = split[1] if split else request.entries[:]
+    header, term = request.header, request.term
     prev_log_index, prev_log_term = request.prev_log_index, request.prev_log_term
     commit_index = request.commit_index
     if not 0 < term < INDEX_LIMIT:
@@ -140,13 +149,15 @@ def decode_append(wire: bytes) -> tuple[Header, AppendEntries]:
 
 
 def _decode_entries(
-    encoded_entries: Sequence[bytes], prev_log_index: int, prev_log_term: int, term: int
+    encoded_entries: Sequence[bytes | memoryview],
+    prev_log_index: int,
+    prev_log_term: int,
+    term: int,
 ) -> tuple[Entry, ...]:
     """Decode the entries. Their terms must not decrease or exceed the message's term."""
-    # Iterating over a protobuf container ends with an exception, so the loop takes a slice.
     entries: list[Entry] = []
     newest_term = prev_log_term or 1
-    for index, encoded in enumerate(encoded_entries[:], prev_log_index + 1):
+    for index, encoded in enumerate(encoded_entries, prev_log_index + 1):
         try:
             entry = Entry.decode(index, encoded)
         except ValueError as error:

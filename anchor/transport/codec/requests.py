@@ -9,6 +9,7 @@ import json
 from dataclasses import asdict, fields
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from anchor.fsm.encoding.fast_path import varint
 from anchor.raft.peer_acks import AckedState
 from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 from anchor.transport import forward_pb2, raft_pb2
@@ -19,6 +20,7 @@ from anchor.transport.codec.header import (
     check_indexes,
     parse,
 )
+from anchor.transport.codec.large_fields import bytes_tag, split_field
 from anchor.transport.requests import (
     AdminRequest,
     AdminResponse,
@@ -52,6 +54,8 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T", bound="DataclassInstance")
 
+_PROPOSAL_TAG = bytes_tag(forward_pb2.ForwardRequest.PROPOSAL_FIELD_NUMBER)
+_BATCH_TAG = bytes_tag(forward_pb2.Proposal.BATCHES_FIELD_NUMBER)
 _LastContact = raft_pb2.IdentifyResponse.Heard
 _WIRE_NAMES = {"member_id": "id"}  # the fields that have another name in a protobuf message
 _RESPONSE_MESSAGES: dict[type, type[Message]] = {
@@ -88,11 +92,14 @@ def encode_proposal(
     renewals: bool = False,
 ) -> bytes:
     """Encode a forwarded proposal of these batches."""
-    request = forward_pb2.ForwardRequest(header=header, number=request_id)
-    proposal = request.proposal  # It is filled in place, which saves a copy of the batches.
-    proposal.batches.extend(batches)
-    proposal.judged_by, proposal.renewals = auth_version, renewals
-    return request.SerializeToString()
+    parts: list[bytes] = []
+    for batch in batches:  # The protobuf library would copy each batch three more times.
+        parts += _BATCH_TAG, varint(len(batch)), batch
+    if auth_version or renewals:
+        options = forward_pb2.Proposal(judged_by=auth_version, renewals=renewals)
+        parts.append(options.SerializeToString())
+    head = forward_pb2.ForwardRequest(header=header, number=request_id).SerializeToString()
+    return b"".join((head, _PROPOSAL_TAG, varint(sum(map(len, parts))), *parts))
 
 
 def encode_read_index(header: Header, request_id: int, *, lease: bool, term: int = 0) -> bytes:
@@ -104,7 +111,7 @@ def encode_read_index(header: Header, request_id: int, *, lease: bool, term: int
 
 def decode_forward(wire: bytes) -> tuple[Header, ForwardRequest]:
     """Decode a forwarded proposal or ReadIndex request."""
-    request = parse(forward_pb2.ForwardRequest, wire)
+    request, large_batches = _parse_forward(wire)
     kind = request.WhichOneof("question")
     if kind is None:
         raise Malformed("an empty ForwardRequest")
@@ -115,10 +122,21 @@ def decode_forward(wire: bytes) -> tuple[Header, ForwardRequest]:
             header.sender, request.number, read_index=True, lease=read.lease, term=read.term
         )
     proposal = request.proposal
-    batches = tuple(proposal.batches[:])
+    batches = large_batches or tuple(proposal.batches[:])
     return header, ForwardRequest(
         header.sender, request.number, batches, proposal.judged_by, renewals=proposal.renewals
     )
+
+
+def _parse_forward(wire: bytes) -> tuple[forward_pb2.ForwardRequest, tuple[bytes, ...]]:
+    """Parse a request. The batches of a large proposal are returned separately instead."""
+    outer = split_field(wire, _PROPOSAL_TAG)
+    if outer and len(outer[1]) == 1 and (inner := split_field(outer[1][0], _BATCH_TAG)):
+        request = parse(forward_pb2.ForwardRequest, outer[0])
+        if not request.HasField("read_index"):  # Otherwise the order of the two fields decides.
+            request.proposal.CopyFrom(parse(forward_pb2.Proposal, inner[0]))
+            return request, tuple(map(bytes, inner[1]))
+    return parse(forward_pb2.ForwardRequest, wire), ()
 
 
 def encode_forward_response(header: Header, response: ForwardResponse) -> bytes:

@@ -53,7 +53,7 @@ class Stream(Generic[T]):
         connector: Connector,
         path: str,
         outbox: Outbox[T],
-        encode: Callable[[T], bytes],
+        encode: Callable[[T], bytes | list[bytes]],
         on_message: Callable[[bytes], None],
     ) -> None:
         """Open the stream. Raises CallFailed if closed; ``wait`` reports connection errors."""

@@ -156,7 +156,7 @@ class Peer:
         self._validated_header = self._last_response = None
         self._supports_heartbeat_rpc = True
         try:
-            encode = partial(codec.encode_append, self.link.header())
+            encode = partial(codec.encode_append_parts, self.link.header())
             channel = self.link.channel(TrafficClass.LOG)
             self._stream = channels.Stream(
                 channel, channels.APPEND_ENTRIES, outbox, encode, self._on_response

@@ -17,7 +17,7 @@ from gevent.event import AsyncResult
 
 from anchor.http2 import frames
 from anchor.http2.connection import Stream
-from anchor.http2.grpc_framing import PREFIX_BYTES, CallFailed, MessageAssembler, Status, prefix_of
+from anchor.http2.grpc_framing import PREFIX_BYTES, CallFailed, MessageAssembler, Status, prefix_for
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from anchor.http2.connection import Http2Connection
     from anchor.http2.headers import Headers
     from anchor.transport.outbox import Outbox
+    from anchor.transport.rpc.backlog import Backlog
 
 _LOGGER = logging.getLogger("anchor.transport")
 _MIN_BYTES_PER_SECOND = 8 << 10  # the lowest rate at which a message may arrive
@@ -35,7 +36,7 @@ class CallConnection(Protocol):
     """What a call needs from :class:`~anchor.transport.rpc.connection.RpcConnection`."""
 
     http: Http2Connection[Call, Headers]
-    backlog: bytearray
+    backlog: Backlog
     is_open: bool
     write: Callable[[bytes | memoryview], None]
 
@@ -69,7 +70,7 @@ class Call(Stream):
         connection = self._connection
         return (
             connection is not None
-            and not connection.backlog
+            and not connection.backlog.size_bytes
             and connection.is_open
             and not self._unsent
             and not self.is_closed
@@ -80,21 +81,24 @@ class Call(Stream):
     def _is_closing(self) -> bool:
         return self.is_closed or self._final_headers is not None
 
-    def send(self, message: bytes) -> None:
-        """Send a message. What exceeds the send window is buffered and sent later."""
+    def send(self, message: bytes | list[bytes]) -> None:
+        """Send a message, whole or as its parts. What exceeds the send window is sent later."""
         if self.is_closed or self._final_headers is not None:
             return
-        size, connection = PREFIX_BYTES + len(message), self._connection
+        parts = message if isinstance(message, list) else [message]
+        message_bytes = sum(map(len, parts))
+        size, connection = PREFIX_BYTES + message_bytes, self._connection
         if (
             connection is not None
             and not self._unsent
             and connection.http.reserve_frame(self, size)
         ):
-            connection.write(frames.data_header(self.stream_id, size) + prefix_of(message))
-            connection.write(message)
+            connection.write(frames.data_header(self.stream_id, size) + prefix_for(message_bytes))
+            for part in parts:
+                connection.write(part)
             connection.flush()
             return
-        self._unsent += memoryview(prefix_of(message)), memoryview(message)
+        self._unsent += map(memoryview, (prefix_for(message_bytes), *parts))
         self._send_buffered()
 
     def _end_after(self, headers: Headers) -> None:
@@ -167,8 +171,8 @@ class Call(Stream):
                 return
             yield message
 
-    def on_data(self, data: bytes, window_bytes: int) -> None:
-        """Handle a DATA frame. ``window_bytes`` is its flow-control size, including padding."""
+    def on_data(self, data: bytes | memoryview, window_bytes: int) -> None:
+        """Handle received data. ``window_bytes`` is its flow-control size, including padding."""
         self._consumed_bytes += window_bytes
         try:
             messages = self._assembler.feed(data)
@@ -310,7 +314,7 @@ class OutboxSender(Generic[T]):
         self,
         call: Call,
         outbox: Outbox[T],
-        encode: Callable[[T], bytes],
+        encode: Callable[[T], bytes | list[bytes]],
         finish: Callable[[], None],
     ) -> None:
         self._call = call

@@ -18,33 +18,33 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 
 import gevent
 from gevent import get_hub
-from gevent.monkey import get_original
 
 from anchor.http2 import frames
 from anchor.http2.connection import Http2Connection, Limits
 from anchor.http2.frames import INADEQUATE_SECURITY, NO_ERROR, ProtocolError
 from anchor.http2.grpc_framing import STOPPING, TIMED_OUT, CallFailed, Status
+from anchor.transport.rpc.backlog import Backlog, NativeSocket
 from anchor.transport.rpc.call import INITIAL_WINDOW_BYTES
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from anchor.http2.headers import Headers
     from anchor.security.tls import TlsHandshake
     from anchor.transport.rpc.call import Call
 
-NativeSocket: type[socket.socket] = get_original("socket", "socket")
 LIMITS = Limits(
     max_streams=64,
     stream_window=INITIAL_WINDOW_BYTES,
     connection_window=16 << 20,
-    max_frame_bytes=64 << 10,
+    max_frame_bytes=256 << 10,
 )
 _WINDOW_UPDATE_BYTES = 1 << 20  # the connection window is replenished in steps of this size
 _MAX_REQUESTS_PER_READ = 64  # each costs up to 100 µs; more means that they are reset at once
 _READ, _WRITE = 1, 2  # libev's events
 # A read is processed without a pause, so only large messages raise its size.
 _RECEIVE_BYTES, _LARGE_RECEIVE_BYTES = 64 << 10, 256 << 10
+_MAX_JOINED_BYTES = 32 << 10  # copying this much output is cheaper than sending it in parts
 _PAUSE_READING_BYTES = 1 << 20  # the server stops reading from a client with this much backlog
 _MAX_BACKLOG_BYTES = 64 << 20
 _CONGESTED_BYTES = 16 << 10  # with this much unacknowledged, the connection counts as congested
@@ -116,7 +116,7 @@ class RpcConnection:
         self._socket = NativeSocket(fileno=sock.detach())
         self._on_request = on_request
         self._failure: CallFailed | None = None
-        self.backlog = bytearray()  # bytes that the socket has not accepted yet
+        self.backlog = Backlog()  # bytes that the socket has not accepted yet
         self._written_bytes = 0  # accepted by the socket
         self._read_count = 0
         self._receive_bytes = _RECEIVE_BYTES
@@ -138,6 +138,7 @@ class RpcConnection:
         self._socket.settimeout(0)
         _set_socket_options(self._socket)
         self._early_data = handshake.received
+        self._has_tls = handshake.tls_session is not None
         if handshake.tls_session is not None:
             self._start_tls(handshake.tls_session)
         if on_request is None:  # a server first checks that the client uses HTTP/2
@@ -160,38 +161,49 @@ class RpcConnection:
         """Write the queued frames to the socket, and keep what it does not accept."""
         if not self._output or not self.is_open:
             return
-        data = b"".join(self._output)
-        self._output.clear()
-        if self.backlog:
-            self.backlog += data
-            if len(self.backlog) > _MAX_BACKLOG_BYTES:
+        output, backlog = self._output, self.backlog
+        is_joined = self._has_tls or sum(map(len, output)) <= _MAX_JOINED_BYTES
+        parts = [b"".join(output)] if is_joined else output.copy()
+        output.clear()
+        if backlog.size_bytes:
+            backlog.extend(parts)
+            if backlog.size_bytes > _MAX_BACKLOG_BYTES:
                 self.close(CallFailed(Status.UNAVAILABLE, "the peer does not read responses"))
             return
         try:
-            sent = self._socket.send(data)
-        except BlockingIOError:
-            sent = 0
+            sent = self._send_or_queue(parts)
         except OSError as error:
             self.close(_connection_error(error))
             return
         self._written_bytes += sent
         TRAFFIC.sent_bytes += sent
-        if sent < len(data):
-            self.backlog += memoryview(data)[sent:]
+        if self.backlog.size_bytes:
             self._backlog_writer = gevent.spawn(self._write_backlog)
+
+    def _send_or_queue(self, parts: Sequence[bytes | memoryview]) -> int:
+        """Send what the socket accepts and return its size. The rest becomes the backlog."""
+        if len(parts) > 1:
+            self.backlog.extend(parts)
+            return self.backlog.send_to(self._socket)
+        data = parts[0]
+        try:
+            sent = self._socket.send(data)
+        except BlockingIOError:
+            sent = 0
+        if sent < len(data):
+            self.backlog.extend((memoryview(data)[sent:],))
+        return sent
 
     def _write_backlog(self) -> None:
         """Write the backlog as the socket becomes writable."""
         hub = get_hub()
         writable = hub.loop.io(self._socket.fileno(), _WRITE)
         try:
-            while self.backlog and self.is_open:
+            while self.backlog.size_bytes and self.is_open:
                 hub.wait(writable)
-                with suppress(BlockingIOError):
-                    sent = self._socket.send(self.backlog)
-                    del self.backlog[:sent]
-                    self._written_bytes += sent
-                    TRAFFIC.sent_bytes += sent
+                sent = self.backlog.send_to(self._socket)
+                self._written_bytes += sent
+                TRAFFIC.sent_bytes += sent
         except OSError as error:
             self.close(_connection_error(error))
         finally:
@@ -221,7 +233,7 @@ class RpcConnection:
 
     def _try_write(self, data: bytes) -> None:
         """Write the bytes without blocking. Drop them if output is queued or sending fails."""
-        if not self.backlog:
+        if not self.backlog.size_bytes:
             with suppress(OSError):
                 self._socket.send(data)
 
@@ -240,7 +252,7 @@ class RpcConnection:
         """
         read_count, previous_acked, was_congested = self._last_sample
         acked_bytes, waiting_bytes = self.delivery()
-        is_congested = waiting_bytes + len(self.backlog) >= _CONGESTED_BYTES
+        is_congested = waiting_bytes + self.backlog.size_bytes >= _CONGESTED_BYTES
         self._last_sample = self._read_count, acked_bytes, is_congested
         if self._read_count != read_count or (was_congested and acked_bytes > previous_acked):
             self._last_activity = now
@@ -269,7 +281,7 @@ class RpcConnection:
                 self._read_count += 1
                 TRAFFIC.received_bytes += len(data)
                 self._on_received(data)
-                if self._on_request is not None and len(self.backlog) > _PAUSE_READING_BYTES:
+                if self._on_request is not None and self.backlog.size_bytes > _PAUSE_READING_BYTES:
                     assert self._backlog_writer is not None  # noqa: S101 - it sends the backlog
                     self._backlog_writer.join()
         except OSError as error:
@@ -340,8 +352,8 @@ class RpcConnection:
     def on_headers(self, call: Call, headers: Headers) -> None:
         call.on_headers(headers)
 
-    def on_data(self, call: Call, data: bytes, window_bytes: int) -> None:
-        if window_bytes == LIMITS.max_frame_bytes:
+    def on_data(self, call: Call, data: bytes | memoryview, window_bytes: int) -> None:
+        if window_bytes > _RECEIVE_BYTES // 2:
             self._receive_bytes = _LARGE_RECEIVE_BYTES
         call.on_data(data, window_bytes)
 

@@ -90,7 +90,7 @@ class ServerCall(Call):
         self._queue_response_headers()
         self._send_buffered()
 
-    def send(self, message: bytes) -> None:
+    def send(self, message: bytes | list[bytes]) -> None:
         """Send a message. What exceeds the send window is buffered and sent later."""
         if not self._headers_sent:
             self._queue_response_headers()

@@ -36,6 +36,7 @@ for module in [module for name, module in sys.modules.items() if name.startswith
 NATIVE = {
     "anchor.node.log_sync.SimpleQueue",
     "anchor.storage.formats.RLock",
+    "anchor.transport.rpc.backlog.NativeSocket",
     "anchor.transport.rpc.connection.NativeSocket",
 }
 # Every node imports this module before it patches, and so has the native ones too.
