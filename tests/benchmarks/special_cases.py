@@ -65,6 +65,12 @@ SPECIAL_CASES = {
         "writes, begin = [], 0",
         ("put", Case("write", 64, keys=1000)),
     ),
+    "updates": SpecialCase(
+        "anchor/fsm/encoding/updates.py",
+        "if not 0 < key_bytes <= MAX_UPDATE_KEY_BYTES:",
+        "if True:",
+        ("update",),
+    ),
     "delayed-pings": SpecialCase(
         "anchor/etcd/grpc/connection.py",
         "if self._delayed or not frame.endswith(PROBE_PAYLOAD):",

@@ -6,8 +6,15 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm import (
     Command,
+    Comparison,
     EntryKind,
     KeyValue,
+    Lifetime,
+    Put,
+    Range,
+    Relation,
+    Target,
+    Transaction,
     clock_suffix,
     encode_batch,
     encode_command,
@@ -75,3 +82,11 @@ def entry_of(
 def legacy_value(value: bytes, create_index: int, mod_index: int, version: int) -> KeyValue:
     """Return the KeyValue of a key that was written before revisions were enabled."""
     return KeyValue(value, create_index, mod_index, version, create_index, mod_index)
+
+
+def update(
+    key: bytes, revision: int, value: bytes, lifetime: Lifetime | None = None, *, reads: bool = True
+) -> Transaction:
+    """Return Kubernetes' update of a key. Without ``reads``, it is its create."""
+    comparison = Comparison(key, Target.MOD_REVISION, Relation.EQUAL, revision)
+    return Transaction((comparison,), (Put(key, value, lifetime),), (Range(key),) if reads else ())

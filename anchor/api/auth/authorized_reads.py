@@ -71,6 +71,9 @@ class AuthorizedReads(Reads):
             lambda: self._reads.read_as_of(key, revision, consistency, timeout_seconds),
         )
 
+    def may_read(self, key: bytes) -> bool:
+        return self._authorizer.may_read(key)
+
     def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
         self._authorizer.check_reads(single_key_range(key))
         return self._reads.get_as_of(key, revision)

@@ -36,6 +36,7 @@ from anchor.fsm import (
     write_options_offset,
 )
 from anchor.fsm.commands import make_tuple
+from anchor.fsm.encoding.updates import plain_update_key
 from anchor.node.requests.request import Read, Txn, Write, WriteAll, author_tag, execute
 from anchor.replica.errors import PermissionsChanged
 from anchor.security.access_policy import Requirement, current_caller
@@ -74,6 +75,9 @@ def _context_template(caller: Caller, host: str) -> Context:
 
 def _allows_txn(caller: Caller, command: bytes) -> bool:
     """Return whether a caller with current permissions may apply a transaction as it is."""
+    key = plain_update_key(command)
+    if key is not None and key.startswith(caller.writes) and key.startswith(caller.reads):
+        return True
     transaction, permissions = decode_command(command), caller.permissions
     if permissions is None or not isinstance(transaction, Transaction) or transaction.dedup:
         return False

@@ -3,7 +3,7 @@
 These calls need nothing but one request to the store, so the event loop submits them and sends the
 response without a greenlet, which saved 18% of their CPU time when it was introduced. Calls with
 other options, and invalid ones, go to ``kv.py``. A transaction gets a greenlet after it is applied,
-if its response needs stored records.
+if its response needs stored records, except for a small value that a failed update reads.
 """
 
 from __future__ import annotations
@@ -23,8 +23,10 @@ from anchor.etcd.services.kv import abort_error
 from anchor.etcd.services.lease import lease_expiry
 from anchor.etcd.services.txn import (
     TxnResponseBuilder,
+    encode_updated,
     encode_without_records,
     to_transaction,
+    to_update_command,
     writes_with_prev_kv,
 )
 from anchor.etcd.txn_limits import parse_txn
@@ -38,6 +40,7 @@ from anchor.fsm import (
 from anchor.fsm.commands import make_tuple
 from anchor.fsm.encoding.fast_path import read_plain_put, varint, wrap_put
 from anchor.node.consistency import Consistency
+from anchor.node.reads.context import CHUNK_BYTES
 from anchor.node.requests.request import Read, Txn, Write, author_tag
 from anchor.replica.errors import NodeError
 from anchor.settings import MAX_KEY_BYTES
@@ -142,6 +145,11 @@ class FastPathService:
         """
         if len(message) >= self._max_value_bytes:
             return False
+        if update := to_update_command(message):
+            command, key, reads = update
+            fields = command, frozenset((key,)), self._timeout, self._author_of(call)
+            on_updated = partial(self._on_updated, call, message, key if reads else None)
+            return self._submit(make_tuple(Txn, fields), call, on_updated)
         try:
             request = parse_txn(message)
             transaction = to_transaction(request)
@@ -203,6 +211,45 @@ class FastPathService:
             call.respond(self._member.encode_header(outcome.revision) + encoded)
         else:
             call.run_on_greenlet(message, partial(self._read_results, copy_context(), outcome))
+
+    def _on_updated(
+        self, call: UnaryCall, message: bytes, read_key: bytes | None, outcome: Result | Exception
+    ) -> None:
+        if isinstance(outcome, Exception):
+            _fail(call, outcome)
+        elif outcome.status is _ABORTED:
+            call.fail(abort_error(outcome))
+        elif outcome.existed:
+            revision = outcome.revision
+            call.respond(self._member.encode_header(revision) + encode_updated(revision))
+        elif read_key is None:
+            call.respond(self._member.encode_header(outcome.revision))
+        elif (response := self._encode_conflict(read_key, outcome.revision)) is None:
+            call.run_on_greenlet(message, partial(self._read_results, copy_context(), outcome))
+        elif len(response) < _LARGE_BYTES:
+            call.respond(response)
+        else:  # The greenlet only reserves memory for it.
+            call.run_on_greenlet(message, lambda _: response)
+
+    def _encode_conflict(self, key: bytes, revision: int) -> bytes | None:
+        """Encode the response to a failed update, or return None to leave it to the builder."""
+        reads = self._store.reads
+        if not (reads.may_read(key) and self._store.state.can_read(revision)):
+            return None  # Confirming a denial blocks.
+        try:
+            found = reads.get_as_of(key, revision)
+        except NodeError:
+            return None
+        number = varint(revision)
+        read = b"\x0a%c\x18%b" % (len(number) + 1, number)  # a header with only the revision
+        if found is not None:
+            if len(found.value) >= CHUNK_BYTES:
+                return None
+            read = _encode_found(read, key, found)
+        size = varint(len(read))
+        # An element of ``responses``, and in it a ``response_range``.
+        sizes = varint(1 + len(size) + len(read)), size
+        return b"%b\x1a%b\x0a%b%b" % (self._member.encode_header(revision), *sizes, read)
 
     def _read_results(
         self, caller: Context, result: Result, request: pb.TxnRequest

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from functools import partial
 from itertools import repeat
 from typing import TYPE_CHECKING
@@ -30,9 +31,11 @@ from anchor.fsm import (
     Transaction,
     check_transaction,
     decode_counts,
+    session_id,
 )
 from anchor.fsm.commands import make_tuple
 from anchor.fsm.encoding.fast_path import varint
+from anchor.fsm.encoding.updates import encode_update, number_of, split_update
 from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import Compacted, NodeError
 from anchor.settings import MAX_KEY_BYTES
@@ -58,6 +61,27 @@ _TARGETS = {
     each.value: (each, each.name.lower()) for each in Target if each is not Target.MOD_INDEX
 }
 _RELATIONS = {each.value: each for each in Relation}
+_REQUEST_PUT_TAG = pb.RequestOp.REQUEST_PUT_FIELD_NUMBER << 3 | 2
+_REQUEST_RANGE_TAG = pb.RequestOp.REQUEST_RANGE_FIELD_NUMBER << 3 | 2
+_is_lease_field = re.compile(rb"\x18[\x80-\xff]{0,8}[\x01-\x7f]").fullmatch  # with a positive ID
+
+
+def to_update_command(message: bytes) -> tuple[bytes, bytes, bool] | None:
+    """Convert an encoded request if it is an update (:mod:`anchor.fsm.encoding.updates`).
+
+    Return the encoded command, its key, and whether a failed comparison reads the key.
+    """
+    parts = split_update(message, 0, len(message), _REQUEST_PUT_TAG, _REQUEST_RANGE_TAG)
+    if parts is None:
+        return None
+    key, revision, value_start, value_end, options, reads = parts
+    session = b""
+    if options:
+        if not _is_lease_field(options):
+            return None
+        session = session_id(number_of(options[1:]))
+    value = memoryview(message)[value_start:value_end]
+    return encode_update(key, revision, value, session, reads=reads), key, reads
 
 
 def to_transaction(request: pb.TxnRequest) -> Transaction:
@@ -217,12 +241,20 @@ def encode_without_records(request: pb.TxnRequest, result: Result) -> bytes | No
             return None
         if count:
             revision = result.revision
-        number = varint(revision)
-        size = 3 + len(number) + len(deleted)
-        # An element of ``responses``, in it the operation's response, in it a header's revision.
-        sizes = size + 2, tag, size, len(number) + 1
-        encoded += b"\x1a%c%c%c\x0a%c\x18%b%b" % (*sizes, number, deleted)
+        encoded += _encode_write_response(tag, revision, deleted)
     return encoded
+
+
+def encode_updated(revision: int) -> bytes:
+    """Encode what follows the header of the response to an update that has succeeded."""
+    return _SUCCEEDED + _encode_write_response(_PUT_TAG, revision, b"")
+
+
+def _encode_write_response(tag: int, revision: int, deleted: bytes) -> bytes:
+    number = varint(revision)
+    size = 3 + len(number) + len(deleted)
+    # An element of ``responses``, in it the operation's response, in it a header's revision.
+    return b"\x1a%c%c%c\x0a%c\x18%b%b" % (size + 2, tag, size, len(number) + 1, number, deleted)
 
 
 class TxnResponseBuilder:

@@ -84,9 +84,9 @@ class TransactionExecutor:
     def write(self, transaction: Transaction, context: EntryContext) -> ResultFields:
         """Execute a transaction and return its result."""
         kv = self._kv
-        comparisons, success, _, _ = transaction
+        comparisons, success, failure, _ = transaction
         if len(comparisons) == 1 == len(success):
-            result = self._swap(comparisons[0], success[0], context)
+            result = self._swap(comparisons[0], success[0], failure, context)
             if result is not None:
                 return result
         plan = _Plan(kv, self._history)
@@ -107,25 +107,36 @@ class TransactionExecutor:
         return flags, 0, context.mod_index, 0, kv.revision, encode_counts(counts)
 
     def _swap(
-        self, comparison: Comparison, put: Operation, context: EntryContext
+        self,
+        comparison: Comparison,
+        put: Operation,
+        failure: tuple[Operation, ...],
+        context: EntryContext,
     ) -> ResultFields | None:
-        """Put a key if a comparison of that key holds. In any other case, just return None.
+        """Put a key if a comparison of that key holds, or else read. None means a plan is needed.
 
         This is what most transactions do, and it needs neither a plan nor a second lookup.
         """
         if type(put) is not Put:
             return None
         key, value, lifetime, keeps_lifetime = put
-        if value is None or lifetime or keeps_lifetime:
-            return None
-        if key != comparison.key or comparison.range_end:
+        if value is None or keeps_lifetime or key != comparison.key or comparison.range_end:
             return None
         record = _compared_record(self._kv, comparison)
         if not matches(record, comparison):
-            return None
-        stored_key = KEY_PREFIX + key
-        _, _, index, version, revision, _ = self._kv.replace(stored_key, record, value, context)
-        return EXISTED, 0, index, 0, revision, encode_counts([version])
+            for each in failure:
+                if type(each) is not Range or each.revision:
+                    return None
+            return 0, 0, context.mod_index, 0, self._kv.revision, encode_counts([0] * len(failure))
+        if lifetime:
+            try:
+                self._check_lifetimes([put], context)
+            except AbortError:
+                return None
+            version = self._execute(put, context)
+        else:
+            version = self._kv.replace(KEY_PREFIX + key, record, value, context)[3]
+        return EXISTED, 0, context.mod_index, 0, self._kv.revision, encode_counts([version])
 
     def _execute(self, step: Step, context: EntryContext) -> int:
         kv = self._kv

@@ -25,6 +25,7 @@ from anchor.fsm.commands import (
 )
 from anchor.fsm.encoding.commands import command_from_message, stores_value
 from anchor.fsm.encoding.fast_path import COMMAND_TAG, read_writes, varint
+from anchor.fsm.encoding.updates import read_updates
 from anchor.fsm.errors import MalformedPayloadError
 from anchor.fsm.fsm_pb2 import Batch as _Batch
 from anchor.fsm.transaction import InvalidTransactionError, Transaction, check_transaction
@@ -163,7 +164,7 @@ def decode_batch(payload: bytes) -> Batch:
 def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
     """Decode a batch. Also return the part that protobuf parsed, as a message and as bytes."""
     writes, begin = read_writes(payload)
-    rest = payload[begin:]
+    updates, rest = read_updates(payload, begin)
     try:
         message = _Batch.FromString(rest)
     except DecodeError as error:
@@ -174,6 +175,10 @@ def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
     if message.clock_ms > MAX_CLOCK_MS:
         raise MalformedPayloadError(f"the batch's clock of {message.clock_ms} ms is out of range")
     others = [*map(command_from_message, message.commands[:])]
+    if updates:
+        parsed = iter(others)
+        others = [update or next(parsed) for update in updates]
+        others += parsed
     fields = (
         message.origin,
         message.number,

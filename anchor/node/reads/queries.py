@@ -75,6 +75,10 @@ class Reads:
         with self._reading_storage():
             return self._machine.get_as_of(key, revision)
 
+    def may_read(self, key: bytes) -> bool:  # noqa: ARG002 - only an authorized store needs it
+        """Return whether local state lets the caller read a key. Never blocks."""
+        return True
+
     def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
         """Read a key at a revision that is applied here and not compacted."""
         with self._loop.read_guard:

@@ -75,6 +75,7 @@ KEY_OPERATIONS: dict[str, Callable[[ApiStore], object]] = {
 """A call of each method that accesses keys, all under ``app/``."""
 
 AUTHORIZED_ELSEWHERE = {
+    "may_read",  # tests/etcd/services/test_txn_calls.py
     "keys_of_session",  # by the session's keys
     "measure_usage",  # counts only the keys that the caller may read
     "replaced_at",  # see below

@@ -7,7 +7,7 @@ from __future__ import annotations
 import random
 from contextlib import closing, contextmanager, suppress
 from functools import partial
-from itertools import count
+from itertools import count, product
 from types import SimpleNamespace
 
 import gevent
@@ -22,13 +22,21 @@ from anchor.etcd.grpc import GrpcServer
 from anchor.etcd.methods import METHODS
 from anchor.etcd.service import EtcdService
 from anchor.etcd.services.fast_path import FastPathService
-from anchor.fsm import SetAccess, encode_command
+from anchor.fsm import SetAccess, Write, encode_command
 from anchor.security.access_policy import CALL_REQUIREMENTS, Policy, Requirement
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import USER, Token, User, hash_token, token_record_name
 from tests.etcd.compatibility.random_requests import RequestGenerator
 from tests.etcd.grpc.accounting import discarding
-from tests.etcd.grpc.raw_client import DATA, END_HEADERS, END_STREAM, HEADERS, RawClient, frame
+from tests.etcd.grpc.raw_client import (
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEADERS,
+    WINDOW,
+    RawClient,
+    frame,
+)
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, running_node
 
 PATHS = {method.request_type: path for path, method in METHODS.items()}
@@ -113,6 +121,7 @@ def secured(node, service):
     """A client of a node with authorization. Each user's token is its name."""
     service.put(pb.PutRequest(key=b"other", value=b"secret"))
     users = {"a": Permissions(APP, APP), "b": Permissions(APP, APP), "sender": Permissions((), APP)}
+    users["reader"] = Permissions(APP, ())
     for name, permissions in users.items():
         token = token_record_name(hash_token(name.encode())), Token(name).encode()
         set_access(node, (USER + name.encode(), User(permissions).encode()), token)
@@ -156,7 +165,7 @@ def test_random_writes_get_the_responses_of_the_ordinary_handler(tmp_path):
     assert without_greenlet > 5
 
 
-def test_kubernetes_writes_need_a_greenlet_only_after_a_conflict(secured):
+def test_kubernetes_writes_with_long_keys_need_a_greenlet_only_after_a_conflict(secured):
     call = partial(secured.call, token="a", hasleader="true")
     key, lease = b"app/" + b"k" * 300, call(pb.LeaseGrantRequest(TTL=600)).ID
     secured.greenlets = 0
@@ -172,6 +181,61 @@ def test_kubernetes_writes_need_a_greenlet_only_after_a_conflict(secured):
     assert secured.greenlets == 1
 
 
+@pytest.mark.parametrize("value_bytes", [1, 100, 2048, 12_000])
+def test_updates_get_the_responses_of_the_ordinary_handler(tmp_path, value_bytes):
+    with running_node(tmp_path / "1") as first, running_node(tmp_path / "2") as second:
+        ordinary, value = BufferingService(second), b"v" * value_bytes
+        with connected(first.store) as client:
+            for request in (pb.LeaseGrantRequest(ID=7, TTL=600), pb.PutRequest(key=b"empty")):
+                client.call(request)
+                getattr(ordinary, METHODS[PATHS[type(request)]].name)(request)
+            client.greenlets = 0
+            client.send(frame(WINDOW, 0, 0, (1 << 24).to_bytes(4, "big")))
+            for key, lease, reads in product((b"k", b"empty"), (8, 0, 7), (True, False)):
+                found = ordinary.range(pb.RangeRequest(key=key)).kvs
+                current = found[0].mod_revision if found else 0
+                for revision in (current + 1, current):
+                    request = update(key, revision, value, lease)
+                    del request.failure[reads:]
+                    assert outcome_of(client.call, request) == outcome_of(ordinary.txn, request)
+            assert bool(client.greenlets) == (value_bytes == 12_000)
+
+
+def after_the_next_write(node, monkeypatch, command):
+    """Apply a command after the next write, but before that is answered."""
+    submit = node.store.submit
+
+    def finish(on_done, outcome):
+        node.store.write(encode_command(command), None, TIMEOUT_SECONDS)
+        gevent.get_hub().loop.run_callback(on_done, outcome)
+
+    def submit_once(request, on_done):
+        monkeypatch.setattr(node.store, "submit", submit)
+        submit(request, partial(gevent.spawn, finish, on_done))
+
+    monkeypatch.setattr(node.store, "submit", submit_once)
+
+
+@pytest.mark.parametrize("later", [b"later", None])
+def test_a_conflict_returns_the_key_as_of_its_revision(secured, node, monkeypatch, later):
+    key = b"app/overtaken/" + (later or b"")
+    created = secured.call(update(key, 0, b"1"), token="a").header.revision
+    after_the_next_write(node, monkeypatch, Write(key, later))
+    conflict = secured.call(update(key, 0), token="a")
+    (found,) = conflict.responses[0].response_range.kvs
+    assert (found.value, conflict.header.revision) == (b"1", created)
+    assert (node.state.revision, secured.greenlets) == (created + 1, 0)
+
+
+def test_a_conflict_reveals_nothing_once_reading_is_forbidden(secured, node, monkeypatch):
+    secured.call(update(b"app/revoked", 0, b"1"), token="a")
+    change = USER + b"a", User(Permissions((), APP)).encode()
+    revocation = SetAccess(node.state.access_records.access_version, (change,))
+    after_the_next_write(node, monkeypatch, revocation)
+    with pytest.raises(EtcdError, match="permission denied"):
+        secured.call(update(b"app/revoked", 0), token="a")
+
+
 def test_every_key_and_lease_of_a_transaction_is_authorized(secured, node):
     lease = secured.call(pb.LeaseGrantRequest(TTL=600), token="b").ID
     compares, writes, reads, previous = (update(b"app/new", 0) for _ in range(4))
@@ -182,6 +246,7 @@ def test_every_key_and_lease_of_a_transaction_is_authorized(secured, node):
     leased = update(b"app/new", 0, lease=lease)
     nested = pb.TxnRequest(success=[pb.RequestOp(request_txn=leased)])
     denied = [(each, "a") for each in (compares, writes, reads, leased, nested)]
+    denied += [(update(b"other", 0), "a"), (update(b"app/new", 0), "reader")]
     revision = node.state.revision
     for request, user in [*denied, (update(b"app/new", 0), "sender"), (previous, "sender")]:
         with pytest.raises(EtcdError, match="permission denied"):

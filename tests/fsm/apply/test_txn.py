@@ -111,11 +111,24 @@ def test_the_version_of_a_key_is_no_abort_reason(member: Member) -> None:
         Put(b"absent", b""),
         Put(b"a", None),
         Put(b"a", b"new", Lifetime(ttl_ms=5000)),
+        Put(b"a", b"new", Lifetime(session=b"no such session!")),
         Put(b"absent", b"new", keeps_lifetime=True),
         DeleteRange(b"a"),
     ],
 )
-def test_a_compare_and_swap_has_the_effect_of_a_planned_transaction(operation, monkeypatch) -> None:
+@pytest.mark.parametrize(
+    "failure",
+    [
+        (),
+        (Range(b"a"),),
+        (Range(b"a", b"c"), Range(b"b")),
+        (Range(b"a", revision=2**60),),
+        (Put(b"b", b"else"),),
+    ],
+)
+def test_a_compare_and_swap_has_the_effect_of_a_planned_transaction(
+    operation, failure, monkeypatch
+) -> None:
     comparisons = [
         Comparison(key, Target.VERSION, relation, 1, range_end)
         for key, range_end in [(b"a", b""), (b"b", b""), (b"absent", b""), (b"a", b"c")]
@@ -125,7 +138,9 @@ def test_a_compare_and_swap_has_the_effect_of_a_planned_transaction(operation, m
     def run():
         member = Member()
         member.put(b"a", b"b")
-        results = [member.execute(Transaction((each,), (operation,))) for each in comparisons]
+        results = [
+            member.execute(Transaction((each,), (operation,), failure)) for each in comparisons
+        ]
         keys = [member.machine.get(key) for key in (b"a", b"absent")]
         return results, keys, member.machine.digest
 

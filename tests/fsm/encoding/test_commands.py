@@ -49,7 +49,7 @@ from anchor.fsm.encoding import batches, fast_path
 from anchor.fsm.encoding.batches import MAX_CLOCK_MS, decode_batch
 from anchor.fsm.encoding.fast_path import read_varint, read_writes
 from anchor.fsm.fsm_pb2 import Batch, Command
-from tests.fsm.entries import entry_of, payload
+from tests.fsm.entries import entry_of, payload, update
 from tests.fsm.mvcc.support import transactions
 
 if TYPE_CHECKING:
@@ -143,6 +143,14 @@ LONGER_WRITES = st.builds(
     st.none() | DEDUP,
     st.none(),
 )
+UPDATES = st.builds(
+    update,
+    st.binary(max_size=20),
+    st.integers(-1, 2**63 - 1),
+    st.binary(max_size=200),
+    LIFETIMES,
+    reads=st.booleans(),
+)
 
 
 def decode_and_check(encoded: bytes) -> tuple[object, ...]:
@@ -158,7 +166,7 @@ def decode_and_check(encoded: bytes) -> tuple[object, ...]:
 
 @pytest.mark.system
 @given(
-    st.lists(SHORT_WRITES | LONGER_WRITES | COMMANDS, max_size=4),
+    st.lists(SHORT_WRITES | LONGER_WRITES | UPDATES | COMMANDS, max_size=4),
     st.integers(0, 200),
     st.integers(0, 3),
     st.binary(max_size=3),
@@ -172,6 +180,7 @@ def test_the_fast_path_decodes_like_protobuf(
     fast_path_outcome = decode_and_check(encoded)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(batches, "read_writes", lambda _: ([], 0))
+        patch.setattr(batches, "read_updates", lambda batch, _: ([], batch))
         assert decode_and_check(encoded) == fast_path_outcome
 
 

@@ -24,9 +24,8 @@ from anchor.fsm import (
 )
 from anchor.fsm.commands import write_from_fields
 from anchor.fsm.encoding import batches
-from anchor.fsm.encoding.fast_path import read_writes
 from anchor.raft import Entry, EntryKind
-from tests.fsm.entries import entry_of
+from tests.fsm.entries import entry_of, update
 from tests.fsm.stores import DictStore
 from tests.fuzzing.support import recording
 from tests.fuzzing.target import Target, kind_of, require
@@ -64,6 +63,8 @@ FORWARDED = [
     entry_of(4, Write(b"d", b"4", lifetime=Lifetime(0, session_id(SESSION)))),
     entry_of(4, Write(b"b", b"2", None, IdempotencyKey(b"e" * 16, 5, DIGEST))),
     entry_of(4, OpenSession(1000, 5, 9, 0, b"billing"), CloseSession(7)),
+    entry_of(4, update(b"a", 1, b"4"), update(b"new", 0, b"5" * 200, reads=False)),
+    entry_of(4, update(b"f", 0, b""), update(b"f", 0, b"6", Lifetime(0, SESSION_ID))),
 ]
 
 
@@ -81,8 +82,7 @@ def fuzz(data: bytes) -> set[str]:
     A rejected batch must change nothing. The fast decoder must agree with protobuf.
     """
     labels = _applied_unchecked(data)
-    if read_writes(data)[0]:
-        require(_read(data) == _read_by_protobuf(data), "the fast decoder disagrees")
+    require(_read(data) == _read_by_protobuf(data), "the fast decoder disagrees")
     try:
         check_batch(data)
     except MalformedPayloadError as error:
@@ -111,7 +111,10 @@ def _read(data: bytes) -> object:
 
 def _read_by_protobuf(data: bytes) -> object:
     """Decode with protobuf only, as older versions do."""
-    with mock.patch.object(batches, "read_writes", return_value=([], 0)):
+    with (
+        mock.patch.object(batches, "read_writes", return_value=([], 0)),
+        mock.patch.object(batches, "read_updates", return_value=([], data)),
+    ):
         return _read(data)
 
 

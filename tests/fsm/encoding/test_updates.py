@@ -1,0 +1,82 @@
+"""The hand-written codec for updates agrees with protobuf."""
+
+from __future__ import annotations
+
+from itertools import product
+
+import pytest
+
+from anchor.fsm import (
+    KeepAlive,
+    Lifetime,
+    MalformedPayloadError,
+    Write,
+    decode_command,
+    encode_batch,
+    encode_command,
+)
+from anchor.fsm.encoding import batches
+from anchor.fsm.encoding.fast_path import varint
+from anchor.fsm.encoding.updates import (
+    MAX_UPDATE_KEY_BYTES,
+    encode_update,
+    plain_update_key,
+    read_updates,
+)
+from tests.fsm.encoding.test_commands import decode_and_check
+from tests.fsm.entries import update
+
+SESSION = b"s" * 16
+
+
+@pytest.mark.parametrize("key", [b"k", b"\n" * 10, b"k" * MAX_UPDATE_KEY_BYTES])
+def test_updates_are_encoded_and_decoded_as_by_protobuf(key: bytes) -> None:
+    sizes = [*range(1, 130), *range(16_230, 16_390, 3)]
+    for size, revision, session, reads in product(
+        sizes, (0, 2**63 - 1), (b"", SESSION), (False, True)
+    ):
+        value, lifetime = b"v" * size, Lifetime(0, session) if session else None
+        transaction = update(key, revision, value, lifetime, reads=reads)
+        command = encode_command(transaction)
+        digits = varint(revision) if revision else b""
+        assert encode_update(key, digits, value, session, reads=reads) == command
+        assert read_updates(encode_batch(0, 0, [command]), 0) == ([transaction], b"")
+        assert plain_update_key(command) == (None if session else key)
+
+
+def test_commands_keep_their_order_around_updates() -> None:
+    plain, long_key = update(b"k", 5, b"v"), update(b"k" * (MAX_UPDATE_KEY_BYTES + 1), 5, b"v")
+    others = [long_key, plain, update(b"k", -1, b"v"), plain, KeepAlive(1, 2), plain]
+    commands = [*map(encode_command, [Write(b"k", b"v"), *others])]
+    assert batches.decode_batch(encode_batch(1, 2, commands)).others == others
+    assert [*map(plain_update_key, commands)] == [None, None, b"k", None, b"k", None, b"k"]
+
+
+def variants_of(encoded: bytes) -> list[bytes]:
+    """Return the input cut short, extended, and with each byte changed or removed."""
+    variants = [encoded + b"\x08\x01"]
+    for position, byte in enumerate(encoded):
+        before, after = encoded[:position], encoded[position + 1 :]
+        others = {0, byte + 1 & 0xFF, byte - 1 & 0xFF, byte ^ 0x80, byte ^ 0x08}
+        variants += [before, before + after, *(before + bytes((each,)) + after for each in others)]
+    return variants
+
+
+@pytest.mark.parametrize("reads", [False, True])
+@pytest.mark.parametrize("lifetime", [None, Lifetime(0, SESSION), Lifetime(1000)])
+def test_corrupt_updates_are_treated_as_by_protobuf(lifetime, reads, monkeypatch) -> None:
+    command = encode_command(update(b"key", 5, b"value", lifetime, reads=reads))
+    payloads = variants_of(encode_batch(1, 2, [command] * 2))
+    outcomes = [*map(decode_and_check, payloads)]
+    monkeypatch.setattr(batches, "read_updates", lambda batch, begin: ([], batch[begin:]))
+    assert outcomes == [*map(decode_and_check, payloads)]
+    for variant in variants_of(command):
+        if key := plain_update_key(variant):
+            (comparison,), (put,), failure, _ = decoded = decode_command(variant)
+            assert decoded == update(key, comparison.operand, put.value, reads=bool(failure))
+
+
+def test_a_revision_of_zero_must_be_omitted() -> None:
+    command = encode_update(b"k", b"\0", b"v", b"", reads=True)
+    with pytest.raises(MalformedPayloadError):
+        batches.check_batch(encode_batch(1, 2, [command]))
