@@ -13,7 +13,7 @@ import pytest
 from anchor.http2.frames import PREFACE
 from anchor.http2.grpc_framing import CallFailed, Status
 from anchor.raft.configuration import Member
-from anchor.raft.messages import AppendEntriesResponse, RequestVote, TimeoutNow
+from anchor.raft.messages import AppendEntries, AppendEntriesResponse, RequestVote, TimeoutNow
 from anchor.security.credentials import Credentials
 from anchor.transport import InspectRequest, JoinRequest, RemoveRequest, codec
 from anchor.transport.mtls import PeerTls
@@ -75,6 +75,24 @@ def test_nodes_with_certificates_communicate(net: Network, directory: Path) -> N
     exchange_append(net, "b", "a")
     identity = net.nodes["a"].transport.identify(net.members["b"].address, 5)
     assert identity.member_id == "b"
+
+
+def test_large_entries_arrive_whole(net: Network, directory: Path) -> None:
+    """They exceed the windows and the socket's buffer, so they are sent in several steps."""
+    for name in "ab":
+        net.tls[name] = load_tls(directory / name)
+        net.add(name)
+    net.share_members()
+    exchange_append(net, "a", "b")
+    payloads, follower = (bytes(range(251)) * 12_000, b"small"), net.nodes["b"]
+    net.nodes["a"].transport.send([append("a", "b", 1, payloads)])
+
+    def received() -> tuple[bytes, ...]:
+        appends = follower.of_type(AppendEntries)
+        return tuple(entry.payload for each in appends for entry in each.entries if entry.index > 1)
+
+    follower.wait_until(lambda: len(received()) == len(payloads))
+    assert received() == payloads
 
 
 def test_wrong_node_at_the_address_is_rejected_and_both_sides_log_it(
