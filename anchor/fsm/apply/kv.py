@@ -6,7 +6,7 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm.apply.expiry_index import ExpiryIndex, compute_expiry
-from anchor.fsm.bodies import body_keys, with_value
+from anchor.fsm.bodies import body_key, body_keys, is_large, old_body_key, with_value
 from anchor.fsm.commands import EXISTED, Status
 from anchor.fsm.encoding.records import (
     ATTACHED_PREFIX,
@@ -16,6 +16,7 @@ from anchor.fsm.encoding.records import (
     KEY_PREFIX,
     REVOCATION_PREFIX,
     VALUE_HEADER_BYTES,
+    Stub,
     as_expired,
     expires,
     header_bytes,
@@ -199,7 +200,7 @@ class StagedKv:
             self.revision = revision
             self.events += [(revision, key, None, record) for key, record in previous.items()]
 
-    def _write(
+    def _write(  # noqa: C901 - every write runs this, and calls are costly
         self,
         stored_key: bytes,
         previous: bytes | None,
@@ -240,6 +241,8 @@ class StagedKv:
         context.trace.append(trace)
         if revision:
             self.events.append((revision, stored_key, record, previous))
+        elif type(previous) is Stub:  # No history takes over its body.
+            self.changes[body_key(stored_key, previous)] = None
         return existed, create_index, index, version, revision, b""
 
     # ----------------------------------------------------------------- revoked keys
@@ -319,6 +322,8 @@ class StagedKv:
         self, stored_key: bytes, record: bytes, expiry: Expiry, context: EntryContext
     ) -> None:
         """Move a key to a later position in the TTL queue, without creating a revision."""
+        if type(record) is not Stub and is_large(stored_key, record):
+            self.changes[old_body_key(stored_key)] = None
         record = with_value(stored_key, record, self._store.get)
         after = self.changes[stored_key] = with_expiry(record, expiry)
         context.trace.append(after[: header_bytes(after)])

@@ -259,7 +259,7 @@ def _read_header(record: bytes) -> tuple[int, int, int, int]:
 #
 # They are stored as their names, the sizes of those (4 bytes each), and a ``_REFERENCES_FOOTER``.
 
-_REFERENCES_FOOTER = struct.Struct(">QI")  # the bytes that the stubs save, and their number
+_REFERENCES_FOOTER = struct.Struct(">qI")  # the bytes that the stubs save, and their number
 
 
 def _encode_stubs(events: Sequence[Change]) -> tuple[list[Change], bytes]:
