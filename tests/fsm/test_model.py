@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from anchor.fsm import EntryKind, OutOfOrderError, StateMachine
 from tests.fsm.entries import Operation, command, entry, legacy_value
+from tests.fsm.separation import check_separated_member
 from tests.fsm.stores import DictStore
 
 if TYPE_CHECKING:
@@ -82,6 +83,7 @@ def test_the_split_into_calls_and_restarts_changes_nothing(
     assert {key[1:] for key in pieces.records if key.startswith(b"k")} == set(model.keys)
     assert pieces.records == whole.records
     assert machine.digest == at_once.digest == machine.digest_at(len(log))
+    check_separated_member(log, data.draw(st.integers(0, 99), label="separation"))
 
 
 @given(logs(), st.data())

@@ -11,6 +11,7 @@ from anchor.fsm.replay import ReplayMachine, set_compacted
 from tests.fsm.expiry_index import check_expiry_index
 from tests.fsm.purging import purging_all_sessions
 from tests.fsm.random_log import KEYS, Original, backup_records
+from tests.fsm.separation import misplaced_bodies
 from tests.fsm.stores import DictStore
 from tests.scale import scaled
 
@@ -21,15 +22,16 @@ def rng(request):
         yield random.Random(request.param)
 
 
-def from_backup(records, compacted, **options):
-    store = DictStore(dict(records))
+def from_backup(records, compacted, *, separates=False, **options):
+    store = DictStore(separates=separates)
+    store.write(records)
     set_compacted(store, compacted)
     return store, ReplayMachine(store, **options)
 
 
 @pytest.mark.system
 @pytest.mark.parametrize("keeps_history", [False, True])
-def test_backup_and_replay_give_the_original_state_and_digest(rng, keeps_history):
+def test_backup_and_replay_give_the_original_state_and_digest(rng, keeps_history, separates):
     original, backups = Original(), []
     for step in range(200):
         original.step(rng)
@@ -37,13 +39,16 @@ def test_backup_and_replay_give_the_original_state_and_digest(rng, keeps_history
             machine = original.machine
             backups.append((backup_records(original.store), machine.compacted, len(original.log)))
     for records, compacted, count in backups:
-        store, machine = from_backup(records, compacted, keeps_history=keeps_history)
+        store, machine = from_backup(
+            records, compacted, separates=separates, keeps_history=keeps_history
+        )
         machine.max_apply_bytes = rng.choice((100, 10**6))
         assert machine.replay(original.log[count:]) == len(original.log) - count
         assert machine.digest == original.machine.digest
         assert machine.compacted == original.machine.compacted
         assert backup_records(store) == backup_records(original.store)
         assert keeps_history or not [key for key in store.records if key[:1] in b"dgh"]
+        assert misplaced_bodies(store.records) == (set(), set())
 
 
 @pytest.mark.system

@@ -7,6 +7,7 @@ from tests.mutants.catalog.attribution import ATTRIBUTION
 from tests.mutants.catalog.authorization import AUTHORIZATION
 from tests.mutants.catalog.authors import AUTHORS
 from tests.mutants.catalog.backups import BACKUPS
+from tests.mutants.catalog.bodies import BODIES
 from tests.mutants.catalog.elections import ELECTIONS
 from tests.mutants.catalog.etcd import ETCD
 from tests.mutants.catalog.history import HISTORY
@@ -37,6 +38,7 @@ ALL = (
     *WRITES,
     *STATE,
     *HISTORY,
+    *BODIES,
     *ATTRIBUTION,
     *POINTS,
     *LOCKS,

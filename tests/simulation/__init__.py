@@ -30,6 +30,8 @@ These properties are checked:
   index.
 - A reference model applies the committed log. Revisions, historical reads, watch events and the
   ranges returned to etcd clients must match the model.
+- From protocol 7 on, disks store all but the shortest values apart from their keys. A disk has
+  exactly those that a key or the history refers to.
 - Locks are acquired with the real client code. They are mutually exclusive and fair, and every
   waiter eventually acquires the lock. A semaphore never has more holders than any holder's limit.
 - Ticks are claimed with the real client code, under wrong clocks. No time goes to two processes.

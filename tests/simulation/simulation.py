@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from anchor.node.consistency import Consistency
 from anchor.raft import FreeSpace
 from tests.fsm.purging import purging_all_sessions
+from tests.fsm.separation import separating
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import check
 from tests.linearizability.revisions import check_revisions
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
 
 CONVERGENCE_MS = 20_000.0  # ten maximum election timeouts
 POLL_MS = 50.0
+LARGE_VALUE_BYTES = 5  # a client's values have this size from its tenth on
 WALL_OFFSETS_SECONDS = (0, 0, 0.5, 3, 3600, 1e9)
 EXPIRY_SLACK_MS = 5000.0  # allowed expiry delay: one second of clock granularity plus an election
 
@@ -143,7 +145,7 @@ class Simulation:
     def run(self) -> Simulation:
         """Run the fault phase and the final checks."""
         purging = purging_all_sessions() if self.plan.purges_sessions else nullcontext()
-        with self.reporting_failures(), purging:
+        with self.reporting_failures(), purging, separating(LARGE_VALUE_BYTES):
             self.run_fault_phase()
             self.finish()
         return self

@@ -31,6 +31,7 @@ from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.fsm.entries import entry_of
 from tests.fsm.expiry_index import check_expiry_index
+from tests.fsm.separation import check_separated_member
 from tests.fsm.stores import DictStore
 
 if TYPE_CHECKING:
@@ -281,6 +282,7 @@ def test_expiry_matches_the_model_however_the_log_is_split(
             StateMachine(pieces).apply(log[position : position + step])
             position += step
         assert pieces.records == store.records
+        check_separated_member(log, data.draw(st.integers(0, 99), label="separation"))
 
 
 def check_against(machine: StateMachine, model: Model) -> None:

@@ -33,6 +33,7 @@ from anchor.fsm import (
 from tests.fsm.entries import BY_CLOCK, entry_of
 from tests.fsm.model import Model
 from tests.fsm.mvcc.support import KEYS, VALUES, transactions
+from tests.fsm.separation import check_separated_member
 from tests.fsm.stores import DictStore
 
 KIB = 1024
@@ -94,6 +95,7 @@ def test_history_matches_the_model_however_the_log_is_split(data: st.DataObject)
         StateMachine(pieces).apply(log[position : position + step])
         position += step
     assert pieces.records == store.records
+    check_separated_member(log, data.draw(st.integers(0, 99), label="separation"))
 
 
 def check_recent(machine: StateMachine, model: Model) -> None:

@@ -19,6 +19,7 @@ from anchor.fsm import (
 from anchor.fsm.mvcc.recent_changes import RecentChanges
 from anchor.fsm.reads import MAX_RANGE_BYTES, MAX_RANGE_KEYS, MIN_SCAN_KEYS
 from tests.fsm.mvcc.support import Member
+from tests.fsm.stores import DictStore
 
 KEYS = [b"a", b"b", b"b\0", b"c", b"\xff"]
 
@@ -28,11 +29,14 @@ def _operation(rng: random.Random, key: bytes) -> Put | DeleteRange:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_ranges_and_replaced_records_match_the_state_at_each_revision(seed: int) -> None:
+def test_ranges_and_replaced_records_match_the_state_at_each_revision(
+    seed: int, *, separates: bool
+) -> None:
     """They are read from memory or from the store."""
-    rng, member, state = random.Random(seed), Member(), dict[bytes, bytes]()
+    rng, state = random.Random(seed), dict[bytes, bytes]()
+    member = Member(DictStore(separates=separates))
     machine = member.machine
-    machine.recent = RecentChanges(0, max_changes=20)
+    machine.recent = RecentChanges(0, max_changes=20, get=member.store.get)
     member.execute(Write(b"first", None))
     states, replaced = {machine.revision: dict(state)}, {}
     for _ in range(60):

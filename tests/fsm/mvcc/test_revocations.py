@@ -38,6 +38,7 @@ from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.fsm.expiry_index import check_expiry_index
 from tests.fsm.mvcc.revocations import KEYS, LEASE, apply_all, changes_after, entry, purge_all
 from tests.fsm.purging import purging_all_sessions
+from tests.fsm.separation import check_separated_member
 from tests.fsm.stores import DictStore
 
 
@@ -79,13 +80,14 @@ def test_no_result_or_read_depends_on_the_progress_of_the_purge(seed, monkeypatc
     rng = random.Random(seed)
     stores = DictStore(), DictStore(), DictStore()
     at_once, eager, lazy = (StateMachine(store, 3) for store in stores)
-    lazy.may_pause, clock_ms = seed % 2 == 0, 1
+    lazy.may_pause, clock_ms, log = seed % 2 == 0, 1, []
     for _ in range(60):
         entries = []
         for index in range(at_once.applied_index + 1, at_once.applied_index + rng.randint(2, 4)):
             clock_ms += rng.choice((0, 0, 700))
             commands = [random_command(rng, at_once.revision) for _ in range(rng.randint(1, 3))]
             entries.append(entry(index, *commands, clock_ms=clock_ms))
+        log += entries
         expected = apply_all(at_once, entries)
         with purging_all_sessions(max_skipped_keys=seed % 3):
             lazy.prepare(entries[:1])
@@ -109,6 +111,7 @@ def test_no_result_or_read_depends_on_the_progress_of_the_purge(seed, monkeypatc
     with purging_all_sessions():
         purge_all(lazy)
         assert stores[2].records == stores[1].records
+        check_separated_member(log, seed)
         index = lazy.applied_index
         last = [entry(index + 1, Write(b"z", b"")), entry(index + 2, Compact(2**40))]
         apply_all(lazy, last)

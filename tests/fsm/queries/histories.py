@@ -40,19 +40,19 @@ class CountingStore(DictStore):
         keys = self._keys = self._keys or sorted(self.records)
         iteration = self._iteration = object()
         self.reads += 1
-        for index in range(bisect_left(keys, max(prefix, start)), len(keys)):
+        for index in range(bisect_left(keys, max(prefix, start, b"\x01")), len(keys)):
             assert self._iteration is iteration, "another read has moved the iterator"
             if not keys[index].startswith(prefix):
                 return
             self.reads += 1
-            yield keys[index], self.records[keys[index]]
+            yield keys[index], self._whole(keys[index])
 
 
 class History:
     """A state machine whose wall clock starts at ``START_SECONDS`` and follows ``clock_ms``."""
 
-    def __init__(self):
-        self.store = DictStore()
+    def __init__(self, *, separates=False):
+        self.store = DictStore(separates=separates)
         self.machine = StateMachine(self.store)
         self.clock_ms = 1
         self.has_times = True

@@ -32,6 +32,7 @@ from anchor.fsm.queries import (
 from anchor.security.permissions import contains_key, prefix_range, single_key_range
 from tests.fsm.purging import purging_all_sessions
 from tests.fsm.queries.histories import ALL, History, read_all
+from tests.fsm.separation import misplaced_bodies
 from tests.fsm.stores import stamp_of
 from tests.scale import scaled
 from tests.seeds import FIRST_SEED
@@ -160,7 +161,7 @@ def run_one(position):
 
 @pytest.mark.parametrize("search", ["scan", "chains", "both"])
 @pytest.mark.parametrize("seed", range(scaled(2)))
-def test_queries_agree_with_the_model(seed, search, monkeypatch):
+def test_queries_agree_with_the_model(seed, search, separates, monkeypatch):
     rng = random.Random(FIRST_SEED + seed)
     if search != "both":
         monkeypatch.setattr(HistorySource, "race", run_one(search == "chains"))
@@ -171,7 +172,7 @@ def test_queries_agree_with_the_model(seed, search, monkeypatch):
     monkeypatch.setattr(source, "MAX_KEPT_CHANGES_BYTES", 2000)
     monkeypatch.setattr(window, "WINDOW_BYTES", rng.choice((500, 5000)))
     monkeypatch.setattr(window, "PAGE_BYTES", rng.choice((200, 1 << 20)))
-    history, model = History(), Model()
+    history, model = History(separates=separates), Model()
     history.has_times = False
     history.apply(Compact())
     for step in range(70):
@@ -192,3 +193,4 @@ def test_queries_agree_with_the_model(seed, search, monkeypatch):
                 history.machine.flush()
         if step % 2:
             check_queries(rng, history, model)
+    assert misplaced_bodies(history.store.records) == (set(), set())

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
+from anchor.api.kv.watch_format import ChangeFormat
 from anchor.fsm import StateMachine, Write, no_history_suffix
+from anchor.fsm.bodies import MIN_SEPARATED_BYTES
 from anchor.node.watch.fan_out import WatchHub, WatchScope
 from anchor.replica.errors import Compacted, Stopping
 from tests.fsm.entries import entry_of
@@ -62,3 +65,18 @@ def test_callbacks_run_when_watches_are_cancelled() -> None:
         errors.append(refusal.value)
     assert errors[0] is not errors[1]  # a shared one would keep the frames of every refusal
     assert str(errors[0]) == "the node stops"
+
+
+@pytest.mark.parametrize("previous", [False, True])
+def test_a_large_previous_value_is_read_only_for_a_watcher_that_wants_it(previous):
+    store = DictStore(separates=True)
+    store.get = Mock(wraps=store.get)
+    machine, old = StateMachine(store), b"o" * MIN_SEPARATED_BYTES
+    machine.apply([entry_of(1, Write(b"a", old), has_revisions=True)])
+    watches, watcher = WatchHub(machine, clock=lambda: 0.0), Mock()
+    watches.subscribe(watcher, ALL, ChangeFormat(previous=previous), machine.revision)
+    machine.apply([entry_of(2, Write(b"a", b"new"))])
+    store.get.reset_mock()
+    watches.dispatch()
+    payload, _ = watcher.deliver.call_args.args
+    assert (old in payload, store.get.called) == (previous, previous)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from anchor.raft import Configuration, Entry, EntryKind, HardState
 from anchor.settings import NEWEST_PROTOCOL
+from tests.fsm.separation import misplaced_bodies
 from tests.raft.invariants import (
     ConfigurationSafety,
     DurableBeforeSend,
@@ -33,6 +34,8 @@ if TYPE_CHECKING:
     from anchor.raft import Message, Options, Ready, Witness
     from tests.raft.invariants import Checker
 from tests.simulation.faults.triggers import Trigger
+
+ENTRIES_PER_BODY_CHECK = 50  # the check reads the whole state
 
 
 class Cluster:
@@ -180,6 +183,10 @@ class Cluster:
                 require(expected == digest, "state machines differ", node.id, index)
         self._checked_indexes[process] = last
         self.reference.check(node.id, machine)
+        if last // ENTRIES_PER_BODY_CHECK != before // ENTRIES_PER_BODY_CHECK:
+            leaked, missing = misplaced_bodies(node.disk.state.records)
+            require(not leaked, "a large value is leaked", node.id, sorted(leaked))
+            require(not missing, "a large value is missing", node.id, sorted(missing))
 
     def reset_node(self, node: Node) -> None:
         """Reset what is tracked for a node whose disk was lost or replaced."""

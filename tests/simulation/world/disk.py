@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.fsm.encoding.records import CONFIGURATION_KEY
+from anchor.storage.state.separation import allows_separation
 from tests.fsm.stores import DictStore
 from tests.raft.disk import SimulatedDisk, Write
 
@@ -20,11 +22,12 @@ class FlushingStore(DictStore):
     """A store that flushes every few writes, as a real one does when its buffers fill."""
 
     def __init__(self, records: dict[bytes, bytes], flush: Callable[[], None]) -> None:
-        super().__init__(records)
+        super().__init__(records, separates=allows_separation(records.get(CONFIGURATION_KEY)))
         self._flush = flush
 
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
         """Apply the changes atomically."""
+        self.separates |= allows_separation(changes.get(CONFIGURATION_KEY))
         super().write(changes)
         if self.writes % WRITES_PER_FLUSH == 0:
             self._flush()

@@ -106,7 +106,7 @@ class ObservedStateMachine(StateMachine):
     def load(self, store: StateStore) -> None:
         """Load the state and shrink the cache, so that watches also read from the store."""
         super().load(store)
-        self.recent = RecentChanges(self.revision, MAX_RECENT_CHANGES)
+        self.recent = RecentChanges(self.revision, MAX_RECENT_CHANGES, store.get)
 
     def apply(self, entries: Sequence[AppliedEntry]) -> list[BatchOutcome | None]:
         """Apply entries and notify the observer before any client gets a response."""
