@@ -67,7 +67,8 @@ A crash or a power cut may leave unsynced writes truncated or with zero-filled h
 discards them (:mod:`~anchor.storage.inspection`). Any other damage raises ``CorruptionError`` in
 the start, read or scrub that finds it:
 
-- RocksDB verifies the checksum of each log record at start-up, and of each table block on reading.
+- RocksDB verifies the checksum of each log record at start-up, and of each table block and blob on
+  reading. It opens a database whose blob files are missing or truncated, so the state checks them.
 - RocksDB does not notice wrong lengths, holes or missing logs
   (:mod:`~anchor.storage.rocksdb_files`), or lost synced writes
   (:mod:`~anchor.storage.log.sync_mark`). This package checks for them before RocksDB can attempt a

@@ -48,6 +48,7 @@ def test_no_member_keeps_an_erased_value(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, "--snapshot-entries", "40", *FLAGS) as cluster:
         leader = cluster.leader()
         write(leader, "PUT", "kept", KEPT)
+        write(leader, "PUT", "shares-a-blob-file", KEPT * 500)
         for key, value in (("small", SECRET), ("large", SECRET * 500), ("changed", SECRET)):
             write(leader, "PUT", key, value)
         for number in range(50):
@@ -62,6 +63,7 @@ def test_no_member_keeps_an_erased_value(tmp_path: Path) -> None:
         assert compact(leader, "--yes").returncode == 0
         for node in cluster.nodes:
             assert places(node) >= {"raft.db", "state", "snapshots"}, node.node_id
+        assert any(name.endswith(".blob") for name in files_with(leader.directory, SECRET))
         assert places(join(leader, "early", cluster.nodes))
         tables = list((leader.directory / "state").rglob("*.sst"))
         assert not any(SECRET in path.read_bytes() for path in tables), "grep would be enough"
@@ -85,6 +87,7 @@ def test_no_member_keeps_an_erased_value(tmp_path: Path) -> None:
         for node in cluster.nodes:
             assert files_with(node.directory, KEPT)
             assert node.request("GET", "/kv/changed")[2] == b"new"
+            assert node.request("GET", "/kv/shares-a-blob-file")[2] == KEPT * 500
         listing = late.request("GET", "/kv")[2]
         assert (b"kept" in listing, b"anchor-erase" in listing) == (True, False)
 

@@ -33,6 +33,7 @@ from anchor.node.snapshots import snapshots as snapshots_module
 from anchor.raft import Entry, EntryKind
 from tests.node.snapshots.harness import Member
 from tests.storage.builders import opened
+from tests.storage.state.test_separation import with_protocol
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -194,3 +195,86 @@ def test_a_snapshot_of_replaced_tables_goes_once_no_member_needs_it(node: Node) 
     node.snapshots.release_log("node2")
     node.idle(CHECK_SECONDS)
     assert (node.passes, node.taken) == (0, [])
+
+
+@pytest.fixture
+def blob_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
+    """Return a node whose values are all in one blob file."""
+    monkeypatch.setattr(reclaim, "MIN_GAIN_BYTES", VALUE_BYTES // 2)
+    monkeypatch.setattr(reclaim, "HISTORY_THRESHOLD_BYTES", VALUE_BYTES)
+    monkeypatch.setattr(snapshots_module, "MIN_TAIL_BYTES", 0)
+    with opened(tmp_path / "d") as directory:
+        node = Node(directory)
+        directory.state.write(with_protocol(7))
+        node.write(VALUE_BYTES)
+        node.machine.flush()
+        directory.state.flush()
+        yield node
+        assert node.snapshots.stop(10)
+
+
+def kill_values(node: Node, keys: int) -> None:
+    node.write(1, keys)
+    node.commit(encode_put(b"last", b""))  # The record of the last revision stays.
+    node.compact_history()
+
+
+def values_in_blob_files(node: Node) -> int:
+    return node.directory.state.blob_bytes() // VALUE_BYTES
+
+
+def test_a_dead_blob_file_goes_with_the_trimmed_history(blob_node: Node) -> None:
+    assert values_in_blob_files(blob_node) == KEYS
+    kill_values(blob_node, KEYS)
+    assert blob_node._compactor.is_history_due()
+    blob_node._compactor.compact_history_range()
+    assert not blob_node.directory.state.blob_files()
+
+
+def test_little_garbage_stays_until_a_defragmentation(blob_node: Node) -> None:
+    kill_values(blob_node, 1)
+    blob_node.idle(60)
+    assert values_in_blob_files(blob_node) == KEYS
+    assert blob_node._compactor.compact_now()
+    assert values_in_blob_files(blob_node) == KEYS - 1
+
+
+def test_a_busy_node_leaves_a_half_dead_file_until_it_has_settled(blob_node: Node) -> None:
+    kill_values(blob_node, KEYS // 2)
+    while not blob_node.passes:
+        for size_bytes in (VALUE_BYTES, 1):
+            blob_node.commit(encode_put(b"busy", os.urandom(size_bytes)))
+        blob_node.commit(encode_put(b"last", b""))
+        blob_node.compact_history()
+        blob_node.idle(CHECK_SECONDS)
+    assert values_in_blob_files(blob_node) == KEYS
+    blob_node.idle(120)
+    assert (blob_node.passes, values_in_blob_files(blob_node)) == (2, KEYS // 2)
+
+
+def test_a_relocation_waits_for_space(blob_node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """References are compacted however little is free, but live values need room."""
+    directory = blob_node.directory
+    kill_values(blob_node, KEYS // 2)
+    free_bytes = directory.disk.flush_reserve_bytes + DATA_BYTES // 4
+    monkeypatch.setattr(directory, "free_bytes", lambda: free_bytes)
+    assert not blob_node._compactor.compact_now()
+    assert directory.state.garbage_bytes() // VALUE_BYTES == KEYS // 2
+    free_bytes += DATA_BYTES
+    assert blob_node._compactor.compact_now()
+    assert values_in_blob_files(blob_node) == KEYS // 2
+
+
+def test_a_snapshot_shares_blob_files_and_pins_dead_ones(blob_node: Node) -> None:
+    directory = blob_node.directory
+    snapshot = directory.create_snapshot()
+    snapshot.verify()
+    assert directory.snapshots.pinned_bytes(directory.state.path) < VALUE_BYTES
+    kill_values(blob_node, KEYS)
+    assert blob_node._compactor.compact_now()
+    assert directory.snapshots.pinned_bytes(directory.state.path) // VALUE_BYTES == KEYS
+    installation = directory.prepare(snapshot)
+    (file,) = installation.state.blob_files()
+    assert file.path.stat().st_nlink > 1
+    assert len(installation.state.get(b"k0") or b"") > VALUE_BYTES
+    directory.abandon(installation)

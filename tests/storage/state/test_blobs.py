@@ -9,6 +9,7 @@ from contextlib import closing
 
 import pytest
 
+from anchor.fsm.store import ChangesWithGaps
 from anchor.storage import CorruptionError, RocksState, rocks
 from anchor.storage.hard_links import TableLinker
 from anchor.storage.rocksdb_files import current_manifest, read_manifest
@@ -98,6 +99,16 @@ def test_sizes_include_blob_files(state):
         delete(state, records)
         assert state.table_bytes() < RECORD_BYTES
         assert state.compaction_bytes() == pytest.approx(stored_bytes, rel=0.05)
+
+
+def test_a_range_deletion_counts_as_garbage(state):
+    """An erasure relocates only the files that have some."""
+    store(state, large_records(range(100)))
+    changes = ChangesWithGaps()
+    changes.gaps.append((b"h010", b"h060"))
+    store(state, changes)
+    state.compact()
+    assert [round(file.garbage_share, 1) for file in state.blob_files()] == [0.5]
 
 
 @pytest.mark.parametrize("read_only", [False, True])
