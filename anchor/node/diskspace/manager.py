@@ -10,6 +10,7 @@ import logging
 import time
 from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING
 
 import gevent
@@ -56,8 +57,11 @@ class DiskSpaceManager:
             history_bytes=machine.history_bytes,
             buffered_bytes=machine.buffered_bytes,
         )
+        self._compactor = StateCompactor(deps.directory, self.space, snapshots, machine)
         if deps.quota_bytes:
-            self.space.correct_estimate = GrowthTracker(deps.directory, machine)
+            self.space.correct_estimate = GrowthTracker(
+                deps.directory, machine, self._compactor.uncompacted_bytes
+            )
             writes.round_bytes = QuotaThrottle(self.space, deps.directory, deps.raft, writes)
         self._machine = machine
         self._raft = deps.raft
@@ -66,7 +70,6 @@ class DiskSpaceManager:
         self._spawn = spawn
         self._grace_seconds = deps.election_timeout_seconds
         self._history_trimmer = HistoryTrimmer(machine, self.space, writes)
-        self._compactor = StateCompactor(deps.directory, self.space, snapshots, machine)
         self.reclaimer = SpaceReclaimer(deps.directory, snapshots, self._compactor, machine)
         self._directory_size = DirectorySize(deps.directory.path, self.space)
         self._log_guard = WriteAheadLogGuard(deps, snapshots)
@@ -98,9 +101,10 @@ class DiskSpaceManager:
         applied_index = self._machine.applied_index
         if self._directory_size.is_due(applied_index):
             self._spawn(self._directory_size.measure)
+        room_bytes = space.quota_bytes - space.used_bytes if space.quota_bytes else inf
         if self._compactor.is_due(applied_index):
             self._spawn(lambda: self._compactor.free_space(applied_index))
-        elif self._compactor.is_history_due():
+        elif self._compactor.is_history_due(room_bytes):
             self._spawn(self._compactor.compact_history_range)
         elif self.reclaimer.is_due():
             self._spawn(self.reclaimer.check)

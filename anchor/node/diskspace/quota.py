@@ -15,6 +15,8 @@ from anchor.fsm.write_buffer import MAX_BYTES as MAX_BUFFERED_BYTES
 from anchor.replica.writes import MAX_ROUND_BYTES
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from anchor.fsm import StateMachine
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
     from anchor.raft import Raft
@@ -61,9 +63,15 @@ class GrowthTracker:
     That estimate omits each table that overlaps an older one, as if it only replaced values. This
     class adds up the net growth instead. The sum is rough and ignores compression, so it never
     counts for more than the database holds.
+
+    The estimate also includes the values that have left the history until they are compacted, so
+    ``uncompacted_bytes`` are subtracted from it.
     """
 
-    def __init__(self, directory: DataDirectory, machine: StateMachine) -> None:
+    def __init__(
+        self, directory: DataDirectory, machine: StateMachine, uncompacted_bytes: Callable[[], int]
+    ) -> None:
+        self._uncompacted_bytes = uncompacted_bytes
         self._directory = directory
         self._machine = machine
         self._state: weakref.ref[object] | None = None
@@ -82,7 +90,9 @@ class GrowthTracker:
         else:
             # In this order, a concurrent flush cannot hide its data from both terms.
             stored_bytes = state.memtable_bytes() + state.table_bytes() + buffered_bytes
+            stored_bytes -= state.garbage_bytes()
             grown_bytes = self._data_bytes + net_bytes - self._net_bytes
             self._data_bytes = max(0, min(grown_bytes, stored_bytes - history_bytes))
         self._net_bytes = net_bytes
-        return max(estimated_bytes, self._data_bytes)
+        dead_bytes = int(self._uncompacted_bytes() * state.compression_ratio())
+        return max(estimated_bytes - dead_bytes, self._data_bytes)

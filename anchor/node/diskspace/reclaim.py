@@ -200,6 +200,7 @@ def _write_count(state: Path, count: int) -> None:
 PAUSE_SECONDS = 2.0  # minimum interval between compactions
 HISTORY_THRESHOLD_BYTES = 32 << 20
 """The history's key range is compacted after this many bytes were removed from it."""
+MIN_HISTORY_THRESHOLD_BYTES = 1 << 20  # close to the quota
 MAX_RELOCATION_ATTEMPTS = 3
 """A concurrent compaction can move an old reference out of a relocation's reach."""
 
@@ -276,27 +277,34 @@ class StateCompactor:
                 max(PAUSE_SECONDS, ended_at - started_at), MAX_REST_SECONDS
             )
 
-    def is_history_due(self) -> bool:
-        """Return whether enough history was removed to compact its range. Checks every 2 s."""
+    def uncompacted_bytes(self) -> int:
+        """Return how much has left the history since its range was last compacted."""
+        return max(0, self._machine.trimmed_history()[0] - self._reclaimed_bytes)
+
+    def is_history_due(self, room_bytes: float = float("inf")) -> bool:
+        """Return whether enough history was removed to compact its range. Checks every 2 s.
+
+        Less is enough if it exceeds ``room_bytes`` below the quota, which then needs an exact size.
+        """
         if self._is_running or self._machine.revocations or self._clock() < self._history_check_at:
             return False
         self._history_check_at = self._clock() + PAUSE_SECONDS
-        removed_bytes, _ = self._machine.trimmed_history()
-        return removed_bytes >= self._reclaimed_bytes + HISTORY_THRESHOLD_BYTES
+        threshold_bytes = min(HISTORY_THRESHOLD_BYTES, max(room_bytes, MIN_HISTORY_THRESHOLD_BYTES))
+        return self.uncompacted_bytes() >= threshold_bytes
 
     def compact_history_range(self) -> None:
         """Compact the key ranges of the removed history and its bodies. Blocks this greenlet."""
+        self._machine.flush()
         self._is_running = True
+        removed_bytes, (start, end) = self._machine.trimmed_history()
         try:
-            self._machine.flush()
-            self._reclaimed_bytes, (start, end) = self._machine.trimmed_history()
             state = self._directory.state
             self._snapshots.run_exclusive(state.flush)
             if self._directory.state is state and self._directory.slice_bytes():
                 self._snapshots.run_exclusive(partial(state.compact, start, end))
                 self._run_unless_replaced(state, state.compact_references)
         finally:
-            self._is_running = False
+            self._is_running, self._reclaimed_bytes = False, removed_bytes
 
     def compact_state(self, garbage: GarbagePolicy) -> bool:
         """Compact the whole state in slices; return whether it completed. Blocks this greenlet."""

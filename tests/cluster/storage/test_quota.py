@@ -98,3 +98,12 @@ def test_the_overshoot_is_at_most_two_batches_for_each_member(
         overshoot_bytes = members * 2 * max(value_bytes, MIB // 2)
         # The size is an estimate.
         assert 0.85 * QUOTA_BYTES <= accepted_bytes <= 1.05 * QUOTA_BYTES + overshoot_bytes
+
+
+def test_values_that_have_left_the_history_do_not_count(tmp_path):
+    """RocksDB counts them until a compaction, which comes only after more than this quota."""
+    flags = f"--quota-bytes={QUOTA_BYTES}B", "--history-bytes=1MiB", "--request-timeout=1m"
+    with running_cluster(tmp_path, 1, *flags) as cluster:
+        node = cluster.leader()
+        for number in range(60):
+            assert put(node, f"key{number % 4}", random.randbytes(MIB)), number

@@ -153,6 +153,16 @@ def test_history_range_is_compacted_after_enough_history_was_removed() -> None:
     assert not disk.compactor.is_history_due()
 
 
+def test_history_range_is_compacted_sooner_close_to_the_quota() -> None:
+    disk = FakeDisk()
+    disk.removed_bytes += HISTORY_THRESHOLD_BYTES // 4
+    assert not disk.compactor.is_history_due(HISTORY_THRESHOLD_BYTES // 2)
+    disk.now += PAUSE_SECONDS
+    assert disk.compactor.is_history_due(HISTORY_THRESHOLD_BYTES // 8)
+    disk.compactor.compact_history_range()
+    assert disk.compactor.uncompacted_bytes() == 0
+
+
 def test_space_is_freed_again_after_the_keys_of_a_large_lease_are_purged() -> None:
     """A purge deletes records without a log entry, and a full disk may see no further entry."""
     disk = FakeDisk()

@@ -12,6 +12,7 @@ import pytest
 from anchor.fsm.store import ChangesWithGaps
 from anchor.storage import CorruptionError, RocksState, rocks
 from anchor.storage.hard_links import TableLinker
+from anchor.storage.inspection import without_torn_tails
 from anchor.storage.rocksdb_files import current_manifest, read_manifest
 from anchor.storage.state import blobs
 from anchor.storage.state.blobs import BlobFile, GarbagePolicy
@@ -122,6 +123,17 @@ def test_a_missing_or_truncated_file_is_found_when_opening(tmp_path, damage, rea
         with pytest.raises(CorruptionError) as raised:
             RocksState(state.path, read_only=read_only)
         assert raised.value.path == file.path
+
+
+def test_the_trial_copy_of_a_torn_state_has_its_blob_files(tmp_path):
+    with closing(RocksState(tmp_path / "state", create=True)) as state:
+        records = store(state, with_protocol(7) | large_records([0]))
+    with current_manifest(state.path).open("ab") as manifest:
+        manifest.write(bytes(1024) + b"unsynced")
+    with without_torn_tails(state.path) as trial:
+        assert trial != state.path
+        with closing(RocksState(trial, read_only=True)) as opened:
+            assert opened.get(b"h000") == records[b"h000"]
 
 
 def test_reads_and_the_scrub_find_a_damaged_value(state):
