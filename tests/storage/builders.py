@@ -6,9 +6,11 @@ import random
 import shutil
 from collections import deque
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.fsm import StateMachine, encode_batch, encode_put
+from anchor.fsm.encoding.records import CONFIGURATION_KEY, encode_configuration
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, SnapshotMetadata
 from anchor.storage import DataDirectory
 from anchor.storage.hard_links import TableLinker
@@ -24,6 +26,12 @@ def configuration(*voters: str) -> Configuration:
     """Make a configuration of these voters."""
     names = voters or (NODE_ID,)
     return Configuration(members={name: Member(name) for name in names}, voters=frozenset(names))
+
+
+def with_protocol(version: int) -> dict[bytes, bytes]:
+    """Return the change that gives a state this protocol."""
+    payload = replace(configuration("a"), protocol_version=version).encode()
+    return {CONFIGURATION_KEY: encode_configuration(1, payload)}
 
 
 def entry(index: int, term: int = 1, kind: EntryKind = EntryKind.COMMAND) -> Entry:

@@ -78,6 +78,27 @@ STORAGE = (
         ),
     ),
     Mutant(
+        "checkpoint-lacks-blob-files",
+        "a snapshot has no large values",
+        "storage/state/database.py",
+        "for number in parsed.blob_files}",
+        "for number in ()}",
+        Tested(
+            "tests/storage/state/test_blobs.py::test_a_checkpoint_has_exactly_the_blob_files_in_use",
+            "is missing",
+        ),
+    ),
+    Mutant(
+        "relocation-undoes-a-write",
+        "a deleted record comes back when its blob file is relocated",
+        "storage/state/database.py",
+        "with self._write_lock:\n            current =",
+        "with RLock():\n            current =",
+        Tested(
+            "tests/storage/state/test_blobs.py::test_a_relocation_never_undoes_a_concurrent_write"
+        ),
+    ),
+    Mutant(
         "truncated-entries-come-back",
         "truncated entries reappear in the log after a restart (§5.3)",
         "storage/log/rocks_log.py",

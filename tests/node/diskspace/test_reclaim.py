@@ -32,8 +32,7 @@ from anchor.node.diskspace.reclaim import (
 from anchor.node.snapshots import snapshots as snapshots_module
 from anchor.raft import Entry, EntryKind
 from tests.node.snapshots.harness import Member
-from tests.storage.builders import opened
-from tests.storage.state.test_separation import with_protocol
+from tests.storage.builders import opened, with_protocol
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -18,7 +18,7 @@ from anchor.storage.state import blobs
 from anchor.storage.state.blobs import BlobFile, GarbagePolicy
 from anchor.storage.state.database import BulkState
 from anchor.storage.state.view import StateView
-from tests.storage.state.test_separation import with_protocol
+from tests.storage.builders import with_protocol
 
 RECORD_BYTES = 20_000
 

@@ -2,16 +2,13 @@
 
 import random
 from contextlib import closing
-from dataclasses import replace
 
 import pytest
 
 from anchor.fsm import Compact, StateMachine, Write, prefix_end
 from anchor.fsm.bodies import BODY_PREFIX, MIN_SEPARATED_BYTES, body_key, body_keys
 from anchor.fsm.encoding.records import (
-    CONFIGURATION_KEY,
     MAX_HEADER_BYTES,
-    encode_configuration,
     pack_header_with_revisions,
 )
 from anchor.fsm.store import ChangesWithGaps
@@ -19,7 +16,7 @@ from anchor.storage import CorruptionError, RocksState
 from anchor.storage.state.separation import BodyCache
 from anchor.storage.state.view import StateView
 from tests.fsm.entries import entry_of
-from tests.storage.builders import configuration
+from tests.storage.builders import with_protocol
 
 
 def record_of(revision, value):
@@ -28,11 +25,6 @@ def record_of(revision, value):
 
 HEADER = record_of(1, b"")
 LARGE = record_of(1, b"v" * 10_000)
-
-
-def with_protocol(version):
-    payload = replace(configuration("a"), protocol_version=version).encode()
-    return {CONFIGURATION_KEY: encode_configuration(1, payload)}
 
 
 def stored_bodies(state):
