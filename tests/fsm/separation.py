@@ -11,6 +11,7 @@ from anchor.fsm import (
     RevokedChanges,
     StateMachine,
     bodies,
+    decode_value,
     load_revocations,
 )
 from anchor.fsm.encoding.records import HEADER_WITH_REVISIONS_BYTES, HISTORY_PREFIX, Stub
@@ -105,7 +106,7 @@ def _changes_after(machine, revision):
         found += changes.page(b"k", b"") if isinstance(changes, RevokedChanges) else changes
     # A new value may be read before or after its key expired or was requeued.
     return [
-        (at, key, after and _without_stubs(after)[1:HEADER_WITH_REVISIONS_BYTES], before)
+        (at, key, after and decode_value(_without_stubs(after))[:6], before)
         for at, key, after, before in found
     ]
 

@@ -19,6 +19,7 @@ from anchor.etcd.permissions import ROOT, permission_range
 from anchor.etcd.snapshot import snapshot_pb2 as pb
 from anchor.etcd.snapshot.bbolt import quoted
 from anchor.fsm import KEY_PREFIX, Expiry, session_id
+from anchor.fsm.bodies import body_key
 from anchor.fsm.encoding import records, session_records
 from anchor.fsm.encoding.session_records import NO_KEYS, AttachedKeys, Session
 from anchor.security.names import NAME_RULE, is_valid_name
@@ -166,9 +167,17 @@ def _write_in_batches(store: StateStore, changes: Iterable[_Record]) -> None:
         batch[key] = record
         size_bytes += _RECORD_OVERHEAD_BYTES + len(key) + len(record or b"")
         if size_bytes >= _BATCH_BYTES:
-            store.write(batch)
+            _replace(store, batch)
             batch, size_bytes = {}, 0
-    store.write(batch)
+    _replace(store, batch)
+
+
+def _replace(store: StateStore, changes: dict[bytes, bytes | None]) -> None:
+    """Write the changes, and delete the large values that they replace."""
+    keys = [key for key in changes if key.startswith(KEY_PREFIX)]
+    replaced = zip(keys, store.peek_many(keys), strict=True)
+    names = [body_key(key, old) for key, old in replaced if isinstance(old, records.Stub)]
+    store.write(dict.fromkeys(names) | changes)
 
 
 # --------------------------------------------------------------------- users in

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+from contextlib import closing
 
 import bcrypt
 import pytest
@@ -13,12 +14,22 @@ from anchor.etcd.snapshot.reader import SnapshotReader
 from anchor.etcd.snapshot.snapshot_pb2 import Lease, Role, User
 from anchor.etcd.snapshot.state import map_accounts
 from anchor.fsm import clock_suffix, encode_batch
+from anchor.fsm.bodies import MIN_SEPARATED_BYTES
 from anchor.raft import Entry, EntryKind
 from anchor.security.permissions import ALL_KEYS, Permissions
 from anchor.security.users import verify_password
 from anchor.settings import MAX_KEY_BYTES
+from anchor.storage import DataDirectory
 from tests.cli.processes import run
-from tests.etcd.snapshot.databases import delete, keys_of, put, restored_state, snapshot, ttls_of
+from tests.etcd.snapshot.databases import (
+    MEMBER,
+    delete,
+    keys_of,
+    put,
+    restored_state,
+    snapshot,
+    ttls_of,
+)
 
 SMALL = snapshot([put(2, b"a", lease=7), put(3, b"b")], leases=[Lease(id=7, ttl=60)])
 LONG_KEY = b"k" * (MAX_KEY_BYTES + 1)
@@ -35,6 +46,17 @@ def restore(tmp_path):
 
 def test_revision_is_that_of_a_compaction_that_removed_the_last_changes(restore):
     assert restore(snapshot([put(2, b"a")], compacted=9)).revision == 9
+
+
+def test_replaced_and_deleted_large_values_are_not_restored(restore, tmp_path, monkeypatch):
+    monkeypatch.setattr("anchor.etcd.snapshot.state._BATCH_BYTES", 1)
+    large = bytes(MIN_SEPARATED_BYTES)
+    changes = [put(2, b"a", large), put(3, b"b", large), delete(4, b"b")]
+    machine = restore(snapshot([*changes, put(5, b"a", large, lease=7)]))
+    assert [(each.key, each.value) for each in keys_of(machine)] == [(b"a", large)]
+    with closing(DataDirectory.open(tmp_path / "new", MEMBER.node_id)) as directory:
+        stored = dict(directory.state.family().items())
+    assert sum(large in record for record in stored.values()) == 1
 
 
 def test_empty_store_is_restored(restore):
