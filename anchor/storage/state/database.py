@@ -10,7 +10,6 @@ from __future__ import annotations
 import shutil
 from _thread import RLock  # a native lock, which gevent does not replace
 from contextlib import suppress
-from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING
 from weakref import WeakSet
@@ -33,7 +32,7 @@ from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError, StorageError, translate, translate_os
 from anchor.storage.rocksdb_files import BLOB_SUFFIX, current_manifest, read_manifest
 from anchor.storage.state import blobs, separation
-from anchor.storage.state.separation import AFTER_BODIES, BodyCache, LargeRecords, is_stub
+from anchor.storage.state.separation import AFTER_BODIES, LargeRecords, RecordCache, is_stub
 from anchor.system.cgroup_limits import memory_bytes
 from anchor.system.failpoints import point
 
@@ -65,7 +64,7 @@ class RocksState:
         self._buffer_bytes = rocks.sizes_on(path.parent).state_buffer_bytes
         self._written_bytes = self._flushed_bytes = 0  # since it was opened
         self.large_records = LargeRecords()
-        self._bodies = BodyCache(min(_limit_bytes(), _MIN_BYTES) // 2)
+        self.record_cache = RecordCache(self._cache.bytes_for_large_records)
         # The open point-in-time views.
         self.views: WeakSet[object] = WeakSet()
         self.has_stubs = self._get_stored(BODY_PREFIX) is not None
@@ -104,11 +103,12 @@ class RocksState:
         return record
 
     def _whole(self, key: bytes, stub: bytes) -> bytes:
-        get = partial(self._bodies.get, self._get_stored)
-        return separation.whole_record(key, stub, get, self.path)
+        return self.record_cache.read(key, stub, self._get_stored, self.path)
 
     def _peeked(self, key: bytes, stub: bytes) -> bytes:
-        return decode_stub(stub) if stub[0] == STUB_FORMAT else self._whole(key, stub)
+        if stub[0] == STUB_FORMAT:
+            return decode_stub(stub)
+        return separation.whole_record(key, stub, self._get_stored, self.path)
 
     def _get_stored(self, key: bytes) -> bytes | None:
         try:
@@ -201,7 +201,7 @@ class RocksState:
         if prefix[:1] not in (b"", KEY_PREFIX):
             return items
         bodies = separation.PinnedBodies(self._rocks, self.path, ReadOptions())
-        return separation.with_bodies(items, bodies.get, self.path)
+        return separation.with_bodies(items, bodies.get, self.path, self.record_cache.read)
 
     def scan(self, start: bytes, *, keys_only: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Yield all keys from ``start`` on with their records, without caching them."""
@@ -420,6 +420,11 @@ class StateCache:
         """
         wanted = max(records * _RECORD_BYTES, self._base_bytes)
         self.cache.set_capacity(min(wanted, self._limit_bytes))
+
+    def bytes_for_large_records(self) -> int:
+        """Return what the blocks leave of the cache's base size, but at least a quarter of that."""
+        base_bytes = min(self._base_bytes, self._limit_bytes)
+        return max(base_bytes - self.cache.get_usage(), base_bytes // 4)
 
 
 def _limit_bytes() -> int:

@@ -8,8 +8,8 @@ once all members can read them. Older records stay as they are until they are wr
 
 from __future__ import annotations
 
-from contextlib import suppress
-from typing import TYPE_CHECKING
+from collections import OrderedDict
+from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.fsm.bodies import (
     BODY_PREFIX,
@@ -31,13 +31,15 @@ from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
     from pathlib import Path
 
     from rocksdict import Rdict, ReadOptions
 
     from anchor.fsm.bodies import Get
     from anchor.fsm.store import Items
+
+ReadRecord: TypeAlias = "Callable[[bytes, bytes, Get, Path], bytes]"  # like ``whole_record``
 
 AFTER_BODIES = b"\x01"
 _FIRST_STUB = bytes((STUB_FORMAT,))
@@ -78,11 +80,11 @@ def with_headers(items: Items) -> Items:
             yield item
 
 
-def with_bodies(items: Items, get: Get, path: Path) -> Items:
+def with_bodies(items: Items, get: Get, path: Path, read: ReadRecord = whole_record) -> Items:
     """Replace each stub with its whole record. ``get`` must have the bodies of ``items``."""
     for item in items:
-        if item[1] >= _FIRST_STUB and is_stub(*item):
-            yield item[0], whole_record(*item, get, path)
+        if item[1] >= _FIRST_STUB and item[0][:1] == KEY_PREFIX:  # ``is_stub``, inlined
+            yield item[0], read(item[0], item[1], get, path)
         else:
             yield item
 
@@ -100,10 +102,12 @@ class PinnedBodies:
         if not is_old_body_key(name):
             # A lookup in the current state is cheaper than a seek, which reads every level. If it
             # fails because the state has been closed, the seek succeeds, and otherwise reports why.
-            with suppress(Exception):
+            try:
                 body: bytes | None = self._family.get(name)
-                if body is not None:
-                    return body
+            except Exception:  # noqa: BLE001 - the binding raises nothing narrower
+                body = None
+            if body is not None:
+                return body
         self._iterator.seek(name)
         if self._iterator.key() == name:
             return self._iterator.value()  # type: ignore[no-any-return]
@@ -111,27 +115,28 @@ class PinnedBodies:
         return None
 
 
-class BodyCache:
-    """The bodies that were read last. RocksDB's block cache does not hold blob files."""
+class RecordCache:
+    """The large records that were read last. RocksDB's block cache does not hold blob files.
 
-    def __init__(self, max_bytes: int) -> None:
-        self._spare_bytes = max_bytes
-        self._bodies: dict[bytes, bytes] = {}  # the least recently used first
+    A key and its stub always stand for the same record, so a write need not invalidate anything.
+    """
 
-    def get(self, read: Get, name: bytes) -> bytes | None:
-        """Return a body, or None. ``read`` supplies one that is not cached."""
-        if is_old_body_key(name):
-            return read(name)
-        body = self._bodies.pop(name, None)
-        if body is None:
-            body = read(name)
-            if body is None:
-                return None
-            self._spare_bytes -= len(body)
-        self._bodies[name] = body
-        while self._spare_bytes < 0:
-            self._spare_bytes += len(self._bodies.pop(next(iter(self._bodies))))
-        return body
+    def __init__(self, max_bytes: Callable[[], int]) -> None:
+        self._max_bytes = max_bytes
+        self._size_bytes = 0
+        self._records: OrderedDict[bytes, bytes] = OrderedDict()  # the oldest first
+
+    def read(self, key: bytes, stub: bytes, get: Get, path: Path) -> bytes:
+        """Return the ``whole_record``, from memory if possible."""
+        name = stub + key  # The format of a stub gives its size.
+        record = self._records.get(name)
+        if record is None:
+            record = self._records[name] = whole_record(key, stub, get, path)
+            self._size_bytes += len(name) + len(record)
+            max_bytes = self._max_bytes()
+            while self._size_bytes > max_bytes:
+                self._size_bytes -= sum(map(len, self._records.popitem(last=False)))
+        return record
 
 
 # --------------------------------------------------------------------- large records

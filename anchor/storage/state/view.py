@@ -29,6 +29,7 @@ class _StoredRecords:
     def __init__(self, state: RocksState, *, fill_cache: bool) -> None:
         self._path = state.path
         self.keys_only = False
+        self._read = state.record_cache.read if fill_cache else separation.whole_record
         self._gaps: dict[bytes, tuple[bytes, bytes | None]] = {}  # by the first byte of the keys
         options = ReadOptions() if fill_cache else rocks.scan_options()
         try:
@@ -63,7 +64,7 @@ class _StoredRecords:
         items = rocks.iterate(self._iterator, self._path, prefix, start)
         if self.keys_only:
             return separation.with_headers(items)
-        return separation.with_bodies(items, self._bodies.get, self._path)
+        return separation.with_bodies(items, self._bodies.get, self._path, self._read)
 
     def close(self) -> None:
         del self._iterator, self._bodies

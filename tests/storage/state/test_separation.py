@@ -6,14 +6,14 @@ from contextlib import closing
 import pytest
 
 from anchor.fsm import Compact, StateMachine, Write, prefix_end
-from anchor.fsm.bodies import BODY_PREFIX, MIN_SEPARATED_BYTES, body_key, body_keys
+from anchor.fsm.bodies import BODY_PREFIX, MIN_SEPARATED_BYTES, body_key, body_keys, encode_stub
 from anchor.fsm.encoding.records import (
     MAX_HEADER_BYTES,
     pack_header_with_revisions,
 )
 from anchor.fsm.store import ChangesWithGaps
 from anchor.storage import CorruptionError, RocksState
-from anchor.storage.state.separation import BodyCache
+from anchor.storage.state.separation import RecordCache
 from anchor.storage.state.view import StateView
 from tests.fsm.entries import entry_of
 from tests.storage.builders import with_protocol
@@ -140,13 +140,14 @@ def test_an_overwrite_writes_only_the_new_value_and_a_compaction_deletes_the_old
         assert [pinned.get_as_of(b"a", revision).value for revision in range(2, 6)] == values
 
 
-def test_the_cache_keeps_the_bodies_that_were_read_last_within_its_size():
-    cache, reads = BodyCache(25), []
+def test_the_cache_keeps_the_newest_records_within_its_size(tmp_path):
+    cache, reads = RecordCache(lambda: 25_000), []
+    for revision in (1, 2, 1, 3, 2, 1):
+        record = record_of(revision, bytes(10_000))
 
-    def read(name):
-        reads.append(name)
-        return None if name == b"\0b?" else bytes(10)
+        def get(name, record=record):
+            reads.append(name[9])
+            return record
 
-    for name in b"12131?2":
-        cache.get(read, b"\0b%c" % name)
-    assert b"".join(name[2:] for name in reads) == b"123?2"
+        assert cache.read(b"ka", encode_stub(record), get, tmp_path) == record
+    assert reads == [1, 2, 3, 1]
