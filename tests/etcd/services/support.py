@@ -40,3 +40,11 @@ def put(key, value=b""):
 
 def delete(key):
     return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
+
+
+def update(key, revision, value=b"v", lease=0):
+    return pb.TxnRequest(
+        compare=[pb.Compare(key=key, target=pb.Compare.MOD, mod_revision=revision)],
+        success=[pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease))],
+        failure=[pb.RequestOp(request_range=pb.RangeRequest(key=key))],
+    )

@@ -38,6 +38,7 @@ from tests.etcd.grpc.raw_client import (
     frame,
 )
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, running_node
+from tests.etcd.services.support import update
 
 PATHS = {method.request_type: path for path, method in METHODS.items()}
 APP = (prefix_range(b"app/"),)
@@ -101,14 +102,6 @@ def connected(node_store, *, is_secure=False):
             yield client
         serving.get(timeout=TIMEOUT_SECONDS)
     assert server.resources.unreserved_request_bytes == 0
-
-
-def update(key, revision, value=b"v", lease=0):
-    return pb.TxnRequest(
-        compare=[pb.Compare(key=key, target=pb.Compare.MOD, mod_revision=revision)],
-        success=[pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease))],
-        failure=[pb.RequestOp(request_range=pb.RangeRequest(key=key))],
-    )
 
 
 def set_access(node, *changes):

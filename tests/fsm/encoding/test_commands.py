@@ -49,6 +49,7 @@ from anchor.fsm.encoding import batches, fast_path
 from anchor.fsm.encoding.batches import MAX_CLOCK_MS, decode_batch
 from anchor.fsm.encoding.fast_path import read_varint, read_writes
 from anchor.fsm.fsm_pb2 import Batch, Command
+from tests.fsm.encoding.support import decode_and_check, read
 from tests.fsm.entries import entry_of, payload, update
 from tests.fsm.mvcc.support import transactions
 
@@ -99,12 +100,6 @@ COMMANDS = (
 )
 
 
-def read(encoded: bytes) -> tuple[int, int, int, list[AnyCommand]]:
-    """Decode a batch into its origin, number, clock and commands."""
-    origin, number, clock_ms, writes, others, *_ = decode_batch(encoded)
-    return origin, number, clock_ms, [*map(write_from_fields, writes), *others]
-
-
 @pytest.mark.system
 @given(NUMBERS, NUMBERS, OPERATIONS)
 def test_a_batch_round_trips(
@@ -151,17 +146,6 @@ UPDATES = st.builds(
     LIFETIMES,
     reads=st.booleans(),
 )
-
-
-def decode_and_check(encoded: bytes) -> tuple[object, ...]:
-    """Return the result or error text of decoding a batch, and of checking it."""
-    outcomes: list[object] = []
-    for function in (read, check_batch):
-        try:
-            outcomes.append(function(encoded))
-        except MalformedPayloadError as error:
-            outcomes.append(str(error))
-    return tuple(outcomes)
 
 
 @pytest.mark.system

@@ -23,7 +23,7 @@ from anchor.fsm.encoding.updates import (
     plain_update_key,
     read_updates,
 )
-from tests.fsm.encoding.test_commands import decode_and_check
+from tests.fsm.encoding.support import decode_and_check, variants_of
 from tests.fsm.entries import update
 
 SESSION = b"s" * 16
@@ -50,16 +50,6 @@ def test_commands_keep_their_order_around_updates() -> None:
     commands = [*map(encode_command, [Write(b"k", b"v"), *others])]
     assert batches.decode_batch(encode_batch(1, 2, commands)).others == others
     assert [*map(plain_update_key, commands)] == [None, None, b"k", None, b"k", None, b"k"]
-
-
-def variants_of(encoded: bytes) -> list[bytes]:
-    """Return the input cut short, extended, and with each byte changed or removed."""
-    variants = [encoded + b"\x08\x01"]
-    for position, byte in enumerate(encoded):
-        before, after = encoded[:position], encoded[position + 1 :]
-        others = {0, byte + 1 & 0xFF, byte - 1 & 0xFF, byte ^ 0x80, byte ^ 0x08}
-        variants += [before, before + after, *(before + bytes((each,)) + after for each in others)]
-    return variants
 
 
 @pytest.mark.parametrize("reads", [False, True])
