@@ -20,7 +20,8 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm import StateMachine
 from anchor.storage import DataDirectory
-from anchor.storage.snapshots import SnapshotStore
+from anchor.storage.snapshots import SnapshotStaging, SnapshotStore
+from tests.storage import large_values
 from tests.storage.builders import NODE_ID, configuration, opened, table_linker
 from tests.storage.snapshots.support import copy_snapshot, grow, join
 
@@ -78,10 +79,41 @@ def install(path: Path, durable: DurableIndex) -> None:
         durable.index = LAST_INDEX
 
 
+def relocate(path: Path, durable: DurableIndex) -> None:
+    """Overwrite large values, and relocate blob files that the log can no longer replace."""
+    with opened(path) as directory:
+        for last_index in (LAST_INDEX // 2, LAST_INDEX):
+            large_values.overwrite(directory, last_index - 10)
+            durable.index = last_index - 10
+            directory.log.record_snapshot(directory.create_snapshot().metadata)
+            directory.log.drop_prefix(last_index - 10)
+            large_values.overwrite(directory, last_index)
+            durable.index = last_index
+            large_values.relocate(directory)
+
+
+def receive(path: Path, durable: DurableIndex) -> None:
+    """Receive and install a snapshot with blob files, and overwrite its values."""
+    (source,) = SnapshotStore(source_of(path) / "snapshots", table_linker()).all()
+    assert any(file.name.endswith(".blob") for file in source.manifest.files)
+    with opened(path) as directory:
+        join(directory)
+        staging = SnapshotStaging(directory.snapshots, source.manifest)
+        for file in source.manifest.files:
+            if file.size_bytes:
+                staging.write(source.file_path(file).read_bytes())
+        directory.install(staging.finish())
+        durable.index = source.metadata.last_included_index
+        large_values.overwrite(directory, LAST_INDEX)
+        durable.index = LAST_INDEX
+
+
+LARGE_SCENARIOS = {"relocate": relocate, "receive": receive}
 SCENARIOS: dict[str, Callable[[Path, DurableIndex], None]] = {
     "create": create,
     "compact": compact,
     "install": install,
+    **LARGE_SCENARIOS,
 }
 
 
@@ -92,6 +124,9 @@ def check(path: Path, durable: DurableIndex) -> None:
         assert last_index >= durable.index, f"{last_index} is not {durable.index}"
         if directory.is_new:
             assert not durable.index
+            return
+        if path.name in LARGE_SCENARIOS:
+            large_values.check_values(directory)
             return
         machine = StateMachine(directory.state)
         if machine.applied_index < last_index:
@@ -108,9 +143,10 @@ def source_of(path: Path) -> Path:
 
 
 def make_source(path: Path) -> None:
-    """Make a snapshot for ``install``."""
+    """Make a snapshot for ``install`` or ``receive``."""
     with opened(source_of(path)) as directory:
-        grow(directory, LAST_INDEX // 2)
+        write = large_values.overwrite if path.name in LARGE_SCENARIOS else grow
+        write(directory, LAST_INDEX // 2)
         directory.create_snapshot()
 
 

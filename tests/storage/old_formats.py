@@ -14,7 +14,14 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.fsm import StateMachine, encode_batch, encode_delete, encode_put
+from anchor.fsm import (
+    FAST_DIGEST_SUFFIX,
+    StateMachine,
+    encode_batch,
+    encode_delete,
+    encode_put,
+    revisions_suffix,
+)
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage.log.stable import DIRECTORY_FORMAT
@@ -34,14 +41,21 @@ def archive(format_version: int) -> Path:
     return Path(__file__).with_name(f"format_{format_version}.tar.xz")
 
 
-def commands() -> list[Entry]:
+def value_at(index: int, format_version: int) -> bytes:
+    """Return the value of an entry. From format 4 on, every other one is in a blob file."""
+    return b"value%d" % index * (1000 if format_version >= 4 and index % 2 == 0 else 1)
+
+
+def commands(format_version: int = DIRECTORY_FORMAT) -> list[Entry]:
     """Return the entries after the first. Most put a key, and some delete one."""
     built = []
     for index in range(2, COMMANDS + 2):
-        command = encode_put(b"key%d" % (index % 7), b"value%d" % index)
+        command = encode_put(b"key%d" % (index % 7), value_at(index, format_version))
         if index % 10 == 0:
             command = encode_delete(b"key%d" % (index % 7))
         payload = encode_batch(7, index, [command])
+        if format_version >= 4:
+            payload += revisions_suffix(1) + FAST_DIGEST_SUFFIX
         built.append(Entry(index, 2 if index < 20 else 3, EntryKind.COMMAND, payload))
     return built
 

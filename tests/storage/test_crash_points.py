@@ -15,7 +15,7 @@ from tests.storage.crash_points import SCENARIOS
 if TYPE_CHECKING:
     from pathlib import Path
 
-# Of about 1,400 crash points. ``EVERY = 1`` tries all of them, which takes minutes.
+# Of about 2,000 crash points. ``EVERY = 1`` tries all of them, which takes minutes.
 EVERY = 29
 
 

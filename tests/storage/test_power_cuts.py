@@ -12,6 +12,7 @@ import pytest
 from anchor.storage import DataDirectory, StorageError
 from anchor.system.fsync import sync_file
 from tests.cluster.harness import loop_disk
+from tests.storage import large_values
 from tests.storage.builders import NODE_ID, configuration, opened
 from tests.storage.torn_tails import PAGE_BYTES, append, newest_log
 from tests.tiers import UNSUPPORTED
@@ -70,3 +71,39 @@ def test_synced_entries_survive_when_only_later_unsynced_pages_reach_the_disk(
         if not has_hole:
             pytest.skip(UNSUPPORTED + "this kernel wrote the pages in order")
         assert any(line.startswith(f"{log}: discarded") for line in directory.warnings)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("step", ["_write_again", "compact", "relocate"])
+def test_large_values_survive_a_power_cut_during_a_relocation(
+    disk: loop_disk.Disk, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    """The power fails after the first such step, when the log lacks the relocated values."""
+    directory = DataDirectory.open(disk.path / "node", NODE_ID)
+    try:
+        large_values.overwrite(directory, 20)
+        directory.log.record_snapshot(directory.create_snapshot().metadata)
+        directory.log.drop_prefix(20)
+        large_values.overwrite(directory, 30)
+        directory.state.flush()
+        directory.state.compact_references()
+        large_values.overwrite(directory, 32)
+        original = getattr(directory.state, step)
+
+        def cut_power_after(*arguments: object) -> None:
+            original(*arguments)
+            disk.cut_power()
+            raise InterruptedError
+
+        monkeypatch.setattr(directory.state, step, cut_power_after)
+        assert directory.state.garbage_bytes()
+        with pytest.raises(InterruptedError):
+            directory.state.relocate(directory.state.blob_files())
+    finally:
+        with suppress(StorageError):
+            directory.close()
+    disk.unmount()
+    disk.mount()
+    with opened(disk.path / "node") as directory:
+        assert directory.log.last_index() == 32
+        large_values.check_values(directory)

@@ -27,7 +27,7 @@ STORED = {
     1: (1, "742e070d4ac1587563c272c5d8a134af"),
     2: (5, "0d7205b36b0e45b909b7255b1413e598"),
     3: (6, "e8891aecb6546b68a2db9fcad0e9ecd3"),
-    4: (7, "f8bd619a33c61c7f4eb9195d310475f1"),
+    4: (7, "522f8e962aebf09969c20b52c87a5dc6"),
 }
 
 
@@ -46,7 +46,9 @@ def test_directory_of_every_past_format_is_read_completely(
         log = directory.log
         assert log.hard_state() == old_formats.HARD_STATE
         assert (log.first_index(), log.last_index()) == (16, old_formats.COMMANDS + 1)
-        assert log.entries(16, log.last_index(), 1 << 20) == old_formats.commands()[14:]
+        assert (
+            log.entries(16, log.last_index(), 1 << 20) == old_formats.commands(format_version)[14:]
+        )
         snapshot = log.snapshot()
         assert snapshot is not None
         assert (snapshot.last_included_index, snapshot.last_included_term) == (25, 3)
@@ -59,9 +61,14 @@ def test_directory_of_every_past_format_is_read_completely(
         machine.apply(log.entries(machine.applied_index + 1, log.last_index(), 1 << 20))
         record = machine.get(b"key3")
         assert record is not None
-        assert (record.value, record.mod_index) == (b"value38", 38)
+        assert (record.value, record.mod_index) == (old_formats.value_at(38, format_version), 38)
         assert machine.get(b"key5") is None  # entry 40 deleted it
         assert machine.digest.hex() == digest
+        if format_version >= 4:
+            assert directory.state.blob_files()
+            replaced = machine.get_as_of(b"key1", 28)  # The stored history has its stub.
+            assert replaced is not None
+            assert replaced.value == old_formats.value_at(22, format_version)
 
 
 def test_current_format_has_an_archive(tmp_path: Path) -> None:
