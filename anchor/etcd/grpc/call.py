@@ -57,7 +57,7 @@ class Call(Stream):
     message: bytes | None = None  # the complete request of a unary call
     uncounted: bytes | None = None  # the same, until the call is counted for ``GET /top``
     requests: RequestQueue | BodyQueue | None = None  # of a streaming call
-    resume: Callable[[Any], Any] | None = None  # replaces the handler once a write is applied
+    resume: Callable[[Any], Any] | None = None  # replaces the handler once the store has answered
     is_running: bool = False  # a handler has its request, and releases that memory
     response_bytes: int = 0  # reserved for its response
     unsent: memoryview = EMPTY  # of the chunk that is being sent

@@ -366,10 +366,9 @@ class GrpcServer:
         Return None if the call is closed.
         """
         handler, memory = call.handler, connection.responses
-        execute = call.resume or handler.execute
         while True:
             response: bytes | ChunkedMessage = _encode(
-                execute(parse_request(handler.parse, call.message or b""))
+                (call.resume or handler.execute)(parse_request(handler.parse, call.message or b""))
             )
             size = response.length if isinstance(response, ChunkedMessage) else len(response)
             self.accounting.count(connection.client.host, call, size)
@@ -387,6 +386,9 @@ class GrpcServer:
             if not can_rerun:
                 raise server_error(Code.UNAVAILABLE, "request timed out")
             del response
+            if call.resume is not None:
+                call.resume = None  # It holds the response too.
+                self._identify(connection, call)
             if not memory.reserve(call, size):
                 return None
             self.resources.sending_time.wait()

@@ -78,7 +78,8 @@ class UnaryCall(Protocol):
     def run_on_greenlet(self, request: bytes, resume: Callable[[Any], Any] | None = None) -> None:
         """Serve the call with this request through the ordinary handler, or through ``resume``.
 
-        That takes the parsed request, and is not preceded by authentication or other checks.
+        That takes the parsed request, and is not preceded by authentication or other checks. A
+        read that has to wait for memory drops its result and goes to the ordinary handler.
         """
 
 
@@ -185,12 +186,16 @@ class FastPathService:
             _fail(call, outcome)
             return
         found, revision = outcome
-        if found is not None and len(found.value) >= _LARGE_BYTES:
-            # The node has reached the read index, so a serializable read is linearizable now.
-            call.run_on_greenlet(pb.RangeRequest(key=key, serializable=True).SerializeToString())
-            return
         header = self._member.encode_header(revision)
-        call.respond(header if found is None else _encode_found(header, key, found))
+        if found is None or len(found.value) < _LARGE_BYTES:
+            call.respond(header if found is None else _encode_found(header, key, found))
+            return
+        # The node has reached the read index, so a serializable read is linearizable now.
+        request = pb.RangeRequest(key=key, serializable=True).SerializeToString()
+        if len(found.value) < CHUNK_BYTES:
+            _respond_on_greenlet(call, request, _encode_found(header, key, found))
+        else:  # The ordinary handler sends it in chunks, so a slow client holds only one.
+            call.run_on_greenlet(request)
 
     def _on_written(self, call: UnaryCall, outcome: Result | Exception) -> None:
         if isinstance(outcome, Exception):
@@ -228,8 +233,8 @@ class FastPathService:
             call.run_on_greenlet(message, partial(self._read_results, copy_context(), outcome))
         elif len(response) < _LARGE_BYTES:
             call.respond(response)
-        else:  # The greenlet only reserves memory for it.
-            call.run_on_greenlet(message, lambda _: response)
+        else:
+            _respond_on_greenlet(call, message, response)
 
     def _encode_conflict(self, key: bytes, revision: int) -> bytes | None:
         """Encode the response to a failed update, or return None to leave it to the builder."""
@@ -255,13 +260,29 @@ class FastPathService:
         self, caller: Context, result: Result, request: pb.TxnRequest
     ) -> pb.TxnResponse | LargeResponse:
         """Build the response to an applied transaction, on a greenlet and as its caller."""
-        for variable, value in caller.items():
-            if variable is not current_trace:
-                variable.set(value)
+        _adopt(caller)
         try:
             return TxnResponseBuilder(self._member, request, result).build()
         except NodeError as error:
             raise to_etcd_error(error) from None
+
+
+def _respond_on_greenlet(call: UnaryCall, request: bytes, response: bytes) -> None:
+    """Send a response for which memory must be reserved."""
+    caller = copy_context()
+
+    def resume(_request: object) -> bytes:
+        _adopt(caller)
+        return response
+
+    call.run_on_greenlet(request, resume)
+
+
+def _adopt(caller: Context) -> None:
+    """Continue as the caller. A reused greenlet still has the user of its previous call."""
+    for variable, value in caller.items():
+        if variable is not current_trace:
+            variable.set(value)
 
 
 def _encode_found(header: bytes, key: bytes, found: KeyValue) -> bytes:

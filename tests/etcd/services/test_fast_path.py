@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from anchor.etcd.service import EtcdService
     from anchor.node.node import Node
 
-LARGE = b"x" * 10_000
+LARGE = b"x" * (64 << 10)
 KEYS = {b"a": b"1", b"k" * 127: b"2", b"k" * 128: b"3", b"large": LARGE}
 
 
@@ -40,9 +40,9 @@ class Call:
     def fail(self, error: EtcdError) -> None:
         self.outcome.set_exception(error)
 
-    def run_on_greenlet(self, request: bytes, _resume=None) -> None:
+    def run_on_greenlet(self, request: bytes, resume=None) -> None:
         self.retried = request
-        self.outcome.set(b"")
+        self.outcome.set(resume(None) if resume else b"")
 
     def wait(self) -> bytes:
         """Return the response, or raise the EtcdError."""
@@ -72,7 +72,10 @@ def test_reads_have_the_same_bytes_as_the_ordinary_handler(
         assert call.wait() == response.SerializeToString()
 
 
-@pytest.mark.parametrize(("value_bytes", "lease"), [(0, 0), (0, 70), (128, -7), (8000, 2**63 - 1)])
+@pytest.mark.parametrize(
+    ("value_bytes", "lease"),
+    [(0, 0), (0, 70), (128, -7), (8000, 2**63 - 1), (8192, 0), (len(LARGE) - 1, 71)],
+)
 def test_values_and_leases_are_encoded_as_protobuf_does(fast_path, service, value_bytes, lease):
     if lease:
         service.lease_grant(pb.LeaseGrantRequest(ID=lease, TTL=600))

@@ -23,7 +23,7 @@ from anchor.etcd.methods import METHODS
 from anchor.etcd.service import EtcdService
 from anchor.etcd.services.fast_path import FastPathService
 from anchor.fsm import SetAccess, Write, encode_command
-from anchor.security.access_policy import CALL_REQUIREMENTS, Policy, Requirement
+from anchor.security.access_policy import CALL_REQUIREMENTS, Policy, Requirement, current_caller
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import USER, Token, User, hash_token, token_record_name
 from tests.etcd.compatibility.random_requests import RequestGenerator
@@ -40,7 +40,7 @@ from tests.etcd.grpc.raw_client import (
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, running_node
 from tests.etcd.services.support import update
 
-PATHS = {method.request_type: path for path, method in METHODS.items()}
+PATHS = {method.request_type: path for path, method in METHODS.items() if not method.is_streaming}
 APP = (prefix_range(b"app/"),)
 
 
@@ -51,7 +51,7 @@ class Client(RawClient):
         super().__init__(SimpleNamespace(port=port))
         self.sock = socket.socket(fileno=self.sock.detach())
         self.greenlets, self._stream_ids = 0, count(1, 2)
-        run_in_worker = server.run_in_worker
+        self.server, run_in_worker = server, server.run_in_worker
 
         def counted(*arguments):
             self.greenlets += 1
@@ -218,6 +218,36 @@ def test_a_conflict_returns_the_key_as_of_its_revision(secured, node, monkeypatc
     (found,) = conflict.responses[0].response_range.kvs
     assert (found.value, conflict.header.revision) == (b"1", created)
     assert (node.state.revision, secured.greenlets) == (created + 1, 0)
+
+
+@pytest.mark.parametrize("request_", [update(b"app/large", 0), pb.RangeRequest(key=b"app/large")])
+def test_a_large_response_counts_for_its_own_user(secured, monkeypatch, request_):
+    secured.call(pb.PutRequest(key=b"app/large", value=bytes(12_000)), token="a")
+    secured.call(pb.LeaseGrantRequest(TTL=600), token="b")  # Its greenlet serves the next call.
+    users = []
+    monkeypatch.setattr(
+        secured.server.accounting, "count", lambda *_: users.append(current_caller.get().name)
+    )
+    assert secured.call(request_, token="a").ByteSize() > 12_000
+    assert users == ["a"]
+
+
+def test_a_get_that_waits_for_memory_keeps_no_response(secured, node, monkeypatch):
+    key, held = b"app/waiting", []
+    node.store.write(encode_command(Write(key, bytes(30_000))), None, TIMEOUT_SECONDS)
+    secured.call(pb.PutRequest(key=b"app/connected"), token="a")
+    (connection,) = secured.server._connections
+
+    def reserve(_memory, call, _size):
+        monkeypatch.undo()
+        held.append(call.resume)
+        node.store.write(encode_command(Write(key, b"later")), None, TIMEOUT_SECONDS)
+        return True
+
+    monkeypatch.setattr(type(connection.responses), "try_reserve", lambda *_: False)
+    monkeypatch.setattr(type(connection.responses), "reserve", reserve)
+    (found,) = secured.call(pb.RangeRequest(key=key), token="a").kvs
+    assert (found.value, held) == (b"later", [None])
 
 
 def test_a_conflict_reveals_nothing_once_reading_is_forbidden(secured, node, monkeypatch):
