@@ -82,6 +82,8 @@ def varint(number: int) -> bytes:
         return _ONE_BYTE[number]
     if number < _MEDIUM:
         return bytes((number & 0x7F | 0x80, number >> 7))
+    if number < _MEDIUM << 7:
+        return bytes((number & 0x7F | 0x80, number >> 7 & 0x7F | 0x80, number >> 14))
     encoded = bytearray()
     while number >= _SHORT:
         encoded.append(number & 0x7F | 0x80)

@@ -18,7 +18,9 @@ both. Here ``*`` is a length, and brackets enclose what is optional::
 from __future__ import annotations
 
 import re
+import struct
 from functools import cache, lru_cache
+from itertools import cycle
 from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.fsm.commands import SESSION_ID_BYTES, make_tuple
@@ -44,6 +46,17 @@ _SESSION_HEAD = bytes((0x2A, SESSION_ID_BYTES))
 _command_head = re.compile(rb"\x4a%b" % _LENGTH).match
 _head_in_batch = re.compile(rb"\x0a%b\x4a%b" % (_LENGTH, _LENGTH)).match
 _MOD_REVISION, _EQUAL = Target.MOD_REVISION, Relation.EQUAL
+_is_revision_field = re.compile(rb"(?:\x30%b)?" % _REVISION).fullmatch
+
+# Updates whose parts have the same lengths share a layout, which one call unpacks. It holds the
+# command's size, that function, and the tags and lengths that it must find.
+_Layout: TypeAlias = "tuple[int, Callable[[bytes, int], tuple[bytes, ...]], tuple[bytes, ...]]"
+_layouts: dict[bytes, _Layout] = {}  # by the first bytes of the command in a batch
+_LAYOUT_KEY_BYTES = 12
+_MAX_LAYOUTS = 1024
+# A layout saves 2 µs per use and takes 6 µs to make. Only one miss in 32 makes one, so that sizes
+# that rarely repeat cost little.
+_caches_layout = cycle([True] + [False] * 31).__next__
 
 
 def split_update(
@@ -132,12 +145,27 @@ def read_updates(batch: bytes, begin: int) -> tuple[list[Transaction | None], by
     """
     updates: list[Transaction | None] = []
     left: list[bytes] = []
-    while found := _head_in_batch(batch, begin):
+    while True:
+        layout = _layouts.get(batch[begin : begin + _LAYOUT_KEY_BYTES])
+        if layout is not None and (end := begin + layout[0]) <= len(batch):
+            head, key, revision, put, put_key, size, value, read, read_key = layout[1](batch, begin)
+            if (
+                (head, put, size, read) == layout[2]
+                and key == put_key
+                and (key == read_key or not read)
+                and _is_revision_field(revision)
+            ):
+                updates.append(_update(key, revision[1:], value, None, reads=bool(read)))
+                begin = end
+                continue
+        found = _head_in_batch(batch, begin)
+        if found is None:
+            break
         start = found.end()
         end = start + _length_of(found[2])
         if end > len(batch) or found.end(1) + _length_of(found[1]) != end:
             break
-        update = _decode_update(batch, start, end)
+        update = _decode_update(batch, begin, start, end)
         if update is None:
             left.append(batch[begin:end])
         updates.append(update)
@@ -145,21 +173,50 @@ def read_updates(batch: bytes, begin: int) -> tuple[list[Transaction | None], by
     return updates, b"".join((*left, batch[begin:])) if left else batch[begin:]
 
 
-def _decode_update(batch: bytes, begin: int, end: int) -> Transaction | None:
-    parts = split_update(batch, begin, end, _STORE_TAG, _RANGE_TAG)
+def _decode_update(batch: bytes, begin: int, start: int, end: int) -> Transaction | None:
+    """Decode the command at ``begin``, whose transaction is at ``start``."""
+    parts = split_update(batch, start, end, _STORE_TAG, _RANGE_TAG)
     if parts is None:
         return None
     key, revision, value_start, value_end, options, reads = parts
-    if not revision and batch[begin + 1] != 4 + len(key):
+    if not revision and batch[start + 1] != 4 + len(key):
         return None  # Only a request spells out a revision of 0.
     lifetime = None
     if options:
         if options[:-SESSION_ID_BYTES] != _SESSION_HEAD:
             return None
         lifetime = make_tuple(Lifetime, (0, options[-SESSION_ID_BYTES:]))
+    elif _caches_layout():
+        _cache_layout(batch, begin, start, parts)
+    return _update(key, revision, batch[value_start:value_end], lifetime, reads=reads)
+
+
+def _cache_layout(batch: bytes, begin: int, start: int, parts: UpdateParts) -> None:
+    key, _, value_start, value_end, _, reads = parts
+    key_bytes, value_bytes = len(key), value_end - value_start
+    key_start, put_start = start + _KEY_OFFSET, start + 2 + batch[start + 1]
+    size_start = value_start - 1 - len(varint(value_bytes))
+    head, size = batch[begin:key_start], batch[size_start:value_start]
+    put = batch[put_start : size_start - key_bytes]
+    read = batch[value_end : value_end + _KEY_OFFSET * reads]
+    fields = struct.Struct(
+        b"%ds%ds%ds%ds%ds%ds%ds%ds%ds" % (
+            len(head), key_bytes, put_start - key_start - key_bytes, len(put), key_bytes,
+            len(size), value_bytes, len(read), key_bytes * reads,
+        )
+    )  # fmt: skip
+    if len(_layouts) >= _MAX_LAYOUTS:
+        _layouts.clear()
+    layout = fields.size, fields.unpack_from, (head, put, size, read)
+    _layouts[batch[begin : begin + _LAYOUT_KEY_BYTES]] = layout
+
+
+def _update(
+    key: bytes, revision: bytes, value: bytes, lifetime: Lifetime | None, *, reads: bool
+) -> Transaction:
     fields = (
         (make_tuple(Comparison, (key, _MOD_REVISION, _EQUAL, number_of(revision), b"")),),
-        (make_tuple(Put, (key, batch[value_start:value_end], lifetime, False)),),
+        (make_tuple(Put, (key, value, lifetime, False)),),
         (make_tuple(Range, (key, b"", 0)),) if reads else (),
         None,
     )

@@ -15,7 +15,7 @@ from anchor.fsm import (
     encode_batch,
     encode_command,
 )
-from anchor.fsm.encoding import batches
+from anchor.fsm.encoding import batches, updates
 from anchor.fsm.encoding.fast_path import varint
 from anchor.fsm.encoding.updates import (
     MAX_UPDATE_KEY_BYTES,
@@ -29,6 +29,13 @@ from tests.fsm.entries import update
 SESSION = b"s" * 16
 
 
+@pytest.fixture(autouse=True, params=[False, True], ids=["parsed", "cached"])
+def _layouts(request, monkeypatch) -> None:
+    """Cache no layout, or every one."""
+    monkeypatch.setattr(updates, "_layouts", {})
+    monkeypatch.setattr(updates, "_caches_layout", lambda: request.param)
+
+
 @pytest.mark.parametrize("key", [b"k", b"\n" * 10, b"k" * MAX_UPDATE_KEY_BYTES])
 def test_updates_are_encoded_and_decoded_as_by_protobuf(key: bytes) -> None:
     sizes = [*range(1, 130), *range(16_230, 16_390, 3)]
@@ -40,8 +47,21 @@ def test_updates_are_encoded_and_decoded_as_by_protobuf(key: bytes) -> None:
         command = encode_command(transaction)
         digits = varint(revision) if revision else b""
         assert encode_update(key, digits, value, session, reads=reads) == command
-        assert read_updates(encode_batch(0, 0, [command]), 0) == ([transaction], b"")
+        assert read_updates(encode_batch(0, 0, [command] * 2), 0) == ([transaction] * 2, b"")
         assert plain_update_key(command) == (None if session else key)
+
+
+def test_updates_that_begin_alike_are_told_apart_and_their_layouts_are_bounded(monkeypatch) -> None:
+    monkeypatch.setattr(updates, "_MAX_LAYOUTS", 4)
+    for size in range(20_000, 20_010):
+        alike = [
+            update(b"key", 5, bytes(size), reads=True),
+            update(b"key", 5, bytes(size + 9), reads=False),
+            update(b"ke", 500, bytes(size + 2), reads=True),
+        ]
+        payload = encode_batch(0, 0, [*map(encode_command, alike * 2)])
+        assert read_updates(payload, 0) == (alike * 2, b"")
+        assert len(updates._layouts) <= 4
 
 
 def test_commands_keep_their_order_around_updates() -> None:
