@@ -12,8 +12,8 @@ from anchor.storage import rocks
 from tests.cluster.backups.support import await_archived
 from tests.cluster.processes import running_cluster
 from tests.cluster.storage.erasing import SECRET, compact, write
+from tests.released.members import FLAGS, compact_log, protocols, replace
 from tests.released.running import restart, run_snapshot, run_subcommand, single_node, start
-from tests.released.test_upgrade import FLAGS, compact_log, protocols, replace
 from tests.released.versions import RELEASED, SINCE_PROTOCOL_5
 from tests.storage.builders import opened
 from tests.storage.raw_files import files_with

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from functools import partial
 from typing import TYPE_CHECKING, Self
 
@@ -14,6 +13,7 @@ from tests.cluster.harness.counter_client import CounterClient
 from tests.cluster.harness.writers import Writers
 from tests.cluster.membership import missing_anywhere
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
+from tests.released.members import FLAGS, compact_log, protocols, replace
 from tests.released.running import only_oldest, restart
 from tests.security.pki import create_pki
 from tests.waiting import eventually
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 COUNTER_CLIENTS, WRITER_CLIENTS = 3, 2  # clients
 PAUSE_SECONDS = 0.2  # faster clients take the CPU from the nodes that restart
 INCREMENTS_PER_STEP = 3  # increments per client between two restarts
-FLAGS = ("--snapshot-entries", "50")
 
 
 def test_rolling_upgrade_and_downgrade_under_load(
@@ -129,44 +128,11 @@ def stamps_of(node: NodeProcess, key: str) -> list[tuple[bool, str | None, str |
     return [(each["time"] is not None, each["author"], each["message"]) for each in changes]
 
 
-def compact_log(cluster: Cluster) -> None:
-    """Write more than the log cache holds, until every node has compacted its log."""
-    for _ in range(17):
-        assert cluster.nodes[0].request("PUT", "/kv/large", bytes(1 << 20))[0] == 200
-
-    def is_compacted() -> bool:
-        assert cluster.nodes[0].request("PUT", "/kv/small", b"x")[0] == 200
-        return all(status_of(node)["first_log_index"] > 1 for node in cluster.nodes)
-
-    eventually("the log is compacted", is_compacted)
-
-
 def restart_pinned(released: Released, node: NodeProcess, sources: Path | None) -> None:
     """Restart a node with its protocol pinned to the release's."""
     node._flags = (*FLAGS, f"--stay-at-protocol={released.protocol}")
     restart(node, sources)
     node._flags = FLAGS
-
-
-def replace(node: NodeProcess, sources: Path | None) -> None:
-    """Wipe a node's disk and start the given version with ``--replace``."""
-    node.lose_disk()
-    node.sources = sources
-    node._flags = (*FLAGS, "--replace")
-    node.start()
-    node._flags = FLAGS
-    message = re.compile("has the state as of|installed a snapshot from")
-    eventually("it has installed a snapshot", lambda: message.search(node.log_path.read_text()))
-
-
-def protocols(cluster: Cluster) -> set[int]:
-    """Return the cluster protocol versions that the nodes report."""
-    return {status_of(node)["protocol_version"] for node in cluster.nodes}
-
-
-def status_of(node: NodeProcess) -> dict[str, int]:
-    """Return the status of a running node."""
-    return eventually(f"{node.node_id} responds", node.status)
 
 
 class Clients:
