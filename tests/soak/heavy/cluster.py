@@ -6,6 +6,7 @@ import os
 import subprocess
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from anchor.storage.disk_space import LARGE_BYTES
 from tests.cluster.harness.secure import make_secure
 from tests.cluster.processes import command
 from tests.priority import prioritize
@@ -32,7 +33,8 @@ VARIANTS = (Variant("plain"), Variant("TLS", tls=True))
 class HeavyHost(Host):
     """A host whose node gets the CPU before the other programs on the machine."""
 
-    disk_mib = 3072  # the image is sparse
+    # The larger memtables need LARGE_BYTES after the file system's overhead. The image is sparse.
+    disk_mib = (LARGE_BYTES >> 20) + 1024
 
     def start(self, **environment: str) -> None:
         super().start(**environment)
