@@ -58,6 +58,7 @@ class DiskSpaceManager:
             buffered_bytes=machine.buffered_bytes,
         )
         self._compactor = StateCompactor(deps.directory, self.space, snapshots, machine)
+        self.space.dead_blob_bytes = self._compactor.dead_blob_bytes
         if deps.quota_bytes:
             self.space.correct_estimate = GrowthTracker(
                 deps.directory, machine, self._compactor.uncompacted_bytes

@@ -8,9 +8,9 @@ because they free space. Below that level the node rejects all commands but stil
 ends automatically when space is freed. A lack of inodes has the same effects.
 
 Space may be low only because the node's own *cleanup* is pending: snapshots still link tables that
-a compaction has replaced, or the log has not been truncated yet. Writes that add data then wait,
-which throttles clients to what the machine can sustain. If the cleanup does not free enough space
-within ``CLEANUP_TIMEOUT_SECONDS``, the disk counts as full.
+a compaction has replaced, the log has not been truncated yet, or blob files hold dead values.
+Writes that add data then wait, which throttles clients to what the machine can sustain. If the
+cleanup does not free enough space within ``CLEANUP_TIMEOUT_SECONDS``, the disk counts as full.
 
 The quota applies to RocksDB's estimate of the live data: tables, memtables and buffered changes,
 minus overwritten and deleted values and the history. Over the quota, writes are rejected and
@@ -70,6 +70,7 @@ class DiskSpaceMonitor:
         self.quota_bytes = quota_bytes
         # Takes the sizes of the data and of the history; see ``quota.py``.
         self.correct_estimate: Callable[[int, int], int] = lambda data_bytes, _: data_bytes
+        self.dead_blob_bytes: Callable[[], int] = lambda: 0  # what a compaction would free
         self.free_bytes = self.reserve_bytes = self.used_bytes = 0
         self.directory_bytes: int | None = None  # set by ``manager.py``
         self.inodes = Inodes()
@@ -79,6 +80,7 @@ class DiskSpaceMonitor:
         self.alarms: Sequence[Alarm] = ()
         self.rejects_writes = False  # whether it lacks space for any writes; read for every write
         self.needs_cleanup = False  # writes that add data wait while this is set
+        self.needs_compaction = False  # whether that cleanup must include dead values
         self._cleanup_since: float | None = None
         self._cleanup_done = Event()
         self._measured_at = float("-inf")
@@ -251,6 +253,7 @@ class DiskSpaceMonitor:
 
     def _compute_level(self) -> FreeSpace:
         required_bytes = self._required_bytes(FreeSpace.PLENTY)
+        self.needs_compaction = False
         # The reserve exists for compactions, so their temporary files do not count as used.
         if (
             self.free_bytes >= required_bytes
@@ -274,12 +277,15 @@ class DiskSpaceMonitor:
         if self._cleanup_since is None:
             self._cleanup_since = self._clock()
         directory = self._directory
-        return (
-            self._clock() < self._cleanup_since + CLEANUP_TIMEOUT_SECONDS
-            and self.free_bytes >= directory.disk.reserve_bytes()
-            and self.free_bytes + directory.compaction_bytes() + directory.reclaimable_bytes()
-            >= required_bytes
-        )
+        if (
+            self._clock() >= self._cleanup_since + CLEANUP_TIMEOUT_SECONDS
+            or self.free_bytes < directory.disk.reserve_bytes()
+        ):
+            return False
+        pending_bytes = directory.compaction_bytes() + directory.reclaimable_bytes()
+        missing_bytes = required_bytes - self.free_bytes - pending_bytes
+        self.needs_compaction = missing_bytes > 0 and self.dead_blob_bytes() >= missing_bytes
+        return missing_bytes <= 0 or self.needs_compaction
 
     def _required_bytes(self, level: FreeSpace) -> int:
         """Return the free bytes required for a level; returning to it takes an eighth more."""

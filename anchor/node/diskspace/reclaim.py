@@ -229,12 +229,12 @@ class StateCompactor:
         self._reclaimed_bytes = machine.trimmed_history()[0]
 
     def is_due(self, applied_index: int) -> bool:
-        """Return whether a compaction should run because writes are being rejected.
+        """Return whether a compaction should run because writes are rejected or wait for it.
 
         Non-blocking.
         """
         return (
-            self._space.rejects_writes
+            (self._space.rejects_writes or self._space.needs_compaction)
             and not self._is_running
             and self._clock() >= self._due_at
             and self._compacted_index != applied_index
@@ -280,6 +280,12 @@ class StateCompactor:
     def uncompacted_bytes(self) -> int:
         """Return how much has left the history since its range was last compacted."""
         return max(0, self._machine.trimmed_history()[0] - self._reclaimed_bytes)
+
+    def dead_blob_bytes(self) -> int:
+        """Estimate the dead values in the blob files, which RocksDB does not free by itself."""
+        state = self._directory.state
+        uncounted_bytes = int(self.uncompacted_bytes() * state.compression_ratio())
+        return min(state.garbage_bytes() + uncounted_bytes, state.blob_bytes())
 
     def is_history_due(self, room_bytes: float = float("inf")) -> bool:
         """Return whether enough history was removed to compact its range. Checks every 2 s.
@@ -352,6 +358,8 @@ class StateCompactor:
         """Compact slice by slice, releasing the file lock in between; return True if complete."""
         state = self._directory.state
         compact = state.rewrite if rewrite else state.compact
+        removed_bytes, _ = self._machine.trimmed_history()
+        is_purging = bool(self._machine.revocations)  # Such records count as removed already.
         self._run_unless_replaced(state, state.flush)
         start = None
         while slice_bytes := self._directory.slice_bytes():
@@ -360,7 +368,10 @@ class StateCompactor:
             end = state.end_of_slice(start, slice_bytes)
             self._run_unless_replaced(state, partial(compact, start, end))
             if end is None:
-                return self._directory.state is state and not state.has_stopped_compacting()
+                is_complete = self._directory.state is state and not state.has_stopped_compacting()
+                if is_complete and not is_purging:
+                    self._reclaimed_bytes = removed_bytes
+                return is_complete
             start = end
         return False
 

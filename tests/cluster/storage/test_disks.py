@@ -433,3 +433,19 @@ def test_writes_survive_a_job_that_deletes_log_files(tmp_path: Path) -> None:
         node.start()
         for key in ("/kv/before", "/kv/after"):
             assert outcome_of(cluster.leader(), "GET", key) == (200, "")
+
+
+def test_overwrites_of_large_values_do_not_fill_a_small_disk(tmp_path: Path) -> None:
+    """Values that never change keep the blob files, whose dead values must be freed in time."""
+    cluster = Cluster(tmp_path, 1, "--history-bytes", "1MiB")
+    (node,) = cluster.nodes
+    with ExitStack() as stack:
+        stack.enter_context(small_disk(node.directory, 128))
+        stack.callback(cluster.kill_all)
+        cluster.start()
+        cluster.leader()
+        for number in range(1600):
+            is_constant = number < 400 or number % 25 == 0
+            key = f"/kv/constant/{number}" if is_constant else f"/kv/changing/{number % 10}"
+            status, _, body = node.request("PUT", key, os.urandom(50_000))
+            assert status == 200, (number, body)

@@ -26,7 +26,7 @@ class FakeDisk:
         self.has_stopped_compacting = False
         self.now = 0.0
         self.log: list[str] = []
-        self.space = SimpleNamespace(rejects_writes=True)
+        self.space = SimpleNamespace(rejects_writes=True, needs_compaction=False)
         self.directory = SimpleNamespace(
             slice_bytes=lambda: self.slices_that_fit and ORDINARY.slice_bytes,
             full_compaction_limit_bytes=lambda: self.spare_bytes,
@@ -38,6 +38,9 @@ class FakeDisk:
                 compact=lambda *_: self.compact(),
                 compact_references=lambda: None,
                 blob_files=list,
+                blob_bytes=lambda: 100,
+                garbage_bytes=lambda: 7,
+                compression_ratio=lambda: 0.5,
             ),
         )
         snapshots = SimpleNamespace(run_exclusive=lambda call: call(), reopen_state=self.reopen)
@@ -84,6 +87,16 @@ def test_compaction_is_due_only_after_new_entries_and_a_pause() -> None:
     assert disk.compactor.is_due(6)
     disk.space.rejects_writes = False
     assert not disk.compactor.is_due(6)
+
+
+def test_compaction_frees_the_dead_values_that_writes_wait_for() -> None:
+    disk = FakeDisk()
+    disk.space.rejects_writes, disk.space.needs_compaction = False, True
+    disk.removed_bytes += 40
+    assert disk.compactor.dead_blob_bytes() == 7 + 20
+    assert disk.compactor.is_due(5)
+    disk.compactor.free_space(5)
+    assert disk.compactor.dead_blob_bytes() == 7
 
 
 def test_compaction_stops_without_space_and_resumes_with_it() -> None:

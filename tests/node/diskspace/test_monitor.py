@@ -169,6 +169,25 @@ def test_disk_is_full_if_cleanup_times_out_or_cannot_free_enough() -> None:
         assert space.is_full
 
 
+@pytest.mark.parametrize(
+    ("reclaimable_mib", "dead_mib", "needs_compaction", "is_full"),
+    [(3, 4, True, False), (7, 4, False, False), (3, 3, False, True)],
+)
+def test_writes_wait_for_a_compaction_if_dead_values_take_the_missing_space(
+    reclaimable_mib: int, dead_mib: int, *, needs_compaction: bool, is_full: bool
+) -> None:
+    disk = FakeDisk()
+    space = disk.monitor()
+    space.dead_blob_bytes = lambda: dead_mib * MIB
+    disk.free, disk.reclaimable = 25 * MIB, reclaimable_mib * MIB
+    disk.poll(space)
+    assert (space.needs_compaction, space.is_full) == (needs_compaction, is_full)
+    assert space.needs_cleanup != is_full
+    disk.free = 100 * MIB
+    disk.poll(space)
+    assert not space.needs_compaction
+
+
 def test_deletions_are_accepted_while_a_flush_fits() -> None:
     disk = FakeDisk()
     space = disk.monitor()
