@@ -1,0 +1,100 @@
+"""Keeps a target in step with the keys, in a thread of its own."""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING
+
+from anchor.cli.delivery.source import Source
+from anchor.cli.delivery.target import DeliveryError
+from anchor.cli.errors import print_error
+from anchor.cli.output import describe_error
+from anchor.client import ClientError
+from anchor.client.clock import clock
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from anchor.cli.delivery.target import Target
+    from anchor.client import Client
+
+QUIET_SECONDS, MAX_DELAY_SECONDS = 0.1, 2.0
+"""A change is delivered once no other has followed for a moment, or else after the longer time."""
+
+MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 60.0
+CONNECT_SECONDS = 1.0  # between attempts while the cluster is unavailable
+RECHECK_SECONDS = 10.0  # between comparisons, which repair a target that another program changed
+
+
+class Reconciler:
+    """Call ``step`` once, or else ``start``. Call ``close`` in either case."""
+
+    def __init__(
+        self, client: Client, prefixes: Sequence[bytes], target: Target, subject: str
+    ) -> None:
+        """``subject`` begins each message."""
+        self._target = target
+        self._subject = subject
+        self._source = Source(client, prefixes, self.wake, self._report)
+        self._woken = threading.Event()
+        self._applying = threading.Lock()
+        self._is_closed = False
+        self._reported = ""
+
+    def wake(self) -> None:
+        """Compare the target with the keys again soon. Any thread may call this."""
+        self._woken.set()
+
+    def step(self) -> None:
+        """Bring the target up to date. Raises DeliveryError or ClientError."""
+        change = self._target.change_for(self._source.read())
+        with self._applying:
+            if change is not None and not self._is_closed:
+                change.apply()
+
+    def start(self, on_crash: Callable[[BaseException], object]) -> None:
+        """Run steps in a new thread, through any failure. ``on_crash`` gets an internal error."""
+
+        def run() -> None:
+            try:
+                self._run()
+            except BaseException as error:  # noqa: BLE001 - the main thread raises it
+                on_crash(error)
+
+        threading.Thread(target=run, daemon=True, name="reconciler").start()
+
+    def close(self) -> None:
+        """Wait for a change that is being applied, and apply no other."""
+        self._is_closed = True
+        self.wake()
+        with self._applying:
+            self._source.close()
+
+    def _run(self) -> None:
+        retry_seconds = MIN_RETRY_SECONDS
+        while not self._is_closed:
+            try:
+                self.step()
+                self._reported = ""
+                seconds, retry_seconds = RECHECK_SECONDS, MIN_RETRY_SECONDS
+            except ClientError as error:
+                self._report(error)
+                seconds = CONNECT_SECONDS
+            except DeliveryError as error:
+                self._report(error)
+                seconds, retry_seconds = retry_seconds, min(2 * retry_seconds, MAX_RETRY_SECONDS)
+            if self._woken.wait(seconds):
+                self._await_quiet()
+
+    def _await_quiet(self) -> None:
+        deadline = clock() + MAX_DELAY_SECONDS
+        self._woken.clear()
+        while clock() < deadline and self._woken.wait(QUIET_SECONDS):
+            self._woken.clear()
+
+    def _report(self, error: ClientError | DeliveryError) -> None:
+        """Print an error, unless it repeats the last one."""
+        message = describe_error(error) if isinstance(error, ClientError) else str(error)
+        if message != self._reported and not self._is_closed:
+            self._reported = message
+            print_error(f"{self._subject}: {message}")

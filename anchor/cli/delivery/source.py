@@ -1,0 +1,78 @@
+"""Reads the keys of several prefixes at one revision, and reports when they change."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from anchor.client import Client, ClientError
+    from anchor.client.config.blocking import Config
+
+
+@dataclass(frozen=True)
+class Input:
+    """The keys of each prefix at one revision, by their names relative to that prefix."""
+
+    revision: int
+    prefixes: Mapping[bytes, Mapping[bytes, bytes]]
+
+    @cached_property
+    def keys(self) -> dict[bytes, bytes]:
+        """All values by relative name, in order. Later prefixes override earlier ones."""
+        merged = {name: keys[name] for keys in self.prefixes.values() for name in keys}
+        return dict(sorted(merged.items()))
+
+    def key_of(self, name: bytes) -> bytes:
+        """Return the full key that gives a relative name its value."""
+        return (
+            next(each for each in reversed([*self.prefixes]) if name in self.prefixes[each]) + name
+        )
+
+
+def read_input(client: Client, prefixes: Sequence[bytes], revision: int | None = None) -> Input:
+    """Read the prefixes at a revision, or else at the current one. Raises ClientError."""
+    found: dict[bytes, Mapping[bytes, bytes]] = {}
+    for prefix in prefixes:
+        items = client.items(prefix, revision=revision)
+        found.pop(prefix, None)  # The last mention of a prefix counts.
+        found[prefix] = {entry.key[len(prefix) :]: entry.value for entry in items}
+        revision = items.revision
+    return Input(revision or 0, found)
+
+
+class Source:
+    """Mirrors the prefixes from the first ``read`` on. The callbacks run in other threads."""
+
+    def __init__(
+        self,
+        client: Client,
+        prefixes: Sequence[bytes],
+        on_change: Callable[[], object],
+        on_error: Callable[[ClientError], object],
+    ) -> None:
+        self.prefixes = prefixes
+        self._client = client
+        self._on_change = on_change
+        self._on_error = on_error
+        self._mirrors: list[Config[bytes]] = []
+
+    def read(self) -> Input:
+        """Return the newest keys that are known. Raises ClientError."""
+        for prefix in self.prefixes[len(self._mirrors) :]:
+            mirror = self._client.config(
+                prefix, on_change=lambda _: self._on_change(), on_error=self._on_error
+            )
+            self._mirrors.append(mirror)
+        if len(self._mirrors) > 1:  # Each is at a revision of its own.
+            return read_input(self._client, self.prefixes)
+        snapshot = self._mirrors[0].snapshot()
+        return Input(snapshot.revision, {self.prefixes[0]: snapshot})
+
+    def close(self) -> None:
+        """Stop mirroring."""
+        for mirror in self._mirrors:
+            mirror.close()
