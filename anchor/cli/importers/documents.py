@@ -310,7 +310,9 @@ class _YamlReader:
 
     def _merge(self, members: dict[str, Tree]) -> dict[str, Tree]:
         """Apply ``<<``, with which a mapping takes the members that it lacks from others."""
-        sources = members.pop("<<", [])
+        if not any(name == "<<" and isinstance(name, Bare) for name in members):
+            return members  # In quotes, it is an ordinary name.
+        sources = members.pop("<<")
         merged: dict[str, Tree] = {}
         for source in reversed(sources) if isinstance(sources, list) else [sources]:
             if not isinstance(source, dict):
