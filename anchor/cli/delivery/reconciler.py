@@ -15,6 +15,7 @@ from anchor.client.clock import clock
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from anchor.cli.delivery.rollout import Rollout
     from anchor.cli.delivery.target import Target
     from anchor.client import Client
 
@@ -30,7 +31,13 @@ class Reconciler:
     """Call ``step`` once, or else ``start``. Call ``close`` in either case."""
 
     def __init__(
-        self, client: Client, prefixes: Sequence[bytes], target: Target, subject: str
+        self,
+        client: Client,
+        prefixes: Sequence[bytes],
+        target: Target,
+        subject: str,
+        *,
+        rollout: Rollout | None = None,
     ) -> None:
         """``subject`` begins each message."""
         self._target = target
@@ -40,6 +47,9 @@ class Reconciler:
         self._applying = threading.Lock()
         self._is_closed = False
         self._reported = ""
+        self._rollout = rollout
+        if rollout is not None:
+            rollout.attach(target, self._applying, self.wake, self._report)
 
     def wake(self) -> None:
         """Compare the target with the keys again soon. Any thread may call this."""
@@ -47,7 +57,11 @@ class Reconciler:
 
     def step(self) -> None:
         """Bring the target up to date. Raises DeliveryError or ClientError."""
-        change = self._target.change_for(self._source.read())
+        keys = self._source.read()
+        if self._rollout is not None:
+            self._rollout.step(keys)
+            return
+        change = self._target.change_for(keys)
         with self._applying:
             if change is not None and not self._is_closed:
                 change.apply()
@@ -67,8 +81,12 @@ class Reconciler:
         """Wait for a change that is being applied, and apply no other."""
         self._is_closed = True
         self.wake()
+        if self._rollout is not None:
+            self._rollout.cancel()
         with self._applying:
             self._source.close()
+            if self._rollout is not None:
+                self._rollout.close()
 
     def _run(self) -> None:
         retry_seconds = MIN_RETRY_SECONDS

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import os
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING
@@ -25,6 +27,17 @@ class Input:
         """All values by relative name, in order. Later prefixes override earlier ones."""
         merged = {name: keys[name] for keys in self.prefixes.values() for name in keys}
         return dict(sorted(merged.items()))
+
+    @cached_property
+    def digests(self) -> dict[str, str]:
+        """For each prefix, a digest of its names and values."""
+        digests = {}
+        for prefix, keys in self.prefixes.items():
+            digest = hashlib.sha256()
+            for name, value in sorted(keys.items()):
+                digest.update(b"%d %d %b%b" % (len(name), len(value), name, value))
+            digests[os.fsdecode(prefix)] = digest.hexdigest()
+        return digests
 
     def key_of(self, name: bytes) -> bytes:
         """Return the full key that gives a relative name its value."""

@@ -66,6 +66,7 @@ SUBCOMMANDS = _by_name(
     Entry("lock", "elect NAME -- COMMAND...", "run a command while elected"),
     Entry("locks", "locks [PREFIX]", "show who holds locks, and how many wait"),
     Entry("cron", "cron NAME SCHEDULE -- COMMAND...", "run a command on a schedule"),
+    Entry("delivery.status", "rollout NAME [--wait TIME]", "show or await the hosts of a rollout"),
     Entry("txn", "txn [FILE]", "run an atomic, conditional transaction"),
     Entry("import_export", "import FILE", "write many keys from a file or a directory"),
     Entry("import_export", "export [FILE]", "write keys and values as JSON lines"),
@@ -112,7 +113,7 @@ ALL_SUBCOMMANDS = SUBCOMMANDS | LOCAL_SUBCOMMANDS
 
 # The client subcommands that take --json. Usage errors list them in this order.
 WITH_JSON = ("get", "log", "diff", "du", "top", "slow", "doctor", "bench", "witness status",
-             "status", "members", "leader", "locks", "token list")  # fmt: skip
+             "status", "members", "leader", "locks", "rollout", "token list")  # fmt: skip
 JSON_SUBCOMMANDS = f"{', '.join(WITH_JSON[:-1])} and {WITH_JSON[-1]}"
 
 
@@ -217,7 +218,9 @@ def load_local(name: str) -> LocalSubcommand:
 
 
 def _declaration(name: str) -> object:
-    return import_module(f"anchor.cli.commands.{ALL_SUBCOMMANDS[name].module}").SUBCOMMANDS[name]
+    module = ALL_SUBCOMMANDS[name].module
+    package = "anchor.cli" if "." in module else "anchor.cli.commands"
+    return import_module(f"{package}.{module}").SUBCOMMANDS[name]
 
 
 def connection_options(subcommand: Subcommand) -> list[Option]:
