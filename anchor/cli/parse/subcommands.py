@@ -66,6 +66,7 @@ SUBCOMMANDS = _by_name(
     Entry("lock", "elect NAME -- COMMAND...", "run a command while elected"),
     Entry("locks", "locks [PREFIX]", "show who holds locks, and how many wait"),
     Entry("cron", "cron NAME SCHEDULE -- COMMAND...", "run a command on a schedule"),
+    Entry("delivery.sync", "sync PREFIX... --to PATH [-- COMMAND...]", "keep a file up to date"),
     Entry("delivery.status", "rollout NAME [--wait TIME]", "show or await the hosts of a rollout"),
     Entry("txn", "txn [FILE]", "run an atomic, conditional transaction"),
     Entry("import_export", "import FILE", "write many keys from a file or a directory"),
