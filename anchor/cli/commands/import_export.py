@@ -1,4 +1,4 @@
-"""The ``import`` and ``export`` subcommands, which transfer keys and values as JSON lines.
+"""The ``import`` and ``export`` subcommands, which transfer keys and values as files.
 
 ``import`` validates the whole file first, so a file that it rejects changes nothing. Unless it has
 to compare the file with the cluster (:mod:`anchor.cli.planned_import`), it then sends blocks of
@@ -24,6 +24,8 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from anchor.cli.archive import open_source
 from anchor.cli.coordination import COORDINATION_SWITCH, ImportGuard
+from anchor.cli.delivery.formats import FORMAT_OPTION, TYPED_FORMATS, TYPED_SWITCH, render
+from anchor.cli.delivery.target import DeliveryError
 from anchor.cli.errors import describe_file_error, fail, print_error, print_note
 from anchor.cli.history import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
 from anchor.cli.importers import (
@@ -104,7 +106,9 @@ _ETCD_WARNING = (
 def transfer(client: Client, plan: RunSubcommand) -> int:
     """Run ``import`` or ``export``, and report file errors."""
     try:
-        if plan.subcommand == "export":
+        if plan.subcommand == "export" and "format" in plan.options:
+            _export_format(client, plan)
+        elif plan.subcommand == "export":
             export_lines(client, plan)
         elif plan.options.keys() & {"prefix", "strip-prefix"} or plan.is_dry_run:
             return _import_changes(client, plan)
@@ -114,7 +118,7 @@ def transfer(client: Client, plan: RunSubcommand) -> int:
         raise
     except OSError as error:
         return fail(plan.subcommand, describe_file_error(error), ERROR)
-    except (ImportFormatError, PlanFileError) as error:
+    except (DeliveryError, ImportFormatError, PlanFileError) as error:
         return fail(plan.subcommand, str(error), ERROR)
     return OK
 
@@ -306,17 +310,43 @@ def export_lines(client: Client, plan: RunSubcommand) -> None:
 
 def _export(client: Client, plan: RunSubcommand, output: BinaryIO, detector: PrefixDetector) -> int:
     """Stream the export to ``output`` and return the number of lines."""
-    revision = plan.options.get("revision")
-    at = Point(revision=revision) if revision else plan.options.get("at")
     count = 0
     with open_source(client, plan) as source, Progress("exporting") as progress:
-        for chunk in source.export(os.fsencode(plan.options.get("prefix", "")), at):
+        for chunk in source.export(os.fsencode(plan.options.get("prefix", "")), _point_of(plan)):
             detector.inspect(chunk)
             output.write(chunk)
             output.flush()
             count += chunk.count(b"\n")
             progress.add(len(chunk))
     return count
+
+
+def _point_of(plan: RunSubcommand) -> Point | None:
+    revision = plan.options.get("revision")
+    return Point(revision=revision) if revision else plan.options.get("at")
+
+
+def _export_format(client: Client, plan: RunSubcommand) -> None:
+    """Render all keys, and only then write. Raises ClientError, DeliveryError or OSError."""
+    from anchor.cli.delivery import export  # noqa: PLC0415 - imports the node's parser
+
+    name = plan.operands[0] if plan.operands else STDIO
+    os.umask(0o077)
+    kind, prefix = plan.options["format"], plan.options.get("prefix")
+    if kind != "dir":
+        _check_target(name, prefix)
+    start = os.fsencode(prefix or "")
+    with open_source(client, plan) as source, Progress("exporting") as progress:
+        chunks = _with_progress(source.export(start, _point_of(plan)), progress)
+        keys = export.input_of(start, chunks)
+    content = render(kind, keys, typed="--typed" in plan.switches)
+    if isinstance(content, dict):
+        export.write_files(Path(name), content)
+    else:
+        with open_output(name) as output:
+            output.write(content)
+    if kind == "dir" or (not is_standard_output(name) and Path(name).is_file()):
+        print(f"{printable(name)}: {counted(len(keys.keys), 'key')}", flush=True)
 
 
 def _check_target(name: str, prefix: str | None) -> None:
@@ -343,7 +373,10 @@ def _check_kind_of_file(name: str) -> None:
     if re.search(
         r"\.(csv|tsv|env|ini|cfg|conf|properties|toml|ya?ml|xml|xlsx?)$|\.env\.", name.lower()
     ):
-        print_error(f"warning: export writes JSON lines, although the file is named {path.name}")
+        print_error(
+            f"warning: export writes JSON lines, although the file is named {path.name}; "
+            "--format chooses another format"
+        )
     if path.is_file() and os.access(path, os.R_OK):
         with path.open("rb") as file:
             start = file.readline(1 << 16)
@@ -406,7 +439,21 @@ def _check_import(line: CommandLine) -> Iterator[str]:
 
 
 def _check_export(line: CommandLine) -> Iterator[str]:
-    for name in filter(looks_like_prefix, line.operands[:1]):
+    kind, start = (
+        str(given.value or "") if (given := line.flags.options.get(name)) else ""
+        for name in ("format", "prefix")
+    )
+    if kind and start[-1:].isalnum():
+        shown = printable(start, 80)
+        yield (
+            f"--prefix: with --format, names are relative to the prefix, which would also match "
+            f"{shown}2/x; write --prefix {shown}/"
+        )
+    if "--typed" in line.flags.switches and kind not in TYPED_FORMATS:
+        yield "--typed: requires --format json or --format yaml"
+    if kind == "dir" and (not line.operands or line.operands[0] in {STDIO, ""}):
+        yield "--format dir: cannot write to standard output; name a directory"
+    for name in filter(looks_like_prefix, line.operands[: kind != "dir"]):
         prefix = line.flags.options.get("prefix")
         has_prefix = prefix is not None and prefix.value is not None
         advice = "name the output file" if has_prefix else _prefix_hint(name)
@@ -430,8 +477,13 @@ SUBCOMMANDS = {
         transfer, (0, 1),
         "Exports a consistent snapshot while the cluster keeps serving, in the format that import "
         "reads. Without FILE, or with '-', writes to standard output. FILE appears only when it "
-        "is complete. Expiring keys are omitted.",
-        options=(PREFIX_OPTION, AT_OPTION, REVISION_OPTION, *ARCHIVE_OPTIONS),
+        "is complete. Expiring keys are omitted. With --format, it writes a file for other "
+        "programs instead of JSON lines: json and yaml nest names at /, env turns db/host into "
+        "DB_HOST, and dir writes one file for each key into the directory FILE, and deletes none. "
+        "Values stay text, and nothing is written if the format cannot hold a key. To read such "
+        "a file back, give import --prefix, and --flatten (json, yaml) or --format env-expand.",
+        options=(PREFIX_OPTION, FORMAT_OPTION, AT_OPTION, REVISION_OPTION, *ARCHIVE_OPTIONS),
+        switches=(TYPED_SWITCH,),
         check=_check_export, is_read=True,
     ),
 }  # fmt: skip

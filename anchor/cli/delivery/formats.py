@@ -10,6 +10,8 @@ Each format's own reader gets the exact values back, and so does ``import --pref
 ``env``         ``--format env-expand``. The names return as variables. It may refuse a value
                 with ``\r`` or a byte order mark, which only a shell reads exactly.
 ==============  ==============================================================================
+
+With ``--typed``, ``import`` cannot tell an object in a value from nested keys.
 """
 
 from __future__ import annotations

@@ -125,7 +125,7 @@ class _Environment(jinja2.Environment):
             _METHOD_FILTER: self._method,
         }
 
-    def compile(self, source: Any, name: Any = None, filename: Any = None, *rest: Any) -> Any:  # type: ignore[override]
+    def compile(self, source: Any, name: Any = None, filename: Any = None, *rest: Any) -> Any:
         """Compile a template, in which ``a.b()`` prefers the method ``b`` to the member."""
         tree = self.parse(source, name, filename)
         for call in [*tree.find_all(nodes.Call)]:

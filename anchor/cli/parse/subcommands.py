@@ -70,7 +70,7 @@ SUBCOMMANDS = _by_name(
     Entry("delivery.status", "rollout NAME [--wait TIME]", "show or await the hosts of a rollout"),
     Entry("txn", "txn [FILE]", "run an atomic, conditional transaction"),
     Entry("import_export", "import FILE", "write many keys from a file or a directory"),
-    Entry("import_export", "export [FILE]", "write keys and values as JSON lines"),
+    Entry("import_export", "export [FILE]", "write keys to a file or a directory"),
     Entry("status", "status", "show the status of each endpoint"),
     Entry("status", "ready [--wait TIME]", "check that nodes are ready to serve"),
     Entry("du", "du [PREFIX]", "show which prefixes and keys use the space"),
