@@ -20,6 +20,7 @@ from anchor.cli.delivery.formats import format_of, render
 from anchor.cli.delivery.source import Input
 from anchor.cli.delivery.target import DeliveryError
 from anchor.cli.importers import ImportFormatError, read_directory, read_source
+from tests.conda import require_package
 
 AWKWARD = [
     *(
@@ -133,11 +134,10 @@ public class Read {
 
 @pytest.mark.system
 def test_java_gets_the_exact_properties(tmp_path):
-    if not shutil.which("javac"):
-        pytest.skip("needs a JDK")
+    java = "java" if shutil.which("javac") else require_package("openjdk=17") / "java"
     (tmp_path / "Read.java").write_text(JAVA)
     keys = keys_of(SAMPLE)
-    command = ["java", "Read.java"]
+    command = [java, "Read.java"]
     output = subprocess.check_output(command, input=render("properties", keys), cwd=tmp_path)
     pairs = (map(bytes.fromhex, line.split(" ")) for line in output.decode().splitlines())
     assert dict(map(tuple, pairs)) == keys.keys
