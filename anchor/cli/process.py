@@ -8,6 +8,7 @@ import sys
 TYPE_CHECKING = False  # ``typing`` and ``signal`` are slow to import
 if TYPE_CHECKING:
     import signal
+    from collections.abc import Iterable
     from typing import NoReturn
 else:
     import _signal as signal
@@ -64,7 +65,7 @@ def clean_environment() -> None:
 # PID 1 only reaps and forwards signals, and the program runs in its child. That child is an
 # ordinary process, in which Gunicorn and subprocess wait only for their own children.
 
-_FORWARDED_SIGNALS = {
+FORWARDED_SIGNALS = {
     signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM,
     signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH,
 }  # fmt: skip
@@ -75,7 +76,7 @@ _SI_KERNEL = 0x80  # siginfo_t: sent by the kernel, not by a process
 def fork_init() -> None:
     """Fork and return in the child. The parent acts as init and exits with the child's status."""
     # Blocked signals stay pending, even those that PID 1 would otherwise discard.
-    previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, {*_FORWARDED_SIGNALS, signal.SIGCHLD})
+    previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, {*FORWARDED_SIGNALS, signal.SIGCHLD})
     child = os.fork()
     if child:
         _run_init(child)
@@ -86,11 +87,20 @@ def _run_init(child: int) -> NoReturn:
     """Forward signals and reap processes until the child exits."""
     _reap(child)  # no SIGCHLD is pending for exits before it was blocked
     while True:
-        info = signal.sigwaitinfo({*_FORWARDED_SIGNALS, signal.SIGCHLD})
-        if info.si_signo == signal.SIGCHLD:
+        number, is_from_terminal = wait_for_signal({*FORWARDED_SIGNALS, signal.SIGCHLD})
+        if number == signal.SIGCHLD:
             _reap(child)
-        elif info.si_code != _SI_KERNEL or info.si_signo not in _TERMINAL_SIGNALS:
-            os.kill(child, info.si_signo)  # terminal signals already reach the child
+        elif not is_from_terminal:
+            os.kill(child, number)
+
+
+def wait_for_signal(numbers: Iterable[int]) -> tuple[int, bool]:
+    """Return the next of these blocked signals, and whether a terminal sent it to our group."""
+    if not hasattr(signal, "sigwaitinfo"):  # macOS does not tell the sender
+        number = signal.sigwait(numbers)
+        return number, number in _TERMINAL_SIGNALS
+    info = signal.sigwaitinfo(numbers)
+    return info.si_signo, info.si_code == _SI_KERNEL and info.si_signo in _TERMINAL_SIGNALS
 
 
 def _reap(child: int) -> None:

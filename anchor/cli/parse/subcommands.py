@@ -62,6 +62,7 @@ SUBCOMMANDS = _by_name(
     Entry("undo", "revert PREFIX --to POINT", "return a prefix to an earlier state"),
     Entry("compact", "compact [--to POINT] [--erase]", "discard history, or erase old values"),
     Entry("watch", "watch KEY [-- COMMAND...]", "print changes, or run a command"),
+    Entry("delivery.exec", "exec PREFIX... -- COMMAND...", "run a command with keys as variables"),
     Entry("lock", "lock NAME -- COMMAND...", "run a command while holding a lock"),
     Entry("lock", "elect NAME -- COMMAND...", "run a command while elected"),
     Entry("locks", "locks [PREFIX]", "show who holds locks, and how many wait"),

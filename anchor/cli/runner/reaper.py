@@ -8,7 +8,8 @@ reaper just exits, and they move to init, out of the reach of later runs.
 This file runs in a new interpreter without ``site``, and imports little, to keep it small. It talks
 to its owner, the process that started it, in lines on a socket:
 
-- The owner sends ``signal NUMBER`` and ``deadline TIME``. The end of the stream kills the run.
+- The owner sends ``signal NUMBER``, ``forward NUMBER`` and ``deadline TIME``. The end of the
+  stream kills the run.
 - The reaper sends the command's process ID, or a negated ``errno``, and later the exit code.
 
 Without subreapers or ``/proc``, as on macOS, only the command's process group can be stopped.
@@ -128,6 +129,11 @@ class Descendants:
             _send(target, number)
             _send(target, signal.SIGCONT)
 
+    def forward(self, number: int) -> None:
+        """Send a signal to the command alone, unless it has been reaped."""
+        if self.exit_code is None:
+            _send(self._command, number)
+
     def kill(self) -> None:
         """Kill all processes, and return when none remains."""
         started_at, has_warned = time.monotonic(), False
@@ -148,7 +154,8 @@ class Descendants:
         A process that has joined a group outside the run is signaled alone.
         """
         if not self._is_subreaper:
-            yield -self._command
+            has_group = self.exit_code is not None or signal_group(self._command, 0)
+            yield -self._command if has_group else self._command
             return
         children_of = _child_lister()
         pending = [*children_of(os.readlink("/proc/self"))]
@@ -214,11 +221,13 @@ def main(
     for number in TERMINATION_SIGNALS:
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, forward)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())  # The owner may block those that it waits for.
     try:
         pid = _spawn(command, environment)
     except OSError as error:
         _write(channel, b"%d\n" % -(error.errno or 1))
         return
+    os.setpgid(0, 0)  # if it was in the owner's group, for the command to inherit that
     _write(channel, b"%d\n" % pid)
     run = Descendants(pid, is_subreaper=is_subreaper)
     if not _supervise(run, channel, deadline, grace_seconds, keeps_daemons=keeps_daemons):
@@ -229,12 +238,13 @@ def main(
 
 
 def _spawn(command: list[bytes], environment: dict[bytes, bytes]) -> int:
-    """Start the command in a new process group. Raises OSError."""
+    """Start the command in a new process group, unless we are in the owner's. Raises OSError."""
     reaper = os.getpid()
     read_end, write_end = os.pipe()
     if not (pid := os.fork()):
         try:
-            os.setpgid(0, 0)
+            if os.getpgrp() == reaper:
+                os.setpgid(0, 0)
             for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
                 signal.signal(number, signal.SIG_DFL)
             prctl(PR_SET_PDEATHSIG, signal.SIGKILL)  # in case the owner is killed with the reaper
@@ -253,7 +263,7 @@ def _spawn(command: list[bytes], environment: dict[bytes, bytes]) -> int:
     return pid
 
 
-def _supervise(
+def _supervise(  # noqa: C901 - one event loop
     run: Descendants, channel: int, deadline: float, grace_seconds: float, *, keeps_daemons: bool
 ) -> bool:
     """Follow the owner's requests. Return True if the run is over, False if it must be killed."""
@@ -280,6 +290,8 @@ def _supervise(
             for request, value in map(bytes.split, lines):
                 if request == b"deadline":
                     deadline = float(value)
+                elif request == b"forward":
+                    run.forward(int(value))
                 else:
                     keeps_daemons = False
                     terminated_at = now if int(value) == signal.SIGTERM else terminated_at

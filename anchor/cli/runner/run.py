@@ -38,6 +38,12 @@ _BOOTSTRAP = (
 )
 
 
+def environment_of(plan: RunSubcommand, variables: Mapping[str, bytes]) -> dict[bytes, bytes]:
+    """Return the environment of the plan's command: ours, the endpoints and ``variables``."""
+    variables = {"ANCHOR_ENDPOINTS": ",".join(plan.endpoints).encode(), **variables}
+    return {**os.environb, **{name.encode(): value for name, value in variables.items()}}
+
+
 class Run:
     """A running command with its descendants. Leaving the context kills whatever still runs."""
 
@@ -48,6 +54,7 @@ class Run:
         on_event: Callable[[str], None],
         *,
         stdin: bool = False,
+        shares_group: bool = False,
         keeps_daemons: bool = False,
         grace_seconds: float = GRACE_SECONDS,
         deadline: float = reaper.NEVER,
@@ -57,12 +64,12 @@ class Run:
         ``on_event`` is called with EXITED in another thread.
         The command inherits standard input only if ``stdin`` is true. Processes that it leaves
         behind get SIGTERM, and SIGKILL after ``grace_seconds``. With ``keeps_daemons``, they stay
-        if the run was never signaled. For ``deadline``, see ``set_deadline``.
+        if the run was never signaled. For ``deadline``, see ``set_deadline``. With
+        ``shares_group``, the command stays in our process group, and so can use our terminal.
         """
         self.exit_code = -signal.SIGKILL.value
         """The command's, once the run has ended; the negated number if a signal killed it."""
-        variables = {"ANCHOR_ENDPOINTS": ",".join(plan.endpoints).encode(), **variables}
-        environment = {**os.environb, **{name.encode(): value for name, value in variables.items()}}
+        environment = environment_of(plan, variables)
         command = [os.fsencode(word) for word in plan.command]
         arguments = command, environment, deadline, grace_seconds, keeps_daemons
         self._on_event = on_event
@@ -74,7 +81,7 @@ class Run:
             # Children from before an ``exec`` of this program must not be taken for the run's.
             self._is_subreaper = not _has_children() and _adopt_orphans(True)
             on_failure.callback(_adopt_orphans, False)
-            self._reaper = _start_reaper(other_end.fileno(), stdin=stdin)
+            self._reaper = _start_reaper(other_end.fileno(), stdin=stdin, shares_group=shares_group)
             other_end.close()
             self._send(marshal.dumps((_REAPER_SOURCE, arguments)))
             self._pid = self._receive() or 0
@@ -96,6 +103,10 @@ class Run:
     def signal(self, number: int) -> None:
         """Send a termination signal to every process of the run. The command may take its time."""
         self._send(b"signal %d\n" % number)
+
+    def forward(self, number: int) -> None:
+        """Send a signal to the command alone, as if it had been addressed directly."""
+        self._send(b"forward %d\n" % number)
 
     def set_deadline(self, deadline: float) -> None:
         """Have the run killed at this time of the client's ``clock``, even if we are paused."""
@@ -143,13 +154,14 @@ class Run:
             self._channel.shutdown(socket.SHUT_WR)
 
 
-def _start_reaper(channel: int, *, stdin: bool) -> subprocess.Popen[bytes]:
+def _start_reaper(channel: int, *, stdin: bool, shares_group: bool) -> subprocess.Popen[bytes]:
     needs_home = "PYTHONHOME" in os.environ and not sys.flags.ignore_environment
     return subprocess.Popen(  # noqa: S603 - our own program
         [interpreter.executable(), "-PS" if needs_home else "-IS", "-c", _BOOTSTRAP, str(channel)],
         stdin=None if stdin else subprocess.DEVNULL,
         pass_fds=[channel],
-        process_group=0,  # out of the reach of the terminal, and of a kill of our group
+        # Out of the reach of the terminal, and of a kill of our group. Otherwise it leaves later.
+        process_group=None if shares_group else 0,
     )
 
 
