@@ -70,8 +70,8 @@ class Journal:
 
     @property
     def is_reload_owed(self) -> bool:
-        """Whether the program may have other content than the destination."""
-        return self._state.is_reload_owed
+        """Whether the program has yet to load the destination, which is complete and checked."""
+        return self._state.is_reload_owed and not self._state.is_installing
 
     @property
     def has_content(self) -> bool:
@@ -100,8 +100,11 @@ class Journal:
         self._save(replace(self._state, is_installing=False, is_reload_owed=True))
 
     def confirm(self, content: Content | None = None) -> None:
-        """Record that the program has this content, or else the restored one."""
-        self._save(_State(sorted(content) if isinstance(content, dict) else self._state.names))
+        """Record that the program has this content, or else whatever is installed."""
+        names = list(content) if isinstance(content, dict) else []
+        if content is None and self.destination.is_directory:
+            names = [name for name in self._files_for({}) if self.destination.read(name)]
+        self._save(_State(sorted(names)))
 
     def restore(self) -> None:
         """Put the confirmed content back. A reload that was owed remains so."""

@@ -33,6 +33,7 @@ from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.output import ERROR, NOT_FOUND, OK
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.runner.run import Run
+from anchor.client import ClientError
 from anchor.system.text import printable
 
 if TYPE_CHECKING:
@@ -51,6 +52,10 @@ _PLACEHOLDER = re.compile(r"""(["']?)\{\}\1""")  # with any quotes, because the 
 
 class NoKeysError(DeliveryError):
     """The prefixes are empty, as in a cluster that has lost its data."""
+
+
+class ReloadError(DeliveryError):
+    """The content is installed, but the command has failed."""
 
 
 class Commands:
@@ -128,6 +133,13 @@ class FileTarget:
                 self._reload()
             self._journal.confirm()
 
+    def retry_reload(self) -> None:
+        """Run the command for the installed content, if that is owed. Raises DeliveryError."""
+        if self._journal.is_reload_owed:
+            self._reload()
+            with explained(self._path):
+                self._journal.confirm()
+
     def _apply(self, content: Content, revision: int) -> None:
         journal = self._journal
         checks_in_place = bool(self._check) and "{}" not in self._check
@@ -154,7 +166,28 @@ class FileTarget:
 
     def _reload(self) -> None:
         if command := self._plan.command:
-            self._commands.run(f"the command {printable(command[0], 80)}", command)
+            try:
+                self._commands.run(f"the command {printable(command[0], 80)}", command)
+            except DeliveryError as error:
+                raise ReloadError(str(error)) from None
+
+
+class FileReconciler(Reconciler):
+    """Also runs an owed reload while no newer content can be had. A rollout reverts instead."""
+
+    _target: FileTarget
+
+    def step(self) -> None:
+        try:
+            super().step()
+        except (ClientError, DeliveryError) as error:
+            if self._rollout is None and not isinstance(error, ReloadError):
+                try:
+                    with self._applying:
+                        self._target.retry_reload()
+                except DeliveryError as failure:
+                    raise DeliveryError(f"{error}; for the current content, {failure}") from None
+            raise
 
 
 def _digest(content: Content) -> str:
@@ -205,7 +238,7 @@ def _reconcile(client: Client, plan: RunSubcommand, journal: Journal) -> signal.
         events.on_termination_signal(events.put)
         with journal.opened():
             rollout = rollout_of(client, plan)
-            reconciler = Reconciler(client, prefixes, target, _subject(plan), rollout=rollout)
+            reconciler = FileReconciler(client, prefixes, target, _subject(plan), rollout=rollout)
 
             def step() -> None:
                 try:
