@@ -51,6 +51,7 @@ Manual (read a page with: {program} help NAME; 'help flags' has all flags)
 _TASKS = {
     "Read and write": "get put edit del ls watch txn",
     "Load and save": "import export",
+    "Configure programs": "exec sync rollout",
     "See and undo changes": "log diff undo revert compact",
     "Coordinate": "lock elect locks cron",
     "Monitor": "dashboard status ready doctor top du slow bench",
