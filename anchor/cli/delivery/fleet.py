@@ -24,7 +24,7 @@ from anchor.client.core.retry import TimeBudget
 from anchor.client.sync_io import run_sync
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Mapping
 
     from anchor.cli.delivery.source import Input
     from anchor.client import Client
@@ -191,7 +191,11 @@ class Presence:
 
     def _run(self) -> None:
         reported = ""
-        for _ in self._rounds():
+        while True:
+            self._woken.wait(RENEW_FRACTION * TTL_SECONDS)
+            self._woken.clear()
+            if self._is_closed:
+                return
             try:
                 self._publish()
                 reported = ""
@@ -199,14 +203,6 @@ class Presence:
                 if not is_transient(error) and str(error) != reported:
                     reported = str(error)
                     self.on_error(error)
-
-    def _rounds(self) -> Iterator[None]:
-        while True:
-            self._woken.wait(RENEW_FRACTION * TTL_SECONDS)
-            self._woken.clear()
-            if self._is_closed:
-                return
-            yield
 
     def _publish(self) -> None:
         is_new_session = self._renew()

@@ -20,8 +20,8 @@ The keys are below ``NAME/``. The console reads them too.
 2. It writes its attempt on the condition that it has the turn, and deletes it after a success. A
    host that dies therefore leaves a failure, with no assumption about time. One that only lost
    contact finishes the change, and reports the outcome when it can.
-3. A failure stops the hosts that have the same input, or would get the same content as it stopped
-   before. A write that the content does not depend on therefore releases nothing.
+3. A failure stops the hosts that have the same input, or would get the same content as from
+   that input. A write that the content does not depend on therefore releases nothing.
 4. A host that a failure has stopped deletes it once the keys have moved on, so that the same change
    can be tried again after an undo. An operator can delete it to retry at once.
 5. A stopped host without any content takes the last good keys from the history.
@@ -29,7 +29,6 @@ The keys are below ``NAME/``. The console reads them too.
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import os
 import socket
@@ -217,8 +216,29 @@ class Rollout:
         return next((each for each in failures if each.id in stopped), None)
 
     def _stops(self, failure: Attempt, keys: Input, change: Change) -> bool:
-        is_same_content = change.digest in {failure.content, self._stopped.get(failure.id)}
-        return is_same_content or failure.has_input(keys.digests)
+        if change.digest in {failure.content, self._stopped.get(failure.id)}:
+            return True
+        if failure.has_input(keys.digests):
+            return True
+        # This host may have missed the keys that failed.
+        past = self._change_at(failure.revision, list(keys.prefixes))
+        if past is None:
+            return False
+        past_keys, past_change = past
+        return failure.has_input(past_keys.digests) and past_change.digest == change.digest
+
+    def _change_at(self, revision: int, prefixes: Sequence[bytes]) -> tuple[Input, Change] | None:
+        """Return the change for earlier keys, if they are retained and give one."""
+        try:
+            keys = read_input(self._client, prefixes, revision)
+            change = self._target.change_for(keys)
+        except DeliveryError:
+            return None
+        except Refused as error:
+            if error.code in {"compacted", "future_revision"}:  # the latter after a restore
+                return None
+            raise
+        return None if change is None else (keys, change)
 
     def _last_good(
         self, failures: list[Attempt], prefixes: Sequence[bytes]
@@ -227,11 +247,9 @@ class Rollout:
         revisions = {each.good for each in failures}
         revisions |= {each.revision for each in read_hosts(self._client, self._root)}
         for revision in sorted(revisions - {0}, reverse=True):
-            with contextlib.suppress(Refused, DeliveryError):  # compacted, or not for this host
-                keys = read_input(self._client, prefixes, revision)
-                change = self._target.change_for(keys)
-                if change and not any(self._stops(each, keys, change) for each in failures):
-                    return keys, change
+            past = self._change_at(revision, prefixes)
+            if past and not any(self._stops(each, *past) for each in failures):
+                return past
         return None
 
     def _start(self, keys: Input, change: Change) -> None:
@@ -294,7 +312,9 @@ class Rollout:
         self._presence.update(FAILED if is_own else HELD, keys, reason, failure.id)
         if self._attempts is None:  # A failure can go without any change of the keys.
             self._attempts = self._client.config(
-                self._root + ATTEMPTS, on_change=lambda _: self._stopped and self._wake()
+                self._root + ATTEMPTS,
+                on_change=lambda _: self._stopped and self._wake(),
+                on_error=lambda _: None,  # The source reports an outage.
             )
             self._wake()
         raise DeliveryError(f"{reason}; the rollout waits for the next change")
