@@ -12,6 +12,7 @@ HEADINGS = {
     "keys": "Keys",
     "history": "History",
     "locks": "Locks and sessions",
+    "rollouts": "Rollouts",
     "usage": "Usage",
     "access": "Access",
     "cluster": "Cluster",

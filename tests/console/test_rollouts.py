@@ -1,0 +1,126 @@
+"""The Rollouts view, against real ``sync`` processes and the output of ``rollout``."""
+
+import hashlib
+import json
+import os
+import subprocess
+from contextlib import ExitStack
+
+import pytest
+from playwright.sync_api import expect
+
+from anchor.client import Client
+from tests.cluster.processes import command
+from tests.console.tabs import MARKUP, assert_fits
+from tests.console.test_locks import post
+from tests.waiting import eventually
+
+
+@pytest.fixture
+def client(cluster):
+    with Client(cluster.nodes[0].url) as connected:
+        yield connected
+
+
+@pytest.fixture
+def start_host(cluster, tmp_path):
+    """Return a function that starts a ``sync``, whose command fails or hangs as the file says."""
+    with ExitStack() as stack:
+
+        def start(name, prefix, rollout):
+            path = tmp_path / f"{name}.json"
+            script = f"if grep -q hang {path}; then sleep 120; fi; ! grep -q bad {path}"
+            flags = ["--to", str(path), "--rollout", rollout, "--endpoints", cluster.nodes[0].url]
+            line = [*command(), "sync", prefix, *flags, "--", "sh", "-c", script]
+            process = stack.enter_context(subprocess.Popen(line))
+            stack.callback(process.kill)
+            return process
+
+        yield start
+
+
+def table_of(page, name):
+    return page.get_by_role("table", name=f"Hosts of {name}", exact=True)
+
+
+def expect_states(page, node, name, states):
+    """Wait until ``rollout`` reports these states in any order, and the page has the same rows."""
+
+    def reported():
+        line = [*command(), "rollout", name, "--json", "--endpoints", node.url]
+        hosts = json.loads(subprocess.check_output(line))["hosts"]
+        return hosts if sorted(each["state"] for each in hosts) == states else None
+
+    hosts = eventually(f"the states are {states}", reported)
+    fields = [(h["host"], h["revision"] or "\N{EN DASH}", h["state"], h["error"]) for h in hosts]
+    cells = table_of(page, name).get_by_role("cell")
+    expect(cells).to_have_text([str(cell) for row in fields for cell in row])
+
+
+def test_the_view_finds_a_rollout_and_follows_it_as_the_subcommand_does(
+    tabs, cluster, client, start_host
+):
+    node, name = cluster.nodes[0], f"rolled/{MARKUP}"
+    client.put("rolled-app/größe", "good")
+    client.put("rolled/inventory/hosts/db:5432", "no status")
+    page = tabs.open(node, "rollouts")
+    for host in "ab":
+        start_host(host, "rolled-app/", name)
+    expect_states(page, node, name, ["current", "current"])
+    expect(page.get_by_role("heading", name="rolled/inventory")).to_have_count(0)
+
+    client.put("rolled-app/größe", "bad")
+    expect_states(page, node, name, ["failed", "held"])
+    expect(page.get_by_text("0 of 2 hosts current")).to_be_visible()
+    phone = tabs.open(node, "rollouts?prefix=rolled/", phone=True)
+    expect(table_of(phone, name)).to_contain_text("held")
+    assert_fits(phone)
+
+    client.put("rolled-app/größe", "better")
+    expect_states(page, node, name, ["current", "current"])
+    # The status of a frozen host still says "current", about earlier keys.
+    frozen = json.loads(next(iter(client.items(f"{name}/hosts/"))).value) | {"host": "frozen:/a"}
+    client.put(f"{name}/hosts/frozen:/a", json.dumps(frozen))
+    client.put("rolled-app/größe", "best")
+    expect_states(page, node, name, ["current", "current", "waiting"])
+
+    page.get_by_role("searchbox").fill("rolled/other")
+    expect(page.get_by_text("No matching rollouts")).to_be_visible()
+
+
+def test_a_host_that_died_in_its_turn_is_listed_as_failed(tabs, cluster, client, start_host):
+    node = cluster.nodes[0]
+    client.put("died-app/mode", "good")
+    host = start_host("a", "died-app/", "died")
+    page = tabs.open(node, "rollouts?prefix=died")
+    expect_states(page, node, "died", ["current"])
+    client.put("died-app/mode", "hang")
+    expect_states(page, node, "died", ["applying"])
+    host.kill()
+    eventually("its status expires", lambda: not list(client.items("died/hosts/")))
+    page.reload()
+    expect_states(page, node, "died", ["failed"])
+    expect(table_of(page, "died")).to_contain_text("the host died")
+
+
+def test_a_restricted_user_sees_the_rollouts_that_it_may_read(tabs, secure_cluster):
+    node = secure_cluster.nodes[0]
+    status = {"host": "web1:/a", "state": "current", "revision": 7, "error": "", "attempt": ""}
+    value = json.dumps(status | {"prefixes": {"fleet-secret/": "digest"}, "process": "1"})
+    for name in ("fleet/mine", "fleet/theirs"):
+        post(node, "/txn", {"then": [{"put": f"{name}/hosts/web1:/a", "value": value}]})
+    token = post(node, "/users/fleet/tokens", {"read": [{"prefix": "fleet/mine/"}]})["token"]
+    page = tabs.open(node, "rollouts", token=token)
+    expect(page.get_by_role("heading", level=2)).to_have_text(["fleet/mine"])
+    expect(page.get_by_role("cell")).to_have_text(["web1:/a", "7", "current", ""])
+    expect(page.get_by_text("You may not read “fleet-secret/”")).to_be_visible()
+
+
+def test_the_digest_is_sha256_at_every_padding(tabs, cluster):
+    messages = [os.urandom(size) for size in (*range(130), 10_000)]
+    script = """async (messages) => {
+      const { sha256 } = await import("./lib/sha256.js");
+      return messages.map((bytes) => sha256(Uint8Array.from(bytes)));
+    }"""
+    digests = tabs.open(cluster.nodes[0]).evaluate(script, [list(each) for each in messages])
+    assert digests == [hashlib.sha256(each).hexdigest() for each in messages]
