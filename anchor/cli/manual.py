@@ -28,6 +28,7 @@ MOVED_PAGES = {  # `help` still accepts these names, and shows a page from this 
     "diagnostics": ("monitoring", "Checking a cluster"),
     "errors": ("reference-api", "Error codes"),
     "flags": ("reference-cli", ""),
+    "importing": ("keys", "Importing a file or a directory"),
     "installation": ("start", ""),
     "limits": ("guarantees", "Limits"),
     "metrics": ("reference-api", "Metrics"),

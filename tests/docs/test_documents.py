@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
+import shlex
 from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.cli import manual
+from anchor.cli.parse import parse_command_line
+from anchor.cli.parse.actions import RunSubcommand
 from anchor.node.monitoring.metrics import SECTIONS
 from anchor.testing import plugin
 from tests.docs import reference
@@ -88,3 +91,12 @@ def test_lines_have_at_most_100_columns(document: Path) -> None:
     """Table rows are exempt: Markdown cannot wrap them, and ``help`` does."""
     for line in document.read_text().splitlines():
         assert len(line) <= 100 or line.startswith("|"), line
+
+
+def test_the_commands_that_keep_a_file_in_etc_current_are_valid() -> None:
+    """``test_readme.py`` runs the other commands of this page."""
+    text = (manual.DIRECTORY / "delivery.md").read_text().replace("\\\n", "")
+    lines = re.findall(r"anchor\.pyz (sync .*/etc/.*)", text)
+    assert len(lines) == 2
+    for line in lines:
+        assert isinstance(parse_command_line(shlex.split(line), {}, "anchor"), RunSubcommand), line

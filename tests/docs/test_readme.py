@@ -7,10 +7,12 @@ import re
 import shutil
 import signal
 import subprocess
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+import yaml
 
 from tests.docs.pages import README
 from tests.etcd.servers import program
@@ -80,6 +82,9 @@ def check_usage(shell: list[str], voters_up: int) -> None:
     _, log, diff = run_all(shell, "See who changed what")
     assert log.endswith("put     greeting  # Closing time")
     assert "added greeting\n+goodbye" in diff
+    _, file, variable = run_all(shell, "Deliver configuration to a program")
+    assert yaml.safe_load(file) == {"db": {"host": "db1"}}
+    assert variable == "db1"
     (line,) = commands("Open the dashboard")
     with Terminal(f"exec {line}", command=shell) as terminal:
         terminal.shows(f"{voters_up} of 3 voters up")
@@ -120,3 +125,28 @@ def test_every_command_works_before_and_after_the_leader_is_killed(shell: list[s
     assert value == "myvalue"
     assert re.search(r"^node[12] +leader ", members, re.MULTILINE), members
     check_usage(shell, voters_up=2)
+
+
+def test_the_commands_of_the_page_on_delivery_work(shell: list[str]) -> None:
+    """The hosts of its rollout run at once, with a server and a probe that always succeed."""
+    page = README.parent / "anchor/manual/delivery.md"
+    check_transcripts(shell, page)
+    blocks = re.findall(r"^```sh\n(.*?)\n```$", page.read_text(), re.MULTILINE | re.DOTALL)
+    _, hosts, deployment, retry = (block.splitlines() for block in blocks)
+    for name, line in (("restart-and-probe.sh", "true"), ("server", "exec sleep 600")):
+        script = f"printf '#!/bin/sh\\n{line}\\n' > {name} && chmod +x {name}"
+        subprocess.run([*shell, script], check=True)
+
+    def output(line: str) -> str:
+        return subprocess.check_output([*shell, line], text=True)
+
+    with ExitStack() as stack:
+        for line in hosts:
+            quick = line.replace("--min-uptime 30s", "--min-uptime 0.1s")
+            process = stack.enter_context(subprocess.Popen([*shell, f"exec {quick}"]))
+            stack.callback(process.terminate)
+        listing = "./anchor.pyz rollout rollouts/shop"
+        eventually("both hosts have started", lambda: output(listing).count("current") == 2)
+        assert output(" && ".join(deployment)).count("current") == 2
+        assert yaml.safe_load(output("cat shop.yaml"))["pool"] == "50"
+        output(f"./anchor.pyz put rollouts/shop/attempts/0 x && {retry[0]}")
