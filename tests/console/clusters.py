@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
@@ -25,3 +26,10 @@ def cluster_with_tokens(directory: Path, count: int, *flags: str) -> Iterator[Cl
     subprocess.run(arguments, check=True, capture_output=True)
     with running_secure_cluster(certificates, count, *flags) as cluster:
         yield cluster
+
+
+def post(node, path, body, token=""):
+    headers = {"Authorization": f"Bearer {token}"} if token else {}
+    status, _, response = node.request("POST", path, json.dumps(body).encode(), headers)
+    assert status < 300, response
+    return json.loads(response)

@@ -1,7 +1,6 @@
 """The Locks and sessions view."""
 
 import base64
-import json
 import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -12,14 +11,8 @@ from playwright.sync_api import expect
 
 from anchor.client import Client
 from tests.cluster.processes import RESPONSE_SECONDS
+from tests.console.clusters import post
 from tests.console.tabs import MARKUP, assert_fits
-
-
-def post(node, path, body, token=""):
-    headers = {"Authorization": f"Bearer {token}"} if token else {}
-    status, _, response = node.request("POST", path, json.dumps(body).encode(), headers)
-    assert status < 300, response
-    return json.loads(response)
 
 
 @pytest.fixture

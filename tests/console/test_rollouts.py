@@ -11,8 +11,8 @@ from playwright.sync_api import expect
 
 from anchor.client import Client
 from tests.cluster.processes import command
+from tests.console.clusters import post
 from tests.console.tabs import MARKUP, assert_fits
-from tests.console.test_locks import post
 from tests.waiting import eventually
 
 
