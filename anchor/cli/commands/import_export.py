@@ -24,7 +24,13 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from anchor.cli.archive import open_source
 from anchor.cli.coordination import COORDINATION_SWITCH, ImportGuard
-from anchor.cli.delivery.formats import FORMAT_OPTION, TYPED_FORMATS, TYPED_SWITCH, render
+from anchor.cli.delivery.formats import (
+    FORMAT_OPTION,
+    TYPED_FORMATS,
+    TYPED_SWITCH,
+    check_prefixes,
+    render,
+)
 from anchor.cli.delivery.target import DeliveryError
 from anchor.cli.errors import describe_file_error, fail, print_error, print_note
 from anchor.cli.history import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
@@ -443,12 +449,8 @@ def _check_export(line: CommandLine) -> Iterator[str]:
         str(given.value or "") if (given := line.flags.options.get(name)) else ""
         for name in ("format", "prefix")
     )
-    if kind and start[-1:].isalnum():
-        shown = printable(start, 80)
-        yield (
-            f"--prefix: with --format, names are relative to the prefix, which would also match "
-            f"{shown}2/x; write --prefix {shown}/"
-        )
+    if kind:
+        yield from check_prefixes("--prefix", start)
     if "--typed" in line.flags.switches and kind not in TYPED_FORMATS:
         yield "--typed: requires --format json or --format yaml"
     if kind == "dir" and (not line.operands or line.operands[0] in {STDIO, ""}):

@@ -21,6 +21,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
+from anchor.cli.delivery.formats import check_prefixes
 from anchor.cli.delivery.reconciler import CONNECT_SECONDS, Reconciler
 from anchor.cli.delivery.rollout import ROLLOUT_OPTIONS, check_rollout, rollout_of
 from anchor.cli.delivery.source import read_input
@@ -267,6 +268,7 @@ def _names(text: str) -> tuple[str, ...]:
 
 
 def _check(line: CommandLine) -> Iterator[str]:
+    yield from check_prefixes("exec", *line.operands)
     yield from check_rollout(line)
     for name in ("grace", "rollout"):
         if name in line.flags.options and "--restart" not in line.flags.switches:

@@ -148,6 +148,7 @@ class Destination:
             if isinstance(content, bytes):
                 _create(path, File(content, self._mode), self.real_path)
             else:
+                path.mkdir(0o700)  # The destination may rely on its directory to be private.
                 write_destination(path, content, self._mode)
             yield path
         finally:

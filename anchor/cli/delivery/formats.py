@@ -60,6 +60,13 @@ def format_of(path: str | os.PathLike[str]) -> str | None:
     return (_SUFFIXES.get(suffix) if dot else None) or ("env" if name[:5] == ".env." else None)
 
 
+def check_prefixes(label: str, *prefixes: str) -> Iterator[str]:
+    """Yield a usage error for each prefix that would also match the keys of its neighbors."""
+    for shown in (printable(prefix, 80) for prefix in prefixes if prefix[-1:].isalnum()):
+        reason = f"names are relative to the prefix, which would also match {shown}2/x"
+        yield f"{label}: {reason}; write {label} {shown}/"
+
+
 def render(kind: str, keys: Input, *, typed: bool = False) -> bytes | dict[str, bytes]:
     """Return a file's content, or for ``dir`` the files by relative path. Raises DeliveryError."""
     if kind == "dir":

@@ -20,6 +20,7 @@ from anchor.cli.delivery.formats import (
     FORMAT_OPTION,
     TYPED_FORMATS,
     TYPED_SWITCH,
+    check_prefixes,
     format_of,
     render,
 )
@@ -58,6 +59,10 @@ class ReloadError(DeliveryError):
     """The content is installed, but the command has failed."""
 
 
+class ExitError(DeliveryError):
+    """The check or the command has run to its end, and has failed."""
+
+
 class Commands:
     """Runs the check and the command, one at a time. They may leave daemons behind."""
 
@@ -92,7 +97,7 @@ class Commands:
                 limit = f"{self._seconds:g} s (--command-timeout)"
                 raise DeliveryError(f"{subject} was stopped, because it ran for more than {limit}")
         if run.exit_code:
-            raise DeliveryError(f"{subject} {describe_exit(run.exit_code)}")
+            raise ExitError(f"{subject} {describe_exit(run.exit_code)}")
 
     def stop(self) -> None:
         """End the running command, and start no other. Any thread may call this."""
@@ -110,6 +115,7 @@ class FileTarget:
         self._commands = commands
         self._path = journal.destination.path
         self._check: str = plan.options.get("check", "")
+        self._rejected: dict[str, str] = {}  # why the newest content failed in place, by its digest
 
     @property
     def has_content(self) -> bool:
@@ -120,11 +126,15 @@ class FileTarget:
             reason = f"there are no keys, so {self._path} stays as it is"
             raise NoKeysError(f"{reason}; --allow-empty would write it without any")
         content = self._render(keys)
+        digest = _digest(content)
+        if digest in self._rejected:
+            raise DeliveryError(self._rejected[digest])
+        self._rejected.clear()
         with explained(self._path):
             if self._journal.is_confirmed(content):
                 self._journal.confirm(content)  # A file that already held its key goes with it.
                 return None
-        return Change(_digest(content), partial(self._apply, content, keys.revision))
+        return Change(digest, partial(self._apply, content, keys.revision))
 
     def revert(self) -> None:
         with explained(self._path):
@@ -153,8 +163,13 @@ class FileTarget:
                     self._run_check(self._check)
                 if self._plan.command:
                     journal.owe_reload()
-            except (OSError, DeliveryError):
+            except (OSError, DeliveryError) as error:
                 journal.restore()
+                # Each retry would show the bad content to readers. A rollout has its own record.
+                if isinstance(error, ExitError) and "rollout" not in self._plan.options:
+                    advice = "change the keys, or restart sync to try again"
+                    self._rejected[_digest(content)] = reason = f"{error}; {advice}"
+                    raise DeliveryError(reason) from None
                 raise
             self._reload()
             journal.confirm(content)
@@ -288,6 +303,8 @@ def _check_usage(line: CommandLine) -> Iterator[str]:
     elif "template" in options:
         if "format" in options or is_typed:
             yield "--template: cannot be combined with --format or --typed"
+        if len({os.path.realpath(str(options[name])) for name in ("template", "to")}) == 1:
+            yield "--to: would overwrite the template; name another file"
     elif isinstance(name := options["to"], str):
         kind = options.get("format", _format_by_name(name))
         if kind is None and "format" not in options:
@@ -296,6 +313,7 @@ def _check_usage(line: CommandLine) -> Iterator[str]:
             yield f"--typed: applies to {' and '.join(TYPED_FORMATS)}, not to {kind}"
     if "rollout" in options and "--once" in line.flags.switches:
         yield "--once: cannot be combined with --rollout, whose hosts must keep running"
+    yield from check_prefixes("sync", *line.operands)
     yield from check_rollout(line)
 
 

@@ -116,6 +116,7 @@ class _Environment(jinja2.Environment):
             newline_sequence=newline,
             finalize=_defined,
         )
+        self._sources = ""
         self.filters |= {
             "from_json": _from_json,
             "from_yaml": _from_yaml,
@@ -127,6 +128,7 @@ class _Environment(jinja2.Environment):
 
     def compile(self, source: Any, name: Any = None, filename: Any = None, *rest: Any) -> Any:
         """Compile a template, in which ``a.b()`` prefers the method ``b`` to the member."""
+        self._sources += source
         tree = self.parse(source, name, filename)
         for call in [*tree.find_all(nodes.Call)]:
             if isinstance(callee := call.node, nodes.Getattr):
@@ -146,11 +148,14 @@ class _Environment(jinja2.Environment):
 
     def getitem(self, obj: Any, argument: Any) -> Any:
         if not isinstance(obj, Mapping):
-            return super().getitem(obj, argument)
-        if argument in obj:
+            found = super().getitem(obj, argument)
+            if not isinstance(found, jinja2.Undefined):
+                return found
+        elif argument in obj:
             return obj[argument]
         hint = obj.describe_missing(argument) if isinstance(obj, _Keys) else None
-        return self.undefined(hint, obj, argument)
+        is_literal = str(argument) in self._sources  # Any other may be a secret value.
+        return self.undefined(hint, obj, argument if is_literal else "(a computed name)")
 
 
 def _defined(value: Any) -> Any:

@@ -150,6 +150,7 @@ def test_the_command_gets_the_keys_and_standard_input_and_gives_the_exit_code(ap
     [
         (("none/", "--", "true"), 1, b"--allow-empty"),
         (("none/", "--allow-empty", "--allow", "PATH", "--allow", "ENV", "--", "true"), 0, b""),
+        (("none", "--", "true"), 2, b"write exec none/"),
         (("none/", "--", "no-such-program"), 1, b"command not found"),
         (("none/", "--rollout", "r", "--", "true"), 2, b"requires --restart"),
     ],

@@ -76,6 +76,8 @@ def test_once_writes_the_format_of_the_name_and_repeats_nothing(once, client, tm
         (("--to=a.conf",), 2, "add --format or --template"),
         (("--to=a.env", "--typed"), 2, "applies to json and yaml"),
         (("--to=a", "--template=t", "--format=env"), 2, "cannot be combined"),
+        (("--to=t", "--template=./t"), 2, "would overwrite the template"),
+        (("own", "--to=a.env"), 2, "own/"),
         (("--to=a.env", "--mode=rw"), 2, "octal"),
         (("--to=a", "--template=absent.j2"), 1, "absent.j2"),
         (("--to=absent/a.env",), 1, "create its directory"),
@@ -165,6 +167,29 @@ def test_a_directory_is_checked_whole_and_follows_deletions(once, client, tmp_pa
     client.txn(then=[Key("app/a").delete(), Key("app/x").put("")])
     assert once(*words)[0] == once("--to=d", "--check=test -f d/a")[0] == 1
     assert {each.name for each in (tmp_path / "d").iterdir()} == {"a", "theirs"}
+
+
+def test_the_candidate_of_a_private_directory_is_private(once, client, tmp_path):
+    client.put("app/v", "secret")
+    (tmp_path / "d").mkdir(0o700)
+    assert once("--to=d", "--mode=644", "--check=ls -ld {} | grep ^drwx------")[0] == 0
+
+
+def test_content_that_failed_in_place_is_not_installed_again(sync, client, tmp_path):
+    first = client.put("app/v", "1")
+    check = "--check=cat app.txt >> checks; ! grep -q bad app.txt"
+    with sync(*as_text(tmp_path), check) as process:
+        process.wait_for_write(first)
+        client.put("app/v", "bad")
+        process.wait_for("the check exited with 1")
+        os.mkfifo(tmp_path / "pipe")  # As the template, it tells when the next attempt renders.
+        (tmp_path / "pipe").replace(tmp_path / "app.j2")
+        with (tmp_path / "app.j2").open("w") as pipe:
+            (tmp_path / "app.j2").unlink()
+            as_text(tmp_path)
+            pipe.write("bad\n")
+        process.wait_for_write(client.put("app/v", "2"))
+    assert text_of(tmp_path / "checks") == "1\nbad\n2\n"
 
 
 def test_a_failed_reload_is_retried(sync, client, tmp_path):
