@@ -15,6 +15,7 @@ import os
 import traceback
 from collections.abc import Mapping
 from datetime import date
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -123,6 +124,8 @@ class _Environment(jinja2.Environment):
             "to_json": _to_json,
             "tojson": _to_json,  # Jinja2's own escapes for HTML, and hides which key is missing
             "to_yaml": lambda value: yaml_text(_to_json(value)),
+            "int": partial(_number, self.filters["int"]),
+            "float": partial(_number, self.filters["float"]),
             _METHOD_FILTER: self._method,
         }
 
@@ -166,6 +169,14 @@ def _defined(value: Any) -> Any:
         for each in value.values() if isinstance(value, dict) else value:
             _defined(each)
     return value
+
+
+def _number(convert: Any, value: Any, default: Any = None, *rest: Any, **options: Any) -> Any:
+    """Apply Jinja2's ``int`` or ``float``, but fail where they would silently give 0."""
+    number = convert(value, default, *rest, **options)
+    if number is None:
+        raise DeliveryError("the value is not a number; correct it, or give the filter a default")
+    return number
 
 
 def _from_json(text: Any) -> Any:

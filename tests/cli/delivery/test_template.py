@@ -54,6 +54,8 @@ def test_output(rendered, source, expected):
         ),
         ("{{ keys.y | from_json }}", "not valid JSON"),
         ("{{ keys.y | from_yaml }}", "not valid YAML"),
+        ("{{ keys.y | int }}", "not a number"),
+        ("{{ keys.y | float }}", "not a number"),
         ("{{ [].index(keys.y) }}", "ValueError"),
         ("{{ {'a': 1}[keys.y] }}", "a computed name"),
         ("{{ [1][keys.y] }}", "a computed name"),
@@ -67,6 +69,11 @@ def test_an_error_names_the_line_and_no_value(rendered, source, reason):
     with pytest.raises(DeliveryError, match=f"app.j2, line 2: .*{reason}") as caught:
         rendered(f"first\n{source}\n")
     assert "secret" not in str(caught.value)
+
+
+def test_numbers_are_converted_and_may_have_a_default(rendered):
+    source = "{{ '0' | int }} {{ 'ff' | int(base=16) }} {{ keys.y | int(7) }} {{ '.5' | float }}"
+    assert rendered(source) == "0 255 7 0.5"
 
 
 def test_a_binary_value_fails_only_where_it_is_used(rendered):
