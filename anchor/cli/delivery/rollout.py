@@ -22,9 +22,11 @@ The keys are below ``NAME/``. The console reads them too.
    contact finishes the change, and reports the outcome when it can.
 3. A failure stops the hosts that have the same input, or would get the same content as from
    that input. A write that the content does not depend on therefore releases nothing.
-4. A host that a failure has stopped deletes it once the keys have moved on, so that the same change
-   can be tried again after an undo. An operator can delete it to retry at once.
-5. A stopped host without any content takes the last good keys from the history.
+4. A host that a failure has stopped, or would have, deletes it once the keys have moved on, so that
+   the same change can be tried again after an undo. An operator can delete it to retry at once.
+5. A stopped host without any content takes the last good keys from the history. So does an ``exec``
+   that starts, which needs no turn, while another host is trying the change.
+6. Returning to the previous content is a reload too, and needs a turn.
 """
 
 from __future__ import annotations
@@ -131,6 +133,7 @@ class Rollout:
         self._stopped: dict[str, str] = {}  # by a failure's ID, the content that it stopped here
         self._outcome: Attempt | None = None  # of the last turn, until it is recorded
         self._attempts: Config[bytes] | None = None
+        self._is_reverted = False  # since the last attempt, which may be an earlier process's
 
     def attach(
         self,
@@ -185,6 +188,11 @@ class Rollout:
             return True
         if failure is None:
             wanted: tuple[Input, Change] | None = keys, change
+            if apply == self._start and any(self._stops(each, keys, change) for each in attempts):
+                wanted = self._last_good(attempts, prefixes) or wanted
+                self._wake()  # to queue for the change
+        elif apply is None and failure.host == self._presence.host and not self._is_reverted:
+            return False
         else:
             wanted = None if self._target.has_content else self._last_good(failures, prefixes)
         if wanted is not None:
@@ -194,6 +202,7 @@ class Rollout:
             apply(*wanted)
         if failure is not None:
             self._hold(failure, keys)
+        self._judge(failures, keys, None)  # The new content may have outdated some.
         return True
 
     def _change_for(self, keys: Input) -> Change | None:
@@ -207,13 +216,18 @@ class Rollout:
         """Return a failure that stops the change, and delete those that the keys have outdated."""
         stopped: dict[str, str] = {}
         for each in failures:
-            is_involved = each.id in self._stopped or each.host == self._presence.host
             if change is not None and self._stops(each, keys, change):
                 stopped[each.id] = change.digest
-            elif is_involved and not each.has_input(keys.digests):
+            elif not each.has_input(keys.digests) and self._is_involved(each, keys):
                 self._client.delete(self._root + ATTEMPTS + each.id.encode())
         self._stopped = stopped
         return next((each for each in failures if each.id in stopped), None)
+
+    def _is_involved(self, failure: Attempt, keys: Input) -> bool:
+        if failure.id in self._stopped or failure.host == self._presence.host:
+            return True
+        past = self._change_at(failure.revision, list(keys.prefixes))
+        return past is not None and past[1].digest == failure.content
 
     def _stops(self, failure: Attempt, keys: Input, change: Change) -> bool:
         if change.digest in {failure.content, self._stopped.get(failure.id)}:
@@ -273,6 +287,7 @@ class Rollout:
         with self._applying:
             if self._turn.is_canceled:
                 return
+            self._is_reverted = False
             self._outcome = attempt  # If the write's outcome is unknown, the record is deleted.
             put = Key(self._root + ATTEMPTS + attempt.id.encode()).put(encode(attempt))
             if not self._client.txn([self._turn.condition], [put]).succeeded:
@@ -307,6 +322,7 @@ class Rollout:
         reason = failure.reason if is_own else f"the change failed on {failure.host}"
         try:
             self._target.revert()
+            self._is_reverted = True
         except DeliveryError as error:
             reason += f"; returning to the previous content failed too: {error}"
         self._presence.update(FAILED if is_own else HELD, keys, reason, failure.id)

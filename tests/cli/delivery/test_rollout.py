@@ -32,6 +32,13 @@ echo "end $1 $value" >> log
 [ "$value" != bad ]
 """
 
+# Runs as long as its parent. With the value "bad", it fails once the file "gate" is gone.
+SERVER = """
+echo "start $1 $V" >> log
+while kill -0 $PPID && { [ "$V" != bad ] || [ -e gate ]; }; do sleep 0.05; done
+exit 1
+"""
+
 _numbers = count()
 
 
@@ -51,12 +58,14 @@ class Fleet:
         (directory / "log").touch()
         self.put("one")
 
-    def start(self, *names, options=()):
+    def start(self, *names, options=(), server=None):
+        """Start ``sync``, or else ``exec`` with the script ``server``."""
         for name in names:
+            sync = ["sync", "--template=template", f"--to={name}.conf"]
             command = [
-                *COMMAND, "sync", self.prefix, *options, "--template=template", f"--to={name}.conf",
+                *COMMAND, *(["exec", "--restart"] if server else sync), self.prefix, *options,
                 f"--rollout={self.name}", f"--endpoints={','.join(self.endpoints)}",
-                "--", "sh", "-c", RELOAD, "reload", name,
+                "--", "sh", "-c", server or RELOAD, "reload", name,
             ]  # fmt: skip
             variables = environment()
             with (self.directory / f"{name}.out").open("ab") as output:
@@ -212,6 +221,45 @@ def test_a_success_after_a_lost_turn_resumes_the_rollout(fleet):
     fleet.unblock()
     fleet.expect("current", "current")
     assert (fleet.values(), fleet.most_at_once()) == (["two", "two"], 1)
+
+
+def test_an_exec_that_starts_during_a_trial_takes_the_last_good_keys(fleet):
+    fleet.settle("a")
+    fleet.block_at("bad")
+    fleet.start("new", options=["--min-uptime=100ms"], server=SERVER)
+    eventually("its start", lambda: any(host == "new" for _, host, _ in fleet.log()))
+    assert fleet.reached("bad") == ["a"]
+    fleet.unblock()
+    fleet.expect("failed", "held")
+    fleet.put("two")
+    assert (fleet.wait(), fleet.reached("bad")) == (0, ["a"])
+
+
+def test_the_failure_of_a_removed_host_does_not_stop_a_later_undo(fleet):
+    fleet.settle("a")
+    fleet.start("broken", options=["--check=false"])
+    fleet.expect("current", "failed")
+    broken = fleet.hosts.pop("broken")
+    broken.terminate()
+    broken.wait()
+    fleet.put("two")
+    eventually("the change", lambda: fleet.reached("two"))
+    assert fleet.wait() == 0
+    fleet.put("one")
+    assert (fleet.wait(), fleet.values()) == (0, ["one"])
+
+
+def test_a_restarted_host_returns_to_its_previous_content_in_a_turn(fleet):
+    fleet.settle("a")
+    fleet.block_at("two")
+    fleet.hosts["a"].kill()
+    fleet.hosts["a"].wait()
+    fleet.end_turn()
+    fleet.start("a")
+    eventually("the return", lambda: fleet.reached("one") == ["a", "a"])
+    holders = len(fleet.queue())
+    fleet.unblock()
+    assert holders == 1
 
 
 def test_a_queued_host_leaves_at_once_on_sigterm(fleet):
