@@ -65,7 +65,7 @@ def is_small(directory: Path) -> bool:
 
 
 def is_large(directory: Path) -> bool:
-    """Return whether the directory's disk and the memory both have room for larger memtables."""
+    """Return whether the directory's disk and the memory both suffice for larger memtables."""
     return size_bytes(directory) >= LARGE_BYTES and memory_bytes() >= LARGE_MEMORY_BYTES
 
 

@@ -128,7 +128,7 @@ class Rollout:
         self._starts_without_turn = starts_without_turn
         self._presence = Presence(client, root, host)
         self._turn = Turn(client, root, host, limit)
-        self._seen: dict[str, str] | None = None  # the digests of the last keys that were judged
+        self._seen: dict[str, str] | None = None  # the digests of the last keys that were checked
         self._good: Input | None = None  # the last keys that the target was current with
         self._stopped: dict[str, str] = {}  # by a failure's ID, the content that it stopped here
         self._outcome: Attempt | None = None  # of the last turn, until it is recorded
@@ -181,7 +181,7 @@ class Rollout:
         failures = [each for each in attempts if each.error or each.host == self._presence.host]
         keys = read_input(self._client, prefixes)
         change = self._change_for(keys)
-        failure = self._judge(failures, keys, change)
+        failure = self._check_failures(failures, keys, change)
         self._seen = keys.digests
         if change is None:
             self._set_current(keys)
@@ -202,7 +202,7 @@ class Rollout:
             apply(*wanted)
         if failure is not None:
             self._hold(failure, keys)
-        self._judge(failures, keys, None)  # The new content may have outdated some.
+        self._check_failures(failures, keys, None)  # The new content may have outdated some.
         return True
 
     def _change_for(self, keys: Input) -> Change | None:
@@ -212,7 +212,9 @@ class Rollout:
             self._presence.update(FAILED, keys, str(error))
             raise
 
-    def _judge(self, failures: list[Attempt], keys: Input, change: Change | None) -> Attempt | None:
+    def _check_failures(
+        self, failures: list[Attempt], keys: Input, change: Change | None
+    ) -> Attempt | None:
         """Return a failure that stops the change, and delete those that the keys have outdated."""
         stopped: dict[str, str] = {}
         for each in failures:

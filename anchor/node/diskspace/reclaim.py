@@ -287,15 +287,17 @@ class StateCompactor:
         uncounted_bytes = int(self.uncompacted_bytes() * state.compression_ratio())
         return min(state.garbage_bytes() + uncounted_bytes, state.blob_bytes())
 
-    def is_history_due(self, room_bytes: float = float("inf")) -> bool:
+    def is_history_due(self, spare_bytes: float = float("inf")) -> bool:
         """Return whether enough history was removed to compact its range. Checks every 2 s.
 
-        Less is enough if it exceeds ``room_bytes`` below the quota, which then needs an exact size.
+        Less is enough if it exceeds ``spare_bytes`` below the quota, which needs an exact size.
         """
         if self._is_running or self._machine.revocations or self._clock() < self._history_check_at:
             return False
         self._history_check_at = self._clock() + PAUSE_SECONDS
-        threshold_bytes = min(HISTORY_THRESHOLD_BYTES, max(room_bytes, MIN_HISTORY_THRESHOLD_BYTES))
+        threshold_bytes = min(
+            HISTORY_THRESHOLD_BYTES, max(spare_bytes, MIN_HISTORY_THRESHOLD_BYTES)
+        )
         return self.uncompacted_bytes() >= threshold_bytes
 
     def compact_history_range(self) -> None:

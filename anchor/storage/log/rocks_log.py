@@ -236,14 +236,14 @@ class RocksLog:
         return self._database.has_tables_up_to(self._compacted[0])
 
     def can_postpone_reclaim(self, spare_bytes: int) -> bool:
-        """Return whether the disk has room for dropped entries, given this space above the reserve.
+        """Return whether dropped entries still fit, given this space above the reserve.
 
         A compaction that RocksDB starts itself must not be near either, because it would rewrite
         far more entries than ``reclaim`` does right after a drop. Non-blocking.
         """
         tables = rocks.measure(self._database.families()[0], "num-files-at-level0")
-        has_room = self._database.table_bytes() < max_log_bytes(spare_bytes)
-        return has_room and tables < self._rocks_sizes.log_postponed_tables
+        has_space = self._database.table_bytes() < max_log_bytes(spare_bytes)
+        return has_space and tables < self._rocks_sizes.log_postponed_tables
 
     def lacks_write_ahead_log(self) -> bool:
         """Return whether the write-ahead log was deleted, which RocksDB does not notice."""

@@ -213,12 +213,14 @@ class GarbagePolicy(NamedTuple):
         return chosen
 
 
-def files_within(files: Iterable[BlobFile], room_bytes: int) -> list[BlobFile]:
+def files_within(files: Iterable[BlobFile], spare_bytes: int) -> list[BlobFile]:
     """Return the first files whose live records fit into this space and one step together."""
     fitting: list[BlobFile] = []
     live_bytes = 0
     for file in files:
-        if live_bytes + file.live_bytes <= (min(room_bytes, STEP_BYTES) if fitting else room_bytes):
+        if live_bytes + file.live_bytes <= (
+            min(spare_bytes, STEP_BYTES) if fitting else spare_bytes
+        ):
             fitting.append(file)
             live_bytes += file.live_bytes
     return fitting
