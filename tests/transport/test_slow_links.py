@@ -224,7 +224,7 @@ def test_call_timeouts_are_raised_to_the_silence_timeout() -> None:
 
 def test_snapshot_is_chunked_for_the_link_and_does_not_block_heartbeats() -> None:
     with slow_pair() as pair:
-        source, sent = Source((LARGE,)), threading.Event()
+        source, sent = Source((2 * LARGE,)), threading.Event()
 
         def send() -> None:
             pair.a.transport.send_snapshot(MESSAGE, source)
@@ -235,7 +235,8 @@ def test_snapshot_is_chunked_for_the_link_and_does_not_block_heartbeats() -> Non
         pair.heartbeat_until(sent)
         sender.join()
         (sink,) = pair.receiver.sinks
-        assert [bytes(kept) for kept in sink.files] == [LARGE]
-        assert len(source.reads) == len(set(source.reads)) > 3
+        assert [bytes(kept) for kept in sink.files] == [2 * LARGE]
+        # Chunks that kept doubling would need four reads.
+        assert len(source.reads) == len(set(source.reads)) > 4
         assert pair.a.disconnected == []
         assert len(pair.b.of_type(AppendEntries)) > pair.rounds / 2
