@@ -63,8 +63,8 @@ class DictStore:
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Return the items with ``prefix`` from ``start`` on, in order."""
-        start, end = max(prefix, start, b"\x01"), _end_of(prefix)
-        found = [key for key in self.records if start <= key < end]
+        start, end = max(prefix, start), _end_of(prefix)
+        found = [key for key in self.records if start <= key < end and not _is_body(key)]
         found.sort()
         return iter([(key, self._whole(key)) for key in found])
 
@@ -74,6 +74,10 @@ class DictStore:
 
     def scan(self, start: bytes, **_options: bool) -> Iterator[tuple[bytes, bytes]]:
         return self.iterate(b"", start)
+
+
+def _is_body(key):
+    return len(key) > 2 and key[:2] in (b"\0b", b"\0k")
 
 
 def _end_of(prefix: bytes) -> bytes:

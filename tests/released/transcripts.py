@@ -32,6 +32,7 @@ ANY = REVISIONS | {
     "first_log_index", "snapshot_index", "snapshot_time", "configuration_index", "match_index",
     "lag", "replication_lag", "digest", "cluster_id", "incarnation", "last_included_index",
     "last_included_term", "last_log_term",
+    "caught_up",  # false from each of the leader's quorum checks until the member's next response
     # time and machine
     "Date", "time", "created", "uptime_seconds", "last_contact_ms", "round_trip_ms", "requests",
     "disk", "sessions", "number", "bytes",

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli import commands, errors
+from anchor.cli import commands, delivery, errors
 from anchor.cli.commands import dispatch, snapshot
 from anchor.cli.commands.snapshot import RunSnapshot
 from anchor.cli.output import table
@@ -69,7 +69,7 @@ def test_ls_prints_the_keys_of_all_pages() -> None:
     with FakeNode([pages[0], *pages]) as node:  # the fast path leaves a second page to the client
         assert run("ls", "x/", "--endpoints", node.endpoint).stdout == "ä\nb\n".encode()
     assert [seen.target for seen in node.seen[1:]] == [
-        "/kv?prefix=x%2F&limit=1000", "/kv?prefix=x%2F&after=%C3%A4&limit=1000",
+        "/kv?prefix=x%2F", "/kv?prefix=x%2F&after=%C3%A4",
     ]  # fmt: skip
 
 
@@ -446,8 +446,9 @@ def test_every_subcommand_handler_can_be_loaded() -> None:
 
 def test_the_table_lists_every_declared_subcommand_with_its_module() -> None:
     declared = {
-        name: module.name
-        for module in pkgutil.iter_modules(commands.__path__)
-        for name in getattr(import_module(f"{commands.__name__}.{module.name}"), "SUBCOMMANDS", ())
+        name: prefix + module.name
+        for package, prefix in ((commands, ""), (delivery, "delivery."))
+        for module in pkgutil.iter_modules(package.__path__)
+        for name in getattr(import_module(f"{package.__name__}.{module.name}"), "SUBCOMMANDS", ())
     }
     assert declared == {name: entry.module for name, entry in subcommands.ALL_SUBCOMMANDS.items()}

@@ -87,6 +87,8 @@ class App:
         words = [*wrapper, *COMMAND, "exec", self.prefix, *options, "--", *(command or self.server)]
         streams = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE) | streams
         variables = environment(ANCHOR_ENDPOINTS=self.endpoint)
+        # A shell's background job inherits these as ignored, and ``exec`` would leave them so.
+        words = ["env", "--default-signal=INT,QUIT,HUP", *words]
         process = subprocess.Popen(words, env=variables, start_new_session=True, **streams)
         self._stack.enter_context(process)
         self._stack.callback(process.kill)

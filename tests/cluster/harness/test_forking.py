@@ -36,6 +36,7 @@ for module in [module for name, module in sys.modules.items() if name.startswith
 NATIVE = {
     "anchor.node.log_sync.SimpleQueue",
     "anchor.storage.formats.RLock",
+    "anchor.storage.state.database.RLock",
     "anchor.transport.rpc.backlog.NativeSocket",
     "anchor.transport.rpc.connection.NativeSocket",
 }
