@@ -409,6 +409,8 @@ class StateMachine(KeyReader):
     def _store_changes(self, changes: Changes, applied: AppliedState, size_bytes: int) -> None:
         """Buffer the changes, or write them with the earlier ones if the buffer is full."""
         may_buffer = applied.last_index - self._stored_index < self._entries_per_write
+        # A new protocol can make the store wait for its disk once. That has just synced the entry.
+        may_buffer &= records.CONFIGURATION_KEY not in changes
         if may_buffer and self._store.add(changes, size_bytes):
             self._sessions.commit()
         else:

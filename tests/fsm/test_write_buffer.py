@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from anchor.fsm import SessionSequence, StateMachine, Status, Write, session_id
 from anchor.fsm.write_buffer import MAX_BYTES, WriteBuffer
+from anchor.raft import Entry, EntryKind
 from tests.fsm.driver import TOKEN, Driver
 from tests.fsm.entries import command, entry_of, put
 from tests.fsm.stores import DictStore
@@ -108,3 +109,13 @@ def test_a_failed_write_keeps_the_buffered_changes() -> None:
     driver.log.append(entry)
     assert driver.write(session, 2).replayed
     assert StateMachine(driver.store).session_count == 1
+
+
+def test_a_configuration_is_stored_at_once() -> None:
+    """Otherwise a later write would enable blob files, and freeze a node whose disk hangs."""
+    store = DictStore()
+    machine = StateMachine(store, entries_per_write=100)
+    machine.apply([command(1, put(b"a", b"1"))])
+    assert not store.records
+    machine.apply([Entry(2, machine.applied_term, EntryKind.CONFIGURATION, b"members")])
+    assert StateMachine(store).configuration == b"members"
