@@ -468,6 +468,8 @@ class Node:
                 self._next_sweep = time.monotonic() + SWEEP_SECONDS / 2
                 self._sweep()
             loop.step()
+            # A pause during this work would not delay the next timer.
+            self.stats.stalls.wall.add(time.monotonic() - due)
 
     def _sweep(self) -> None:
         if self.stats.sweep():
