@@ -69,6 +69,7 @@ from anchor.client.config.blocking import Config
 from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
 from anchor.client.core.elections import Leader
 from anchor.client.core.log_index import LogIndex
+from anchor.client.discovery.blocking import Registration, Service
 from anchor.client.entries import Change, Difference, Entry, HistoryChange, KeyPage, ListedKey
 from anchor.client.errors import (
     BadCredentials,
@@ -87,6 +88,7 @@ from anchor.client.lock import Election, Lock
 from anchor.client.ticks.protocol import Tick
 from anchor.client.transactions import Key, Outcome, Result
 from anchor.effects import Effect
+from anchor.instances import Instance
 
 __all__ = [
     "BadCredentials",
@@ -105,6 +107,7 @@ __all__ = [
     "Entry",
     "History",
     "HistoryChange",
+    "Instance",
     "Items",
     "Key",
     "KeyPage",
@@ -117,7 +120,9 @@ __all__ = [
     "Outcome",
     "PreconditionFailed",
     "Refused",
+    "Registration",
     "Result",
+    "Service",
     "Tick",
     "Ticks",
     "Unreachable",

@@ -13,18 +13,22 @@ from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.operations import TIMEOUT_SECONDS
 from anchor.client.core.operations.factories import Factories
+from anchor.client.discovery.blocking import Registration, Service, close_registrations
+from anchor.client.discovery.handles import TTL_SECONDS
 from anchor.client.endpoints import parse_endpoints
 from anchor.client.entries import Difference, HistoryChange
 from anchor.client.iterators import History, Items, Ticks, Watch
 from anchor.client.lock import Election, Lock
 from anchor.client.sync_io import as_async_sleep, connect, connect_async, run_sync
+from anchor.instances import PREFIX
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Iterable
+    from collections.abc import Callable, Coroutine, Iterable, Mapping
 
     from anchor.client.config.snapshot import ConfigUpdate, K
     from anchor.client.core.credentials import StrPath
     from anchor.client.errors import ClientError
+    from anchor.instances import Instance
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -157,7 +161,52 @@ class Client:
         """
         return Config(self._operations, self._credentials, prefix, on_change, on_error)
 
-    close = _blocking(_Operations.close)
+    def register(  # noqa: PLR0913 - the registration's options
+        self,
+        service: str,
+        address: str,
+        *,
+        meta: Mapping[str, str] | None = None,
+        ttl: float = TTL_SECONDS,
+        prefix: str = PREFIX,
+        healthy: bool = True,
+        on_error: Callable[[ClientError], object] | None = None,
+    ) -> Registration:
+        """Register ``HOST:PORT`` as an instance of a service, until the result is closed.
+
+        The key exists while the instance is healthy, and expires ``ttl`` seconds after the process
+        dies. This call waits up to 2 s for it, and never raises ClientError: background threads
+        retry, restore a lost key, and call ``on_error`` once for each kind of failure. The user
+        must be allowed to read and write the key.
+        """
+        registration = Registration(service, address, meta, ttl, prefix, healthy, on_error)
+        return registration._start(self._operations, self._credentials)  # noqa: SLF001 - not for applications
+
+    def service(
+        self,
+        name: str,
+        *,
+        prefix: str = PREFIX,
+        on_change: Callable[[tuple[Instance, ...]], object] | None = None,
+        on_error: Callable[[ClientError], object] | None = None,
+    ) -> Service:
+        """Load a service's instances into a view that keeps itself current, as ``config`` does.
+
+        ``on_change`` is called with the instances after later changes. Malformed values are logged
+        and skipped. Raises ClientError if the keys cannot be loaded.
+        """
+        return Service(self.config, name, prefix, on_change, on_error)
+
+    def close(self) -> None:
+        """Close the registrations, delete the sessions and close idle connections.
+
+        That takes a few seconds at most. The client remains usable, but no longer keeps sessions
+        or connections.
+        """
+        try:
+            close_registrations(self._operations, "the client was closed")
+        finally:
+            run_sync(self._operations.close())
 
     get = _blocking(_Operations.get)
     entry = _blocking(_Operations.entry)

@@ -95,7 +95,7 @@ def _quote(text: bytes) -> str:
 
 
 class ConfigTimeout(ClientError, TimeoutError):  # noqa: N818 - reads better in an except
-    """A configuration did not reach the revision that ``wait_for`` waited for in time."""
+    """The ``wait_for`` of a configuration, or ``wait_registered``, ran out of time."""
 
 
 class PreconditionFailed(ClientError):  # noqa: N818 - reads better in an except

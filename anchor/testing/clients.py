@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.client import Client
 from anchor.client.config.blocking import close_all_of
+from anchor.client.discovery.blocking import close_registrations
+from anchor.client.discovery.keeper import WAIT_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -50,8 +52,10 @@ class Clients:
         clients, self._open = self._open, {}
         for client in clients.values():
             if isinstance(client, Client):
-                # A configuration has its own connections and threads.
+                # Configurations and registrations have their own connections and threads.
                 close_all_of(client._operations)  # noqa: SLF001 - not public
+                seconds = WAIT_SECONDS if deletes_sessions else 0.0
+                close_registrations(client._operations, "the test ended", seconds)  # noqa: SLF001 - not public
                 if deletes_sessions:
                     client.close()
         for pool in list(self._pools):

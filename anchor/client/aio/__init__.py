@@ -56,7 +56,9 @@ from anchor.client.aio.client import Client
 from anchor.client.aio.iterators import History, Items, Ticks, Watch
 from anchor.client.aio.lock import Election, Lock
 from anchor.client.config.aio import Config
+from anchor.client.discovery.aio import Registration, Service
 from anchor.effects import Effect
+from anchor.instances import Instance
 
 __all__ = [
     "BadCredentials",
@@ -75,6 +77,7 @@ __all__ = [
     "Entry",
     "History",
     "HistoryChange",
+    "Instance",
     "Items",
     "Key",
     "KeyPage",
@@ -87,7 +90,9 @@ __all__ = [
     "Outcome",
     "PreconditionFailed",
     "Refused",
+    "Registration",
     "Result",
+    "Service",
     "Tick",
     "Ticks",
     "Unreachable",

@@ -15,12 +15,15 @@ from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.operations import TIMEOUT_SECONDS
 from anchor.client.core.operations.factories import Factories
+from anchor.client.discovery.aio import Registration, Service, close_registrations
+from anchor.client.discovery.handles import TTL_SECONDS
 from anchor.client.endpoints import parse_endpoints
 from anchor.client.entries import Difference, HistoryChange
 from anchor.client.errors import Unreachable
+from anchor.instances import PREFIX
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable
+    from collections.abc import Awaitable, Callable, Iterable, Mapping
 
     from anchor.client.config.snapshot import ConfigUpdate, K
     from anchor.client.connections import Request, Response
@@ -28,6 +31,7 @@ if TYPE_CHECKING:
     from anchor.client.core.operations import Send
     from anchor.client.core.retry import TimeBudget
     from anchor.client.errors import ClientError
+    from anchor.instances import Instance
 
 MAX_CONCURRENT_CALLS = 100
 """More calls would not finish sooner: each needs a connection, and each write a session."""
@@ -90,6 +94,39 @@ class Client(
     ) -> Config[K]:
         """Return a mapping for ``async with`` or ``await``; see ``anchor.client.Client.config``."""
         return Config(self, prefix, on_change, on_error)
+
+    def register(  # noqa: PLR0913 - the registration's options
+        self,
+        service: str,
+        address: str,
+        *,
+        meta: Mapping[str, str] | None = None,
+        ttl: float = TTL_SECONDS,
+        prefix: str = PREFIX,
+        healthy: bool = True,
+        on_error: Callable[[ClientError], object] | None = None,
+    ) -> Registration:
+        """Return a registration for ``async with`` or ``await``; see the blocking client's."""
+        registration = Registration(service, address, meta, ttl, prefix, healthy, on_error)
+        return registration._bind(self)  # noqa: SLF001 - not for applications
+
+    def service(
+        self,
+        name: str,
+        *,
+        prefix: str = PREFIX,
+        on_change: Callable[[tuple[Instance, ...]], object] | None = None,
+        on_error: Callable[[ClientError], object] | None = None,
+    ) -> Service:
+        """Return a view for ``async with`` or ``await``; see ``anchor.client.Client.service``."""
+        return Service(self.config, name, prefix, on_change, on_error)
+
+    async def close(self) -> None:
+        """See :meth:`anchor.client.Client.close`."""
+        try:
+            await close_registrations(self, "the client was closed")
+        finally:
+            await super().close()
 
 
 def limit_concurrency(send: Send) -> Send:

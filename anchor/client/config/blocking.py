@@ -47,8 +47,7 @@ class Config(ConfigView[K]):
         on_change: Callable[[ConfigUpdate[K]], object] | None,
         on_error: Callable[[ClientError], object] | None,
     ) -> None:
-        if inspect.iscoroutinefunction(on_change) or inspect.iscoroutinefunction(on_error):
-            raise TypeError("a callback must be a function; async def needs anchor.client.aio")
+        reject_async(on_change, on_error)
         super().__init__(operations)
         self._credentials = credentials
         self._callbacks: Callbacks[K] = Callbacks(on_change, on_error)
@@ -108,6 +107,12 @@ class Config(ConfigView[K]):
         self._mirror = self._mirror.copy(self._runtime)
         # ``Thread.start`` waits, which under gevent would run the parent's greenlets within fork().
         _thread.start_new_thread(self._start, (self._runtime, self._mirror))
+
+
+def reject_async(*callbacks: object) -> None:
+    """Raise TypeError for a coroutine function, which a thread would never await."""
+    if any(map(inspect.iscoroutinefunction, callbacks)):
+        raise TypeError("a callback must be a function; async def needs anchor.client.aio")
 
 
 def close_all_of(operations: Operations[Any]) -> None:

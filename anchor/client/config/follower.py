@@ -218,8 +218,8 @@ class Callbacks(Generic[K]):
         on_change: Callable[[ConfigUpdate[K]], object] | None,
         on_error: Callable[[ClientError], object] | None,
     ) -> None:
-        _check_callable(on_change, "on_change")
-        _check_callable(on_error, "on_error")
+        check_callable(on_change, "on_change")
+        check_callable(on_error, "on_error")
         self._on_change: Callable[[ConfigUpdate[K]], object] | None = on_change
         self._on_error = on_error
         self._reported: ConfigSnapshot[K]  # set by ``start_at``
@@ -275,6 +275,7 @@ def _kind(error: ClientError | None) -> tuple[type, object] | None:
     return None if error is None else (type(error), getattr(error, "code", None))
 
 
-def _check_callable(callback: object, name: str) -> None:
+def check_callable(callback: object, name: str) -> None:
+    """Raise TypeError unless an optional callback can be called."""
     if callback is not None and not callable(callback):
         raise TypeError(f"{name} must be a function or None, not {type(callback).__name__}")

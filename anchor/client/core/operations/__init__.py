@@ -137,6 +137,13 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
         reader._caller, reader._send = caller, caller.call  # noqa: SLF001 - of the same class
         return reader
 
+    def caller_through(
+        self, connections: ConnectionPool | None, sleep: Callable[[float], Awaitable[None]]
+    ) -> RetryingCaller:
+        """Return a caller for background work, by default on the client's connections."""
+        rng, pool = random.Random(), connections or self._connections  # noqa: S311 - jitter
+        return RetryingCaller(self._endpoints, pool, rng, sleep, discovers_members=True)
+
     def lines_of(self, name: str | bytes) -> LockQueue:
         """Return a reader for a lock's queue of holder and waiters."""
         return LockQueue(self._caller, name, (self.timeout, self.patience))

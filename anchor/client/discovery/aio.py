@@ -1,0 +1,153 @@
+"""The registrations and service views of the asyncio client."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from functools import partial
+from typing import TYPE_CHECKING, Any, Self
+
+from anchor.client.config.aio import TaskRuntime
+from anchor.client.config.mirror import sleep
+from anchor.client.core.awaitable import AwaitsToSelf
+from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
+from anchor.client.discovery.keeper import WAIT_SECONDS, Keeper
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from anchor.client.config.aio import Config
+    from anchor.client.core.operations import Operations
+    from anchor.client.errors import ClientError
+    from anchor.instances import Instance
+
+_keepers: set[_TaskKeeper] = set()  # also keeps their tasks alive
+os.register_at_fork(after_in_child=_keepers.clear)
+
+
+class _TaskKeeper(Keeper):
+    runtime: TaskRuntime
+
+    def __init__(self, operations: Operations[Any], ttl_seconds: float) -> None:
+        runtime = TaskRuntime()
+        caller = operations.caller_through(None, partial(sleep, runtime))
+        super().__init__(caller, runtime, ttl_seconds)
+        self.owner, self.ttl_seconds = (operations, asyncio.get_running_loop()), ttl_seconds
+        self._tasks = [
+            asyncio.create_task(self._keep(), name="registration-keeper"),
+            asyncio.create_task(self.report(), name="registration-callbacks"),
+        ]
+        self._tasks[0].add_done_callback(self._retire)
+        _keepers.add(self)
+
+    async def stop(self) -> None:
+        self.is_ended = self.runtime.is_stopped = True
+        others = [task for task in self._tasks if task is not asyncio.current_task()]
+        for task in others:
+            task.cancel()
+        await asyncio.wait(others)
+
+    async def _keep(self) -> None:
+        try:
+            await self.keep()
+        except asyncio.CancelledError:  # by ``stop``, or with all tasks as ``asyncio.run`` ends
+            self.release_all("the event loop ended")
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(WAIT_SECONDS):
+                    await self.keep()
+            raise
+
+    def _retire(self, _task: object) -> None:
+        self.is_ended = True
+        self.runtime.notify()
+        _keepers.discard(self)
+
+
+def _keepers_of(operations: Operations[Any]) -> list[_TaskKeeper]:
+    return [
+        each for each in list(_keepers) if each.owner == (operations, asyncio.get_running_loop())
+    ]
+
+
+class Registration(BaseRegistration, AwaitsToSelf):
+    """See :class:`anchor.client.Registration`. Start it with ``async with`` or ``await``.
+
+    Use it only in its event loop. ``on_error`` may be a coroutine function.
+    """
+
+    _keeper: _TaskKeeper | None
+    _operations: Operations[Any]
+
+    def _bind(self, operations: Operations[Any]) -> Self:
+        self._operations = operations
+        return self
+
+    async def __aenter__(self) -> Self:
+        if self._keeper is None:
+            keepers = _keepers_of(self._operations)
+            usable = (k for k in keepers if k.ttl_seconds == self._ttl_seconds and not k.is_ended)
+            self._keeper = next(usable, None) or _TaskKeeper(self._operations, self._ttl_seconds)
+            self._keeper.add(self._claim)
+            try:
+                await self._first_attempt()
+            except asyncio.CancelledError as error:  # the caller will not close it
+                self._release(exit_reason(type(error)))
+                raise
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        await self.close(exit_reason(kind))
+
+    async def wait_registered(self, timeout: float | None = None) -> None:
+        """See :meth:`anchor.client.Registration.wait_registered`."""
+        await self._wait_registered(self._operations.timeout if timeout is None else timeout)
+
+    async def close(self, reason: str = CLOSED) -> None:
+        """See :meth:`anchor.client.Registration.close`. Canceling it does not stop the removal."""
+        if (keeper := self._keeper) is not None and not keeper.is_ended:
+            await self._close(reason)
+            if keeper.is_ended:
+                await keeper.stop()  # type: ignore[unreachable]
+
+
+async def close_registrations(operations: Operations[Any], reason: str) -> None:
+    """Close the registrations of a client. A key that remains will expire."""
+    keepers = _keepers_of(operations)
+    deadline = asyncio.get_running_loop().time() + WAIT_SECONDS
+    for keeper in keepers:
+        keeper.release_all(reason)
+    for keeper in keepers:
+        await keeper.wait_until_ended(deadline - asyncio.get_running_loop().time())
+        await keeper.stop()
+
+
+class Service(BaseService, AwaitsToSelf):
+    """See :class:`anchor.client.Service`. Load it with ``async with`` or ``await``.
+
+    Callbacks run in the event loop, and may be coroutine functions. It cannot be used after a fork.
+    """
+
+    _config: Config[bytes]
+
+    def __init__(
+        self,
+        open_config: Callable[..., Config[bytes]],
+        name: str,
+        prefix: str,
+        on_change: Callable[[tuple[Instance, ...]], object] | None,
+        on_error: Callable[[ClientError], object] | None,
+    ) -> None:
+        super().__init__(name, prefix, on_change)
+        self._config = open_config(self._prefix, on_change=self._report, on_error=on_error)
+
+    async def __aenter__(self) -> Self:
+        await self._config
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Stop the updates. The last instances remain readable."""
+        await self._config.close()

@@ -1,0 +1,169 @@
+"""The registrations and service views of the blocking client."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import os
+import time
+from typing import TYPE_CHECKING, Any, Self
+
+from anchor.client.clock import clock
+from anchor.client.config.blocking import Config, Stopped, ThreadRuntime, reject_async
+from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
+from anchor.client.discovery.keeper import WAIT_SECONDS, Keeper
+from anchor.client.sync_io import run_sync
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from anchor.client.core.credentials import Credentials
+    from anchor.client.core.operations import Operations
+    from anchor.client.errors import ClientError
+    from anchor.instances import Instance
+
+_keepers: dict[tuple[Operations[Any], float], _ThreadKeeper] = {}
+
+
+class _ThreadKeeper(Keeper):
+    runtime: ThreadRuntime
+
+    def __init__(
+        self, operations: Operations[Any], credentials: Credentials | None, ttl_seconds: float
+    ) -> None:
+        runtime = ThreadRuntime(credentials)
+        caller = operations.caller_through(runtime.connections, runtime.sleep)
+        super().__init__(caller, runtime, ttl_seconds)
+        self.place = operations, ttl_seconds
+
+    def start(self) -> None:
+        try:
+            self.runtime.start("registration-keeper", self._keep)
+            self.runtime.start("registration-callbacks", self.report)
+        except BaseException:  # too many threads, or a signal
+            self.stop()
+            raise
+
+    def stop(self) -> None:
+        self._retire()
+        self.runtime.stop()
+
+    def forked(self) -> None:
+        super().forked()
+        self.runtime.abandon()
+
+    async def _keep(self) -> None:
+        try:
+            await self.keep()
+        finally:
+            self._retire()
+            self.runtime.connections.close()
+
+    def _retire(self) -> None:
+        self.is_ended = True
+        if _keepers.get(self.place) is self:
+            _keepers.pop(self.place, None)
+
+
+class Registration(BaseRegistration):
+    """An instance's key, kept by background threads. Call ``close``, or use ``with``.
+
+    Any thread can use it. A forked child neither renews nor removes the key.
+    """
+
+    _operations: Operations[Any]
+
+    def _start(self, operations: Operations[Any], credentials: Credentials | None) -> Self:
+        reject_async(self._claim.on_error)
+        self._operations, place = operations, (operations, self._ttl_seconds)
+        try:
+            while self._keeper is None:
+                if (keeper := _keepers.get(place)) is None:
+                    keeper = _ThreadKeeper(operations, credentials, self._ttl_seconds)
+                    keeper.add(self._claim)
+                    if _keepers.setdefault(place, keeper) is keeper:
+                        self._keeper = keeper
+                        keeper.start()
+                elif keeper.add(self._claim):
+                    self._keeper = keeper
+                else:
+                    time.sleep(0.001)  # It has ended, and its thread is about to remove it.
+            with contextlib.suppress(Stopped):
+                run_sync(self._first_attempt())
+        except BaseException as error:  # a signal: the caller will not close it
+            if self._keeper is not None:
+                self._release(exit_reason(type(error)))
+            raise
+        return self
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self.close(exit_reason(kind))
+
+    def wait_registered(self, timeout: float | None = None) -> None:
+        """Wait until the key exists, by default for the client's timeout.
+
+        Then it raises ``error``, or else ConfigTimeout. The attempts continue.
+        """
+        try:
+            run_sync(
+                self._wait_registered(self._operations.timeout if timeout is None else timeout)
+            )
+        except Stopped:
+            raise self._closed_error() from None
+
+    def close(self, reason: str = CLOSED) -> None:
+        """Remove the key with this message. After about 2 s that continues in the background."""
+        with contextlib.suppress(Stopped):
+            run_sync(self._close(reason))
+
+
+def close_registrations(
+    operations: Operations[Any] | None, reason: str, seconds: float = WAIT_SECONDS
+) -> None:
+    """Close the registrations of one client, or of all. A key that remains will expire."""
+    keepers = [each for each in list(_keepers.values()) if operations in {None, each.place[0]}]
+    deadline = clock() + seconds
+    for keeper in keepers:
+        keeper.release_all(reason)
+    for keeper in keepers:
+        with contextlib.suppress(Stopped):
+            run_sync(keeper.wait_until_ended(deadline - clock()))
+        keeper.stop()
+
+
+atexit.register(close_registrations, None, "the process exited")
+os.register_at_fork(after_in_child=_keepers.clear)
+
+
+class Service(BaseService):
+    """A service's instances, kept current by background threads. Call ``close``, or use ``with``.
+
+    Any thread can read it. In a forked child it keeps itself current too.
+    """
+
+    _config: Config[bytes]
+
+    def __init__(
+        self,
+        open_config: Callable[..., Config[bytes]],
+        name: str,
+        prefix: str,
+        on_change: Callable[[tuple[Instance, ...]], object] | None,
+        on_error: Callable[[ClientError], object] | None,
+    ) -> None:
+        reject_async(on_change)
+        super().__init__(name, prefix, on_change)
+        self._config = open_config(self._prefix, on_change=self._report, on_error=on_error)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Stop the updates. The last instances remain readable."""
+        self._config.close()

@@ -1,0 +1,213 @@
+"""The parts of a registration and of a service's view that are the same in both clients."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+
+from anchor import instances
+from anchor.client.clock import clock
+from anchor.client.config.follower import check_callable
+from anchor.client.config.mirror import tree_of
+from anchor.client.core.arguments import check_seconds, wrong_type
+from anchor.client.core.idempotent_writes import MAX_TTL_SECONDS
+from anchor.client.discovery.keeper import Claim, Wish, log
+from anchor.client.errors import ConfigTimeout
+from anchor.settings import MAX_MESSAGE_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from anchor.client.config.mirror import ConfigView
+    from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
+    from anchor.client.discovery.keeper import Keeper
+    from anchor.client.errors import ClientError
+    from anchor.instances import Instance
+
+TTL_SECONDS = 10.0
+CLOSED = "the registration was closed"
+
+
+class BaseRegistration:
+    """The registration of ``instance`` under ``key``."""
+
+    def __init__(  # noqa: PLR0913, PLR0917 - the arguments of ``register``
+        self,
+        service: str,
+        address: str,
+        meta: Mapping[str, str] | None,
+        ttl: float,
+        prefix: str,
+        healthy: bool,  # noqa: FBT001 - as above
+        on_error: Callable[[ClientError], object] | None,
+    ) -> None:
+        directory = _directory(prefix, service)
+        self.instance = instances.new_instance(service, address, {} if meta is None else meta)
+        self.key = directory + self.instance.id
+        check_callable(on_error, "on_error")
+        check_seconds(ttl, "ttl")
+        if not 1 <= ttl <= MAX_TTL_SECONDS:
+            raise ValueError(f"ttl must be from 1 to {MAX_TTL_SECONDS:g} seconds, not {ttl}")
+        self._ttl_seconds = float(ttl)
+        self._keeper: Keeper | None = None
+        wish = self._healthy_wish() if healthy else Wish(None)
+        self._claim = Claim(self.key.encode(), on_error, wish)
+
+    def __repr__(self) -> str:
+        return f"<Registration of {self.instance.address} as {self.key!r}>"
+
+    @property
+    def is_registered(self) -> bool:
+        """Whether the key was this registration's at the last check, and its TTL has not passed."""
+        if (keeper := self._keeper) is None or keeper.is_ended:
+            return False
+        return self._claim.is_held and clock() < keeper.expires_at
+
+    @property
+    def error(self) -> ClientError | None:
+        """Why the key cannot be updated, or None. Its ``code`` is "displaced" after a takeover."""
+        return self._claim.error
+
+    def set_healthy(self, healthy: bool, reason: str = "") -> None:  # noqa: FBT001 - a setter
+        """Add or remove the key in the background. ``reason`` is the message of a removal."""
+        keeper, old = self._started(), self._claim.wish
+        message = _message(reason, "the instance is unhealthy")
+        if healthy and old.value is None:
+            keeper.change(self._claim, self._healthy_wish())
+        elif not healthy and not old.message:
+            # If the first verdict is bad, a predecessor's key must not outlive it.
+            keeper.change(self._claim, Wish(None, message, is_forced=old.value is None))
+
+    def _healthy_wish(self) -> Wish:
+        return Wish(instances.encode(self.instance, datetime.now(UTC)), is_forced=True)
+
+    def _started(self) -> Keeper:
+        if self._keeper is None:
+            raise RuntimeError("the registration has not started; use `async with` or `await`")
+        return self._keeper
+
+    async def _first_attempt(self) -> None:
+        claim = self._claim
+        if claim.wish.value is not None:
+            await self._started().wait_briefly(lambda: claim.tried or claim.error)
+
+    async def _wait_registered(self, seconds: float) -> None:
+        check_seconds(seconds, "timeout")
+        keeper, claim = self._started(), self._claim
+
+        def is_done() -> bool:
+            return self.is_registered and claim.wish is claim.applied
+
+        def is_closed() -> bool:
+            return claim.wish.is_last or keeper.is_ended
+
+        if not is_closed():
+            await keeper.runtime.wait_until(lambda: is_done() or is_closed(), seconds)
+        if is_closed():
+            raise self._closed_error()
+        if not is_done():
+            error = claim.error or ConfigTimeout(f"{self.key} was not registered in {seconds:g} s")
+            raise error.with_traceback(None)
+
+    def _closed_error(self) -> RuntimeError:
+        return RuntimeError(f"the registration {self.key} is closed, or belongs to another process")
+
+    def _release(self, reason: object) -> None:
+        self._started().release(self._claim, _message(reason, CLOSED))
+
+    async def _close(self, reason: object) -> None:
+        keeper = self._started()
+        self._release(reason)
+        await keeper.wait_briefly(lambda: keeper.has_released(self._claim))
+
+
+def exit_reason(kind: type[BaseException] | None) -> str:
+    """Return why a block ended. The exception's text is left out, because it may have secrets."""
+    return CLOSED if kind is None else f"the program left the registration with {kind.__name__}"
+
+
+def _message(reason: object, default: str) -> str:
+    """Return one line that the cluster accepts as a message."""
+    text = " ".join(str(reason or "").split())[:MAX_MESSAGE_BYTES]
+    text = "".join(each if each.isprintable() else "?" for each in text)
+    return text.encode()[:MAX_MESSAGE_BYTES].decode(errors="ignore") or default
+
+
+def _directory(prefix: object, service: object) -> str:
+    if not isinstance(prefix, str):
+        raise wrong_type(prefix, "prefix", "a str")
+    if not isinstance(service, str):
+        raise wrong_type(service, "service", "a str")
+    if not service:
+        raise ValueError("the name of a service cannot be empty")
+    return instances.service_prefix(prefix, service)
+
+
+class BaseService:
+    """The instances of the service ``name``, parsed from a configuration of its keys."""
+
+    _config: ConfigView[bytes]
+
+    def __init__(
+        self, name: str, prefix: str, on_change: Callable[[tuple[Instance, ...]], object] | None
+    ) -> None:
+        check_callable(on_change, "on_change")
+        self.name = name
+        self._prefix = _directory(prefix, name).encode()
+        self._on_change = on_change
+        self._parsed: dict[tuple[bytes, bytes], Instance | ValueError] = {}
+        self._latest: tuple[Any, tuple[Instance, ...]] = (None, ())
+
+    def __repr__(self) -> str:
+        return f"<Service {self.name!r}>"
+
+    @property
+    def instances(self) -> tuple[Instance, ...]:
+        """The instances, sorted by ID. Reading never waits; an outage leaves the last ones."""
+        return self._instances_in(self._config.snapshot())
+
+    @property
+    def staleness(self) -> float:
+        """An upper bound, in seconds, on the age of any change that is not visible yet."""
+        return self._config.staleness
+
+    @property
+    def error(self) -> ClientError | None:
+        """Why updates are interrupted, or None."""
+        return self._config.error
+
+    def _instances_in(self, snapshot: ConfigSnapshot[bytes]) -> tuple[Instance, ...]:
+        tree, found = self._latest
+        if tree is not tree_of(snapshot):
+            self._parsed = parsed = {item: self._parse_once(item) for item in snapshot.items()}
+            found = tuple(each for each in parsed.values() if not isinstance(each, ValueError))
+            self._latest = tree_of(snapshot), found
+        return found
+
+    def _parse_once(self, item: tuple[bytes, bytes]) -> Instance | ValueError:
+        if (known := self._parsed.get(item)) is not None:
+            return known
+        result = self._parse(*item)
+        if self._parsed.setdefault(item, result) is result and isinstance(result, ValueError):
+            key = (self._prefix + item[0]).decode(errors="replace")
+            log.warning("skipping the instance %r: %s", key, result)
+        return result
+
+    def _parse(self, name: bytes, value: bytes) -> Instance | ValueError:
+        if b"/" in name:
+            return ValueError("the key is not directly below its service")
+        try:
+            return instances.parse(self._prefix + name, value)
+        except ValueError as error:
+            return error.with_traceback(None)
+
+    def _report(self, update: ConfigUpdate[bytes]) -> object:
+        """Call ``on_change``, unless the update has changed no instance."""
+
+        def changed_in(keys: ConfigSnapshot[bytes]) -> list[Instance]:
+            parsed = (self._parse(name, keys[name]) for name in update.changed if name in keys)
+            return [each for each in parsed if not isinstance(each, ValueError)]
+
+        if self._on_change is None or changed_in(update.previous) == changed_in(update.current):
+            return None
+        return self._on_change(self._instances_in(update.current))

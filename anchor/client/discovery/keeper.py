@@ -1,0 +1,363 @@
+"""Keeps the keys of all registrations of one client that have the same TTL, on one session.
+
+The application only states a ``Wish``. Each round reads the keys, and writes a difference on the
+condition that the key has not changed since. Any failure is repaired by a later round.
+
+1. A new wish to be healthy takes the key from anyone. After that, a key on another's session is
+   left alone, so two live registrations of one address do not fight.
+2. A key that was written on the session is still checked after its registration is closed. A
+   delayed request or a restore can bring it back, and it would be renewed with the others.
+3. A session is abandoned if it may hold a key that cannot be removed, or if it may no longer be
+   renewed because of one key's permission. The other keys move to a new one before it expires.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+import math
+import random
+import secrets
+import threading
+from collections import defaultdict, deque
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from anchor.client.clock import clock
+from anchor.client.connections import Request, RetrySafety
+from anchor.client.core.arguments import message_headers
+from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.core.idempotent_writes import open_session
+from anchor.client.core.responses import SESSION_LOST, is_transient, json_object, parsing
+from anchor.client.core.retry import TimeBudget
+from anchor.client.entries import bytes_of
+from anchor.client.errors import BadCredentials, ClientError, Refused
+from anchor.client.transactions import Key, outcome_of
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from anchor.client.config.mirror import Runtime
+    from anchor.client.core.retry import Caller
+
+WAIT_SECONDS = 2.0
+"""How long the application waits for the first attempt to register, and for a removal."""
+
+ROUND_FRACTION, MAX_ROUND_SECONDS = 1 / 5, 5.0
+MIN_ATTEMPT_SECONDS, MAX_ATTEMPT_SECONDS = 1.0, 2.5  # a new leader waits 3 s for overdue renewals
+RETRY_SECONDS = 0.4
+BATCH_KEYS = 128  # the limit of a transaction
+MAX_CLOSED_KEYS = 1000  # beyond that, a new session is cheaper than checking them
+
+_JSON = {"Content-Type": "application/json"}
+_NUMBER_DIGITS = 16  # a key shows only this part of its session's ID
+
+log = logging.getLogger("anchor.client")
+
+
+@dataclass(frozen=True, eq=False)
+class Wish:
+    """The key's wanted value, or None. ``is_forced`` applies it once to another's key too."""
+
+    value: bytes | None
+    message: str = ""
+    is_forced: bool = False
+    is_last: bool = False
+
+
+@dataclass(eq=False)
+class Claim:
+    """The state of a registration. The application sets ``wish``, and the keeper the rest."""
+
+    key: bytes
+    on_error: Callable[[ClientError], object] | None
+    wish: Wish
+    tried: Wish | None = None  # the last wish that was applied or refused
+    applied: Wish | None = None
+    session: str = ""  # of the last attempt to put the key
+    is_held: bool = False
+    error: ClientError | None = None
+
+
+class _Step(NamedTuple):
+    """A claim with the wish that this round applies, and the revision at which it saw the key."""
+
+    claim: Claim
+    wish: Wish
+    mod_revision: int = 0
+
+
+class _Read(Request):
+    """A transaction without writes."""
+
+    @property
+    def retry_safety(self) -> RetrySafety:
+        return RetrySafety.SAFE
+
+
+class Keeper:
+    """``keep`` and ``report`` run concurrently, and return when the last claim is gone."""
+
+    def __init__(self, caller: Caller, runtime: Runtime, ttl_seconds: float) -> None:
+        self.runtime = runtime
+        self.is_ended = self.is_forked = False
+        self.expires_at = -math.inf
+        self._caller = caller
+        self._ttl_seconds = ttl_seconds
+        self._round_seconds = min(ROUND_FRACTION * ttl_seconds, MAX_ROUND_SECONDS)
+        self._lock = threading.RLock()  # orders ``add`` and the end
+        self._claims: dict[Claim, None] = {}
+        self._writers: dict[bytes, Claim] = {}  # the last claim that tried to put each key
+        self._session = ""
+        self._own_numbers: deque[str] = deque(maxlen=100)  # of this session and earlier ones
+        self._renew_at = self._check_at = -math.inf
+        self._has_news = self._is_overdue = False
+        self._unreported: dict[Claim, ClientError] = {}
+        reset_after_fork(self)
+
+    def forked(self) -> None:
+        """Leave the keys to the parent process."""
+        self.is_ended = self.is_forked = True
+
+    def add(self, claim: Claim) -> bool:
+        """Start keeping a key. Returns False if this keeper has ended."""
+        if self.is_forked:
+            return False
+        with self._lock:
+            if self.is_ended:
+                return False
+            self._claims[claim] = None
+        self.change(claim, claim.wish)
+        return True
+
+    def change(self, claim: Claim, wish: Wish) -> None:
+        """Replace a claim's wish, unless it was the last."""
+        if not claim.wish.is_last and not self.is_ended:
+            claim.wish, self._has_news = wish, True
+            self.runtime.notify()
+
+    def release(self, claim: Claim, message: str) -> None:
+        """Remove a key for good. A removal that is still pending keeps its message."""
+        old = claim.wish
+        is_pending = old.value is None and old is not claim.applied and bool(old.message)
+        message = old.message if is_pending else message
+        self.change(claim, Wish(None, message, is_pending and old.is_forced, is_last=True))
+
+    def release_all(self, message: str) -> None:
+        """Remove all keys for good."""
+        for claim in list(self._claims):
+            self.release(claim, message)
+
+    def has_released(self, claim: Claim) -> bool:
+        """Return whether the claim is gone, and the session too if no other needs it."""
+        return self.is_ended or (claim not in self._claims and bool(self._claims))
+
+    async def wait_briefly(self, condition: Callable[[], object]) -> None:
+        """Wait for the keeper. In an outage only one caller waits, not each of hundreds."""
+        if not self.is_ended and not await self.runtime.wait_until(
+            lambda: condition() or self._is_overdue or self.is_ended, WAIT_SECONDS
+        ):
+            self._is_overdue = any(claim.error for claim in list(self._claims))
+
+    async def wait_until_ended(self, seconds: float) -> None:
+        """Wait for the effect of ``release_all``."""
+        await self.runtime.wait_until(lambda: self.is_ended, seconds)
+
+    async def keep(self) -> None:
+        """Run rounds, through any error."""
+        while not self.is_ended:
+            await self.runtime.wait_until(lambda: self._has_news, self._check_at - clock())
+            self._has_news = False
+            try:
+                await self._round()
+            except ClientError as error:
+                self._check_at = -math.inf
+                for claim in list(self._claims):
+                    if claim.wish.value is not None or claim.wish is not claim.applied:
+                        self._set_error(claim, error)
+                self.runtime.notify()
+                pause = RETRY_SECONDS if is_transient(error) else self._round_seconds
+                pause *= random.uniform(0.5, 1)  # noqa: S311 - jitter
+                await self.runtime.wait_until(lambda: self._has_news, pause)
+            if not self._claims:
+                await self._end()
+            self.runtime.notify()
+
+    async def report(self) -> None:
+        """Call ``on_error``, apart from ``keep``, so that a slow callback costs no session."""
+        while not self.is_ended:
+            await self.runtime.wait_until(lambda: self._unreported or self.is_ended, math.inf)
+            for claim in list(self._unreported):
+                error, name = self._unreported.pop(claim), claim.key.decode()
+                if claim.on_error is None:
+                    log.warning("the registration %s is not being updated: %s", name, error)
+                elif failure := await self.runtime.call(claim.on_error, error):
+                    log.error("a callback of the registration %s failed", name, exc_info=failure)
+
+    async def _end(self) -> None:
+        if session := self._session:  # Deleting it also defeats a put that is still on its way.
+            self._abandon_session()
+            with contextlib.suppress(ClientError):
+                await self._caller.call(Request("DELETE", f"/sessions/{session}"), self._budget())
+        with self._lock:
+            self.is_ended = self.is_ended or not self._claims
+
+    async def _round(self) -> None:
+        if len(self._writers) > len(self._claims) + MAX_CLOSED_KEYS:
+            self._abandon_session()
+        claims = list(self._claims)
+        if clock() >= self._check_at:
+            self._check_at = clock() + self._round_seconds
+            self._renew_at = -math.inf
+            claims += [claim for claim in self._writers.values() if claim not in self._claims]
+        else:
+            claims = [claim for claim in claims if claim.wish is not claim.tried]
+        steps = []
+        for step in [_Step(claim, claim.wish) for claim in claims]:
+            if step.wish.value is not None or step.wish.is_forced or step.claim.session:
+                steps.append(step)
+            else:
+                self._finish(step, is_held=False)
+        steps.sort(key=lambda step: step.wish is step.claim.tried)  # new wishes first
+        await self._in_batches(self._reconcile, steps)
+
+    async def _in_batches(
+        self, send: Callable[[list[_Step]], Awaitable[None]], steps: list[_Step]
+    ) -> None:
+        """Send the steps. A refusal affects only the keys that cause it."""
+        alone = [step for step in steps if _concerns_key(step.claim.error)]
+        others = [step for step in steps if not _concerns_key(step.claim.error)]
+        batches = deque(others[n : n + BATCH_KEYS] for n in range(0, len(others), BATCH_KEYS))
+        batches.extend([step] for step in alone)
+        while batches:
+            batch = batches.popleft()
+            if clock() >= self._renew_at and any(step.wish.value for step in batch):
+                await self._renew()
+            try:
+                await send(batch)
+            except Refused as error:
+                if error.code.removeprefix("key_") in SESSION_LOST:
+                    self._abandon_session()
+                elif not _concerns_key(error):
+                    raise
+                elif half := len(batch) // 2:
+                    batches += batch[:half], batch[half:]
+                else:
+                    self._refuse(batch[0], error)
+            self._is_overdue = False
+
+    async def _reconcile(self, steps: list[_Step]) -> None:
+        body = json.dumps({"then": [Key(step.claim.key).get() for step in steps]}).encode()
+        response = await self._caller.call(_Read("POST", "/txn", body, _JSON), self._budget())
+        writes: dict[tuple[bool, str], list[_Step]] = defaultdict(list)
+        with parsing(response):
+            for step, found in zip(steps, json_object(response)["results"], strict=True):
+                if self._needs_write(step, found):
+                    seen = step._replace(mod_revision=found.get("mod_revision", 0))
+                    writes[step.wish.value is not None, step.wish.message].append(seen)
+        for kind in sorted(writes):  # removals first
+            await self._in_batches(self._write, writes[kind])
+
+    def _needs_write(self, step: _Step, found: dict[str, Any]) -> bool:
+        """Compare the wish with the result of a get, and finish the step if nothing is to do."""
+        claim, wish, _ = step
+        exists, number = found["value"] is not None, (found.get("ends") or {}).get("session")
+        is_own = number in self._own_numbers and self._writers.get(claim.key) is claim
+        is_forced = wish.is_forced and wish is not claim.applied
+        if wish.value is None:
+            if exists and (is_own or is_forced or (claim.is_held and not number)):
+                return True
+            self._finish(step, is_held=False)
+        elif is_own and number == self._session[:_NUMBER_DIGITS]:
+            if bytes_of(found["value"], found.get("encoding", "utf-8")) != wish.value:
+                return True
+            self._finish(step, is_held=True)
+        elif is_own or is_forced or not number:
+            claim.is_held &= exists
+            return True
+        else:
+            claim.is_held = False
+            detail = "another registration has taken over this address; waiting until it is gone"
+            self._set_error(claim, Refused("displaced", detail, 409))
+        return False
+
+    async def _write(self, steps: list[_Step]) -> None:
+        conditions, operations = [], []
+        for claim, wish, mod_revision in steps:
+            key = Key(claim.key)
+            conditions.append(key.mod_revision == mod_revision)
+            if wish.value is None:
+                operations.append(key.delete())
+            else:
+                operations.append({**key.put(wish.value), "session": self._session})
+                claim.session, self._writers[claim.key] = self._session, claim
+        body = json.dumps({"if": conditions, "then": operations}).encode()
+        headers = _JSON | message_headers(steps[0].wish.message)
+        request = Request("POST", "/txn", body, headers | {"Idempotency-Key": secrets.token_hex()})
+        if outcome_of(await self._caller.call(request, self._budget())).succeeded:
+            for step in steps:
+                self._finish(step, is_held=step.wish.value is not None)
+        else:
+            self._check_at = -math.inf
+
+    def _finish(self, step: _Step, *, is_held: bool) -> None:
+        claim, wish, _ = step
+        claim.is_held, claim.error = is_held, None
+        claim.tried = claim.applied = wish
+        if wish.is_last:
+            self._claims.pop(claim, None)
+
+    def _refuse(self, step: _Step, error: Refused) -> None:
+        claim, wish, _ = step
+        self._set_error(claim, error)
+        claim.tried = wish
+        claim.is_held &= claim.session == self._session and error.status != 403
+        if wish.is_last:
+            self._claims.pop(claim, None)
+        if wish.value is None and self._session and claim.session == self._session:
+            self._abandon_session()
+
+    def _set_error(self, claim: Claim, error: ClientError) -> None:
+        if claim.error is None or _kind(claim.error) != _kind(error):
+            self._unreported[claim] = error
+        claim.error = error
+
+    async def _renew(self) -> None:
+        """Renew the session, or else open one."""
+        started_at = clock()
+        if self._session:
+            request = Request("POST", f"/sessions/{self._session}/keepalive")
+            try:
+                await self._caller.call(request, self._budget())
+            except Refused as error:
+                if error.code not in SESSION_LOST and error.status != 403:
+                    raise
+                self._abandon_session()
+        if not self._session:
+            self._session = (await open_session(self._caller, self._ttl_seconds, self._budget())).id
+            self._own_numbers.append(self._session[:_NUMBER_DIGITS])
+        self._renew_at = started_at + self._round_seconds
+        self.expires_at = started_at + self._ttl_seconds
+
+    def _abandon_session(self) -> None:
+        self._session, self._renew_at, self._check_at = "", -math.inf, -math.inf
+        self._writers = {key: each for key, each in self._writers.items() if each in self._claims}
+
+    def _budget(self) -> TimeBudget:
+        seconds = min(max(self._ttl_seconds / 3, MIN_ATTEMPT_SECONDS), MAX_ATTEMPT_SECONDS)
+        return TimeBudget.start(seconds, 0.0)
+
+
+def _concerns_key(error: ClientError | None) -> bool:
+    """Return whether a request for other keys could succeed in spite of this error."""
+    if not isinstance(error, Refused) or error.code == "displaced":
+        return False
+    return error.code == "quota_exceeded" or error.status in {400, 403, 409, 413, 414}
+
+
+def _kind(error: ClientError) -> object:
+    """Return what repetitions of an error have in common. An outage has many forms."""
+    if is_transient(error) and not _concerns_key(error):
+        return isinstance(error, BadCredentials)
+    return getattr(error, "code", None)
