@@ -28,6 +28,8 @@ DNS_TTL_SECONDS = 5
 
 _NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}")
 _ID = re.compile(r"[A-Za-z0-9_.:@=+\[\]-]{1,300}")  # etcd's clients use the address
+# Unlike ``str.isprintable``, this does not depend on the reader's version of Unicode.
+_NOT_TEXT = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
 _NAME_RULE = "use letters, digits, '_', '.' and '-'"
 _MAX_LABEL_CHARACTERS = 63  # RFC 1035 §2.3.4
 
@@ -48,11 +50,16 @@ class Instance:
         """``HOST:PORT``, with brackets around an IPv6 address."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
+    def fields(self) -> dict[str, object]:
+        """Return what identifies and describes the instance, which is everything but ``since``."""
+        place = {"host": self.host, "port": self.port, "address": self.address}
+        return {"service": self.service, "id": self.id, **place, "meta": dict(self.meta)}
+
 
 def service_prefix(prefix: str, service: str = "") -> str:
     """Return the prefix of one service's keys, or of all services. Raises ValueError."""
     root = prefix if not prefix or prefix.endswith("/") else f"{prefix}/"
-    return f"{root}{_checked_name(service)}/" if service else root
+    return f"{root}{checked_name(service)}/" if service else root
 
 
 def new_instance(service: str, address: str, meta: Mapping[str, str]) -> Instance:
@@ -65,10 +72,10 @@ def new_instance(service: str, address: str, meta: Mapping[str, str]) -> Instanc
     except ValueError as error:
         raise ValueError(f"the address {address!r} cannot be used: {error}") from None
     label = re.sub("[^a-z0-9]+", "-", f"{host}-{port}").strip("-")
-    if not re.fullmatch(r"[a-z0-9.]+", host) or len(label) > _MAX_LABEL_CHARACTERS:
+    if not re.fullmatch(r"[a-z0-9.]*[a-z0-9]", host) or len(label) > _MAX_LABEL_CHARACTERS:
         digest = hashlib.sha256(f"{host} {port}".encode()).hexdigest()[:12]
         label = f"{label[: _MAX_LABEL_CHARACTERS - len(digest) - 1]}-{digest}"  # a-b is not a.b
-    instance = Instance(_checked_name(service), label, host, port, _checked_meta(meta))
+    instance = Instance(checked_name(service), label, host, port, _checked_meta(meta))
     if len(encode(instance, datetime.now(UTC))) > MAX_VALUE_BYTES:
         raise ValueError(
             f"the metadata is too large: an instance has up to {MAX_VALUE_BYTES} bytes"
@@ -79,13 +86,23 @@ def new_instance(service: str, address: str, meta: Mapping[str, str]) -> Instanc
 def encode(instance: Instance, since: datetime) -> bytes:
     """Return the value of an instance's key."""
     fields = {"host": instance.host, "port": instance.port, "Addr": instance.address}
-    time = since.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    rest = {"ttl": DNS_TTL_SECONDS, "meta": dict(instance.meta), "since": time}
+    rest = {"ttl": DNS_TTL_SECONDS, "meta": dict(instance.meta), "since": format_time(since)}
     return json.dumps(fields | rest, ensure_ascii=False).encode()
 
 
-def parse(key: bytes, value: bytes) -> Instance:
-    """Parse a full key and its value. Raises ValueError, which does not quote the value."""
+def format_time(time: datetime) -> str:
+    """Return a time in the format of RFC 3339, in UTC and whole seconds."""
+    return time.astimezone(UTC).isoformat(timespec="seconds").replace("+00:00", "Z")
+
+
+def parse(key: bytes, value: bytes, prefix: bytes | None = None) -> Instance:
+    """Parse a full key and its value. Raises ValueError, which does not quote the value.
+
+    ``prefix`` is the one that was read. Deeper keys than ``SERVICE/ID`` belong to another root:
+    ``services/staging/web/ID`` must not get the requests for ``services/web/``.
+    """
+    if prefix is not None and key.count(b"/", len(prefix)) > 1:
+        raise ValueError("the key has more parts after the prefix than SERVICE/ID")
     service, name = f"/{key.decode(errors='replace')}".split("/")[-2:]
     if not _NAME.fullmatch(service) or not _ID.fullmatch(name):
         raise ValueError(f"the key does not end with SERVICE/ID; {_NAME_RULE}")
@@ -100,7 +117,8 @@ def parse(key: bytes, value: bytes) -> Instance:
     pair = (fields["host"], fields.get("port")) if "host" in fields else _split(fields["Addr"])
     since = None
     with contextlib.suppress(TypeError, ValueError, OverflowError):
-        since = datetime.fromisoformat(fields.get("since", "")).astimezone(UTC)
+        time = datetime.fromisoformat(fields.get("since", ""))
+        since = time.astimezone(UTC) if time.tzinfo else None
     meta = _checked_meta(fields.get("meta") or {})
     return Instance(service, name, *_checked_address(*pair), meta, since)
 
@@ -125,12 +143,14 @@ def _checked_address(host: object, port: object) -> tuple[str, int]:
             if is_name and _NAME.fullmatch(host) and not labels[-1].isdigit():
                 return host.lower(), port
         else:
+            ip = getattr(ip, "ipv4_mapped", None) or ip  # Its text differs between Python versions.
             if not ip.is_unspecified:
                 return str(ip), port
     raise ValueError("the host is not a name or an IP address to which other hosts can connect")
 
 
-def _checked_name(service: str) -> str:
+def checked_name(service: str) -> str:
+    """Return the name of a service. Raises ValueError, which quotes it."""
     if not _NAME.fullmatch(service):
         raise ValueError(f"{service!r} cannot be the name of a service; {_NAME_RULE}")
     return service
@@ -142,6 +162,6 @@ def _checked_meta(meta: object) -> dict[str, str]:
     for name, text in meta.items():
         if not isinstance(name, str) or not _NAME.fullmatch(name):
             raise ValueError(f"{name!r:.80} cannot be a name in the metadata; {_NAME_RULE}")
-        if not isinstance(text, str) or not text.isprintable():
+        if not isinstance(text, str) or _NOT_TEXT.search(text):
             raise ValueError(f"the metadata {name} is not one line of printable text")
     return dict(sorted(meta.items()))
