@@ -63,6 +63,7 @@ from anchor.api.kv.collection import BulkImporter, delete_keys, get_keys, import
 from anchor.api.kv.history import compact, erase, list_changes, list_differences, resolve_point
 from anchor.api.kv.locks import get_holders, list_locks, wait_for_lock
 from anchor.api.kv.queries import KeyHandler, KeyQueries
+from anchor.api.kv.services import list_services
 from anchor.api.kv.transactions import apply_transaction
 from anchor.api.kv.watch import WatchHandler
 from anchor.api.net.accounting import Tracking
@@ -117,6 +118,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("POST", "/kv", _USER, partial(import_keys, store, importer), _KEYS),
         Route("DELETE", "/kv", _USER, partial(delete_keys, store, limits), _KEYS),
         Route("POST", "/txn", _USER, partial(apply_transaction, store, limits), _PROMPT),
+        Route("GET", "/services", _USER, partial(list_services, store, limits), _PROMPT),
         # History
         Route("GET", "/watch", _USER, WatchHandler(store, limits, watch_limit).start, _LONG),
         Route("GET", "/history", _USER, partial(list_changes, store, limits), _KEYS),

@@ -97,6 +97,14 @@ class AuthorizedReads(Reads):
         self._authorizer.check_reads(key_range)
         return self._reads.get_first(prefix)
 
+    def readable_ranges(
+        self, key_range: KeyRange, consistency: Consistency, timeout_seconds: float
+    ) -> tuple[int, _Ranges]:
+        return _read_allowed(
+            lambda: _allowed_ranges(self._authorizer, (key_range,), narrow=True),
+            lambda _: self._reads.readable_ranges(key_range, consistency, timeout_seconds)[0],
+        )
+
     def scan(self, key_range: KeyRange, revision: int, context: ReadContext) -> Cursor:
         self._authorizer.check_reads(key_range)
         return self._reads.scan(key_range, revision, context)

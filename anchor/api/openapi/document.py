@@ -31,7 +31,7 @@ _AREAS = {
     "keys": (keys, "Read, write, list, import and export keys."),
     "transactions": (transactions, "Compare and change several keys atomically."),
     "history": (history, "Watch changes, and query past revisions."),
-    "sessions": (sessions, "Sessions, leases and locks."),
+    "sessions": (sessions, "Sessions, leases, locks and services."),
     "status": (status, "The state of a node and of the cluster."),
     "monitoring": (monitoring, "Probes, events and metrics."),
     "diagnostics": (diagnostics, "Find what uses space, causes load or is slow."),

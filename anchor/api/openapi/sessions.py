@@ -1,4 +1,4 @@
-"""Describes ``/sessions`` and ``/locks``."""
+"""Describes ``/sessions``, ``/locks`` and ``/services``."""
 
 from __future__ import annotations
 
@@ -39,8 +39,33 @@ _LINKS = {
     name: {"operationId": name, "parameters": {"session": "$response.body#/session"}}
     for name in ("keepSessionAlive", "closeSession")
 }
+_LABELS = record(
+    {"service": text(), "__meta_anchor_id": text(), "__meta_anchor_since?": text()},
+    "Also the metadata. In its names, `.` and `-` become `_`, and `meta_` is put before "
+    "`service`, a digit or `__`.",
+    additionalProperties=text(),
+)
 
 PATHS = {
+    "/services": {
+        "get": operation(
+            "listServices",
+            "List the instances of services, for Prometheus. Malformed values, and keys that the "
+            "caller may not read, are omitted.",
+            {
+                200: response(
+                    "A target group for each instance, at one revision and in key order.",
+                    content(array(record({"targets": array(text()), "labels": _LABELS}))),
+                    *("X-Revision", "X-Consistency"),
+                ),
+                **common.CLUSTER_ERRORS,
+            },
+            (
+                query("prefix", text("The root, or one service's prefix.", default="services/")),
+                common.CONSISTENCY,
+            ),
+        )
+    },
     "/sessions": {
         "get": operation(
             "listSessions",

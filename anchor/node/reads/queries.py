@@ -174,6 +174,13 @@ class Reads:
             leader_now_ms = self._loop.replica.wall_clock.leader_time_ms()
             yield HistoryView(source, time.time() * 1000, leader_now_ms)
 
+    def readable_ranges(
+        self, key_range: KeyRange, consistency: Consistency, timeout_seconds: float
+    ) -> tuple[int, tuple[KeyRange, ...]]:
+        """Return the current revision, and the parts of a range that the caller may ``scan``."""
+        self._read(b"", consistency, timeout_seconds)
+        return self._machine.revision, (key_range,)
+
     def scan(self, key_range: KeyRange, revision: int, context: ReadContext) -> Cursor:
         """Open a key range at a revision that is applied here. This does not wait."""
         return Cursor(self._scanner, key_range, revision, context)
