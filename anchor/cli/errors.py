@@ -6,6 +6,7 @@ import contextlib
 import os
 import re
 import sys
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
 
 _ENDPOINTS_HINT = "; specify your nodes with --endpoints HOST:PORT,… or ANCHOR_ENDPOINTS"
 
+_MAX_SKIPPED_LINES = 20
 _MAX_SUBJECT_LENGTH = 200
 _MAX_REASON_LENGTH = 10_000
 """Generous, because the hint comes last. Only an unexpected server sends more."""
@@ -41,6 +43,14 @@ def print_note(text: str) -> None:
     """Print on standard error. A failure is ignored, because there is nowhere to report it."""
     with contextlib.suppress(OSError, ValueError):
         print(printable_lines(text), file=sys.stderr, flush=True)
+
+
+def warn_of_skipped(reasons: Mapping[bytes, str]) -> None:
+    """Warn of the keys that are not valid instances of a service, in a bounded number of lines."""
+    for key, reason in islice(reasons.items(), _MAX_SKIPPED_LINES):
+        print_error(f"warning: skipped the key '{printable(os.fsdecode(key), 300)}': {reason}")
+    if (more := len(reasons) - _MAX_SKIPPED_LINES) > 0:
+        print_error(f"warning: skipped {more} more; their keys or values are malformed too")
 
 
 def fail(subject: str, reason: str, code: int) -> int:

@@ -171,13 +171,13 @@ def prefix_of(plan: RunSubcommand) -> bytes:
 
 
 def list_pages(
-    client: Client, route: str, prefix: bytes, consistency: str, revision: int | None = None
+    client: Client, route: str, prefix: bytes, consistency: str, **parameters: bytes | int | None
 ) -> Iterator[dict[str, Any]]:
     """Yield the pages of ``/kv`` or ``/locks``, with a note if the user may read only a part."""
     call, is_restricted = client._call, False  # noqa: SLF001 - no public method lists a part
     after: bytes | None = b""
     while after is not None:
-        request = page_request(route, consistency, prefix=prefix, after=after, revision=revision)
+        request = page_request(route, consistency, prefix=prefix, after=after, **parameters)
         try:
             response = (
                 readable_page(call, request, prefix) if is_restricted else call(request, None)

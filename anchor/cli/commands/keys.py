@@ -254,7 +254,7 @@ def list_keys(client: Client, plan: RunSubcommand) -> int:
     prefix = prefix_of(plan)
     at = plan.options.get("at")
     revision = plan.options.get("revision") or revision_of(client, at, plan.consistency)
-    for page in list_pages(client, "/kv", prefix, plan.consistency, revision):
+    for page in list_pages(client, "/kv", prefix, plan.consistency, revision=revision):
         with reading("/kv"):
             keys = [bytes_of(each["key"], each["key_encoding"]) for each in page["entries"]]
         write_keys(keys)

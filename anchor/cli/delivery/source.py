@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -21,6 +21,7 @@ class Input:
 
     revision: int
     prefixes: Mapping[bytes, Mapping[bytes, bytes]]
+    is_past: bool = field(default=False, compare=False)  # whether it was read from the history
 
     @cached_property
     def keys(self) -> dict[bytes, bytes]:
@@ -49,12 +50,13 @@ class Input:
 def read_input(client: Client, prefixes: Sequence[bytes], revision: int | None = None) -> Input:
     """Read the prefixes at a revision, or else at the current one. Raises ClientError."""
     found: dict[bytes, Mapping[bytes, bytes]] = {}
+    is_past = revision is not None
     for prefix in prefixes:
         items = client.items(prefix, revision=revision)
         found.pop(prefix, None)  # The last mention of a prefix counts.
         found[prefix] = {entry.key[len(prefix) :]: entry.value for entry in items}
         revision = items.revision
-    return Input(revision or 0, found)
+    return Input(revision or 0, found, is_past)
 
 
 class Source:

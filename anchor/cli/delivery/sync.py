@@ -27,7 +27,7 @@ from anchor.cli.delivery.formats import (
 from anchor.cli.delivery.journal import Journal
 from anchor.cli.delivery.reconciler import Reconciler
 from anchor.cli.delivery.rollout import ROLLOUT_OPTIONS, check_rollout, rollout_of
-from anchor.cli.delivery.target import Change, DeliveryError
+from anchor.cli.delivery.target import Change, DeliveryError, NoKeysError
 from anchor.cli.errors import INFO, fail, print_line
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
@@ -49,10 +49,6 @@ if TYPE_CHECKING:
 COMMAND_SECONDS = 120.0
 
 _PLACEHOLDER = re.compile(r"""(["']?)\{\}\1""")  # with any quotes, because the path gets its own
-
-
-class NoKeysError(DeliveryError):
-    """The prefixes are empty, as in a cluster that has lost its data."""
 
 
 class ReloadError(DeliveryError):
@@ -215,7 +211,8 @@ def _renderer(plan: RunSubcommand) -> Callable[[Input], Content]:
     if "template" in plan.options:
         from anchor.cli.delivery.template import Template  # noqa: PLC0415 - it loads Jinja2
 
-        return Template(plan.options["template"]).render
+        allows_empty = "--allow-empty" in plan.switches
+        return Template(plan.options["template"], allows_empty=allows_empty).render
     return partial(render, plan.options["format"], typed=TYPED_SWITCH.flag in plan.switches)
 
 
@@ -333,7 +330,7 @@ SUBCOMMANDS = {
                    "the file or directory to write; its name gives the default format"),
             FORMAT_OPTION,
             Option("template", "FILE", value_types.directory, OWN,
-                   "render this Jinja2 template, which gets the mapping 'keys'"),
+                   "render this Jinja2 template, which gets 'keys', 'instances' and 'services'"),
             Option("mode", "MODE", _mode, OWN, "the octal mode of a new file (default: 600)"),
             Option("check", "COMMAND", _shell_command, OWN,
                    "a shell command that must accept new content, whose path is {}; without {}, "

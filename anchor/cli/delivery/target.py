@@ -14,6 +14,10 @@ class DeliveryError(Exception):
     """The keys cannot be rendered or applied. The message names the cause, and never a value."""
 
 
+class NoKeysError(DeliveryError):
+    """The prefixes are empty, as in a cluster that has lost its data."""
+
+
 class Change(NamedTuple):
     """Content that a target does not have yet, or has not confirmed.
 

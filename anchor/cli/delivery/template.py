@@ -2,6 +2,7 @@
 
 A template gets ``keys``, which maps relative names to text, and the filters ``from_json``,
 ``from_yaml``, ``to_json`` and ``to_yaml``. It may include the files in and below its directory.
+It also gets ``services`` (:mod:`anchor.cli.delivery.services`), and all of their ``instances``.
 
 Jinja2 confuses the members of a mapping with its methods: ``keys.items`` is never the key
 ``items``, and ``keys['items']`` is the method if that key is missing. Here, only a call such as
@@ -20,10 +21,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import jinja2
-from jinja2 import nodes
+from jinja2 import nodes, runtime
 
 from anchor.cli.delivery.formats import name_of, text_of, yaml_text
-from anchor.cli.delivery.target import DeliveryError
+from anchor.cli.delivery.services import Services
+from anchor.cli.delivery.target import DeliveryError, NoKeysError
+from anchor.cli.errors import warn_of_skipped
 from anchor.system.text import printable
 
 if TYPE_CHECKING:
@@ -39,11 +42,33 @@ _METHOD_FILTER = "_method"
 class Template:
     """A template file. Each ``render`` reads it again, with the files that it includes."""
 
-    def __init__(self, path: str | os.PathLike[str]) -> None:
+    def __init__(self, path: str | os.PathLike[str], *, allows_empty: bool = False) -> None:
         self.path = Path(path)
+        self._allows_empty = allows_empty
+        self._skipped: dict[bytes, str] = {}  # in the last rendering of current keys
 
     def render(self, keys: Input) -> bytes:
-        """Return the output in UTF-8. Raises DeliveryError, which names the line."""
+        """Return the output in UTF-8. Raises DeliveryError, which names the line.
+
+        It warns of a malformed instance once, until that has been corrected or deleted.
+        """
+        texts, services = _Keys(keys), Services(keys)
+        try:
+            output = self._render(keys=texts, services=services, instances=services)
+        finally:
+            if not keys.is_past:
+                warn_of_skipped(dict(sorted(services.skipped.items() - self._skipped.items())))
+                self._skipped = services.skipped
+        names = (prefix + name for prefix, names in keys.prefixes.items() for name in names)
+        is_empty = services.skipped and all(name in services.skipped for name in names)
+        if is_empty and not texts.is_used and not self._allows_empty:
+            raise NoKeysError(
+                "no key is a valid instance, so the file stays as it is; "
+                "--allow-empty would write it without any"
+            )
+        return output
+
+    def _render(self, **variables: object) -> bytes:
         try:
             source = self.path.read_bytes().decode()
         except (OSError, UnicodeDecodeError) as error:
@@ -53,7 +78,7 @@ class Template:
         try:
             code = environment.compile(source, self.path.name, str(self.path))
             template = jinja2.Template.from_code(environment, code, environment.make_globals(None))
-            return template.render(keys=_Keys(keys)).encode()
+            return template.render(variables).encode()
         except Exception as error:  # noqa: BLE001 - an expression can raise anything
             place = f"the template {self.path}"
             for frame, line in traceback.walk_tb(error.__traceback__):
@@ -82,8 +107,10 @@ class _Keys(Mapping[str, str]):
 
     def __init__(self, keys: Input) -> None:
         self._input = keys
+        self.is_used = False
 
     def __getitem__(self, name: str) -> str:
+        self.is_used = True
         return text_of(self._input, _encoded(name))
 
     def __contains__(self, name: object) -> bool:
@@ -108,7 +135,18 @@ def _encoded(name: object) -> bytes:
     return str(name).encode()
 
 
+class _Context(runtime.Context):
+    def resolve_or_missing(self, key: str) -> Any:
+        """Build ``instances`` only if the template mentions it, because that parses all keys."""
+        value = super().resolve_or_missing(key)
+        if key == "instances" and isinstance(value, Services):
+            return [instance for service in value.values() for instance in service]
+        return value
+
+
 class _Environment(jinja2.Environment):
+    context_class = _Context
+
     def __init__(self, directory: Path, newline: Any) -> None:
         super().__init__(
             loader=jinja2.FileSystemLoader(directory),
@@ -154,7 +192,7 @@ class _Environment(jinja2.Environment):
             found = super().getitem(obj, argument)
             if not isinstance(found, jinja2.Undefined):
                 return found
-        elif argument in obj:
+        elif isinstance(obj, Services) or argument in obj:
             return obj[argument]
         hint = obj.describe_missing(argument) if isinstance(obj, _Keys) else None
         is_literal = str(argument) in self._sources  # Any other may be a secret value.

@@ -69,6 +69,7 @@ SUBCOMMANDS = _by_name(
     Entry("cron", "cron NAME SCHEDULE -- COMMAND...", "run a command on a schedule"),
     Entry("delivery.sync", "sync PREFIX... --to PATH [-- COMMAND...]", "keep a file up to date"),
     Entry("delivery.status", "rollout NAME [--wait TIME]", "show or await the hosts of a rollout"),
+    Entry("discovery.services", "services [NAME]", "list the instances of services"),
     Entry("txn", "txn [FILE]", "run an atomic, conditional transaction"),
     Entry("import_export", "import FILE", "write many keys from a file or a directory"),
     Entry("import_export", "export [FILE]", "write keys to a file or a directory"),
@@ -115,7 +116,8 @@ ALL_SUBCOMMANDS = SUBCOMMANDS | LOCAL_SUBCOMMANDS
 
 # The client subcommands that take --json. Usage errors list them in this order.
 WITH_JSON = ("get", "log", "diff", "du", "top", "slow", "doctor", "bench", "witness status",
-             "status", "members", "leader", "locks", "rollout", "token list")  # fmt: skip
+             "status", "members", "leader", "locks", "rollout", "services",
+             "token list")  # fmt: skip
 JSON_SUBCOMMANDS = f"{', '.join(WITH_JSON[:-1])} and {WITH_JSON[-1]}"
 
 

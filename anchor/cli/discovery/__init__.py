@@ -1,0 +1,1 @@
+"""Service discovery: the subcommands ``register`` and ``services``."""

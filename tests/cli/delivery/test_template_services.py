@@ -1,0 +1,110 @@
+"""``instances`` and ``services`` in templates."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from anchor.cli.delivery.source import Input
+from anchor.cli.delivery.target import NoKeysError
+from anchor.cli.delivery.template import Template
+
+ALL = "{% for each in instances %}{{ each.service }}={{ each.address }} {% endfor %}"
+WEB = "{{ services.web | map(attribute='address') | join(' ') }}"
+FIELDS = {"service": "web", "id": "1", "host": "a", "port": 80}
+
+
+def at(host, **fields):
+    return json.dumps({"host": host, "port": 80} | fields).encode()
+
+
+@pytest.fixture
+def rendered(tmp_path):
+    template = Template(tmp_path / "app.j2")
+
+    def render(source, prefixes, **options):
+        template.path.write_text(source)
+        return template.render(Input(1, prefixes, **options)).decode()
+
+    return render
+
+
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [
+        (ALL, "items=d:80 web=a:80 web=[::1]:80 web-admin=c:80 "),
+        (WEB, "a:80 [::1]:80"),
+        ("{{ services.none }} {{ 'none' in services }} {{ 'web' in services }}", "[] False True"),
+        ("{{ services.items[0].host }} {{ services.items() | length }}", "d 3"),
+        ("{{ services | join(' ') }}", "items web web-admin"),
+        ("{{ (instances[1:] + services['web-admin']) | length }}", "4"),
+        ("{% include 'part.j2' %}", "4"),
+        ("{% set instances = services.web %}{% include 'part.j2' %}", "2"),
+        ("{{ services.web | map(attribute='meta.zone', default='-') | join }}", "z-"),
+        (
+            "{{ services.web[0] | to_json }}",
+            json.dumps(FIELDS | {"address": "a:80", "meta": {"zone": "z"}}),
+        ),
+    ],
+)
+def test_a_template_gets_parsed_instances(rendered, tmp_path, source, expected):
+    (tmp_path / "part.j2").write_text("{{ instances | length }}")
+    first = at("a", meta={"zone": "z"}, since="2026-01-01T00:00:00Z")
+    keys = {b"web/2": at("::1"), b"web/1": first, b"web-admin/1": at("c"), b"items/1": at("d")}
+    assert rendered(source, {b"services/": keys}) == expected
+
+
+def test_each_key_of_several_prefixes_appears_once(rendered):
+    prefixes = {b"x/web/": {b"1": at("a")}, b"y/web/": {b"1": at("b")}, b"y/": {b"web/1": at("b")}}
+    assert rendered(ALL, prefixes) == "web=a:80 web=b:80 "
+
+
+def test_the_instances_of_a_deeper_root_stay_out(rendered):
+    assert rendered(WEB, {b"services/": {b"web/1": at("a"), b"test/web/1": at("b")}}) == "a:80"
+
+
+def test_configuration_is_not_taken_for_malformed_instances(rendered, capsys):
+    prefixes = {b"app/": {b"pool": b"5"}, b"services/web/": {b"1": at("a")}}
+    assert rendered("{{ keys.pool }} " + WEB, prefixes) == "5 a:80"
+    assert not capsys.readouterr().err
+
+
+def test_no_value_adds_a_line(rendered, capsys):
+    keys = {b"1": at("a"), b"2\nx": at("b"), b"3": at("b\n"), b"4": at("b", meta={"k": "\u2028"})}
+    source = "{% for each in instances %}{{ each.values() | join }}{{ each.meta.k | default }}\n"
+    assert len(rendered(source + "{% endfor %}", {b"s/web/": keys}).splitlines()) == 1
+    assert len(capsys.readouterr().err.splitlines()) == 3
+
+
+def test_a_malformed_value_is_reported_once_until_it_is_corrected(rendered, capsys):
+    def warnings(value, **options):
+        assert rendered(WEB, {b"s/web/": {b"1": at("a"), b"2": value}}, **options).startswith(
+            "a:80"
+        )
+        return capsys.readouterr().err
+
+    first = warnings(b"secret")
+    assert first.startswith("anchor: warning: skipped the key 's/web/2': the value is not")
+    assert "secret" not in first
+    assert warnings(b"secret") == warnings(b"secret 2") == ""
+    assert warnings(at("b"), is_past=True) == warnings(at(""), is_past=True) == ""
+    assert warnings(b"secret") == warnings(at("b")) == ""
+    assert warnings(b"secret") == first
+
+
+def test_many_malformed_values_take_few_lines(rendered, capsys):
+    prefixes = {b"s/web/": {b"%d" % n: b"" for n in range(3000)} | {b"good": at("a")}}
+    assert rendered(ALL, prefixes) == rendered(ALL, prefixes) == "web=a:80 "
+    lines = capsys.readouterr().err.splitlines()
+    assert len(lines) == 21
+    assert "2980 more" in lines[-1]
+
+
+@pytest.mark.parametrize("source", [ALL, WEB])
+def test_only_malformed_values_count_as_no_keys(rendered, tmp_path, source):
+    prefixes = {b"s/web/": {b"1": b"bad"}}
+    with pytest.raises(NoKeysError, match="--allow-empty"):
+        rendered(source, prefixes)
+    assert Template(tmp_path / "app.j2", allows_empty=True).render(Input(1, prefixes)) == b""
+    assert rendered("{{ keys.pool }}" + source, prefixes | {b"app/": {b"pool": b"5"}}) == "5"
