@@ -153,3 +153,16 @@ def test_the_dashboard_shows_and_follows_the_readable_part(admin, log_in, monkey
         shows(live, "KEYS  secret/", "forbidden")
         press(*":du", "enter")
         assert "secret" not in shows(live, "only the keys that you may read", "app/")
+
+
+def test_services_shows_the_instances_that_the_user_may_read(admin, log_in):
+    keys = "services/db/1", "services/web/1"
+    for key in keys:
+        admin.put(key, '{"Addr": "h:80"}')
+    user = log_in("services/web/")
+    some, denied = run("services", "--json", **user), run("services", "db", **user)
+    for key in keys:
+        admin.delete(key)
+    assert [each["service"] for each in json.loads(some.stdout)["instances"]] == ["web"]
+    assert NOTE in some.stderr
+    assert (denied.returncode, b"forbidden" in denied.stderr) == (1, True)
