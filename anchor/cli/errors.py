@@ -42,7 +42,8 @@ def print_line(line: str, priority: int) -> None:
 def print_note(text: str) -> None:
     """Print on standard error. A failure is ignored, because there is nowhere to report it."""
     with contextlib.suppress(OSError, ValueError):
-        print(printable_lines(text), file=sys.stderr, flush=True)
+        # One write, so that the lines of two threads do not mix.
+        print(f"{printable_lines(text)}\n", end="", file=sys.stderr, flush=True)
 
 
 def warn_of_skipped(reasons: Mapping[bytes, str]) -> None:

@@ -52,7 +52,7 @@ _TASKS = {
     "Read and write": "get put edit del ls watch txn",
     "Load and save": "import export",
     "Configure programs": "exec sync rollout",
-    "Discover services": "services",
+    "Discover services": "register services",
     "See and undo changes": "log diff undo revert compact",
     "Coordinate": "lock elect locks cron",
     "Monitor": "dashboard status ready doctor top du slow bench",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pty
+import select
 import subprocess
 import sys
 from contextlib import suppress
@@ -49,6 +50,16 @@ def run(
         env=environment(**environ),
         check=False,
     )
+
+
+def read_until(descriptor, text):
+    seen = b""
+    while not seen.endswith(text.encode()):
+        assert select.select([descriptor], [], [], 60)[0], seen
+        byte = os.read(descriptor, 1)
+        assert byte, seen
+        seen += byte
+    return seen.decode()
 
 
 def on_terminal(endpoint, directory, *words):

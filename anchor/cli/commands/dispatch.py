@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.errors import endpoints_hint, fail, print_note
 from anchor.cli.output import ERROR, NO_LEADER, NOT_FOUND, UNREACHABLE, describe_error
-from anchor.cli.parse.subcommands import load
+from anchor.cli.parse.subcommands import Subcommand, WithoutClient, load
 from anchor.client import (
     BadCredentials,
     Client,
@@ -26,7 +26,7 @@ from anchor.client.core.responses import UPGRADING
 from anchor.effects import Effect
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from anchor.cli.parse.actions import RunSubcommand
 
@@ -40,14 +40,22 @@ def connect(plan: RunSubcommand, *, sessions: bool = False) -> Client:
 
 def run(plan: RunSubcommand) -> int:
     """Run the subcommand and return the exit code."""
-    subject = " ".join((plan.subcommand, *plan.operands[:1]))
     subcommand = load(plan.subcommand)
     for note in plan.notes:
         print_note(note)
+    if isinstance(subcommand.run, WithoutClient):
+        return subcommand.run.run(plan)
+    return _run_with_client(plan, subcommand, subcommand.run)
+
+
+def _run_with_client(
+    plan: RunSubcommand, subcommand: Subcommand, handler: Callable[[Client, RunSubcommand], int]
+) -> int:
+    subject = " ".join((plan.subcommand, *plan.operands[:1]))
     with connect(plan, sessions=subcommand.uses_sessions) as client:
         try:
             with _retrying(client, plan.idempotency_key):
-                return subcommand.run(client, plan)
+                return handler(client, plan)
         except NoLeader as error:
             return fail(subject, f"no leader: {error}", NO_LEADER)
         except Unreachable as error:

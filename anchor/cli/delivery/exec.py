@@ -32,7 +32,7 @@ from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.output import ERROR, describe_error
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
-from anchor.cli.process import FORWARDED_SIGNALS, wait_for_signal
+from anchor.cli.runner import service
 from anchor.cli.runner.run import Run, environment_of
 from anchor.client import ClientError
 from anchor.client.core.responses import is_transient
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
 
-GRACE_SECONDS, MIN_UPTIME_SECONDS = 30.0, 10.0
+MIN_UPTIME_SECONDS = 10.0
 
 
 def run(client: Client, plan: RunSubcommand) -> int:
@@ -98,21 +98,12 @@ def _require_program(plan: RunSubcommand, variables: Mapping[str, bytes]) -> Non
 
 
 def _start_error(plan: RunSubcommand, error: OSError) -> DeliveryError:
-    name = printable(plan.command[0], 80)
-    return DeliveryError(f"cannot start {name}: {error.strerror or error}")
+    return DeliveryError(service.describe_start_error(plan, error))
 
 
 def _supervise(client: Client, plan: RunSubcommand, subject: str) -> int:
-    numbers = {each for each in FORWARDED_SIGNALS if signal.getsignal(each) != signal.SIG_IGN}
-    signal.pthread_sigmask(signal.SIG_BLOCK, numbers)  # before any thread starts, which inherits it
     target = ProcessTarget(plan, subject)
-
-    def forward_signals() -> None:
-        while True:
-            number, is_from_terminal = wait_for_signal(numbers)
-            target.on_signal(number, is_from_terminal=is_from_terminal)
-
-    threading.Thread(target=forward_signals, daemon=True, name="signals").start()
+    service.receive_signals(target.on_signal)
     prefixes = [*map(os.fsencode, plan.operands)]
     reconciler = Reconciler(client, prefixes, target, subject, rollout=rollout_of(client, plan))
     reconciler.start(target.outcomes.put)
@@ -121,7 +112,7 @@ def _supervise(client: Client, plan: RunSubcommand, subject: str) -> int:
     reconciler.close()
     if isinstance(outcome, BaseException):
         raise outcome
-    return outcome if outcome >= 0 else 128 - outcome
+    return service.shell_exit_code(outcome)
 
 
 class ProcessTarget:
@@ -132,10 +123,9 @@ class ProcessTarget:
         """Gets the exit code, or the negated number of a signal, when ``exec`` must end."""
         self._plan = plan
         self._subject = subject
-        grace = plan.seconds("grace")
-        self._grace_seconds = GRACE_SECONDS if grace is None else grace
+        self._grace_seconds = service.grace_seconds(plan)
         self._min_uptime_seconds = plan.seconds("min-uptime") or MIN_UPTIME_SECONDS
-        self._has_terminal = _has_terminal()
+        self._has_terminal = service.has_terminal()
         self._lock = threading.RLock()
         self._run: Run | None = None
         self._exited = threading.Event()
@@ -164,7 +154,7 @@ class ProcessTarget:
             print_error(f"{self._subject}: restarting the command with the previous variables")
             self._restart(self._confirmed, is_trial=False)
 
-    def on_signal(self, number: int, *, is_from_terminal: bool) -> None:
+    def on_signal(self, number: int, is_from_terminal: bool) -> None:  # noqa: FBT001 - a callback
         """Pass a signal to the command alone, which decides what its workers get."""
         with self._lock:
             if number in {signal.SIGINT, signal.SIGQUIT}:  # A shell or a JVM survives these.
@@ -252,14 +242,6 @@ class ProcessTarget:
         self.outcomes.put(exit_code)
 
 
-def _has_terminal() -> bool:
-    try:
-        os.close(os.open(os.ctermid(), os.O_RDONLY | os.O_NONBLOCK))
-    except OSError:
-        return False
-    return True
-
-
 def _names(text: str) -> tuple[str, ...]:
     names = tuple(name.strip() for name in text.split(","))
     if not all(name.isidentifier() and name == name.upper() for name in names):
@@ -281,8 +263,7 @@ _OPTIONS = (
     Option("allow", "NAME", _names, OWN,
            "let a key set this variable although it chooses which code runs; may be repeated",
            "list"),
-    Option("grace", "TIME", value_types.milliseconds(0, 86_400_000, default_unit_ms=1000), OWN,
-           "time from SIGTERM to SIGKILL in a restart (default 30s)"),
+    service.GRACE_OPTION,
     *ROLLOUT_OPTIONS,
     Option("min-uptime", "TIME", value_types.milliseconds(1, 86_400_000, default_unit_ms=1000), OWN,
            "in a rollout, a restart has succeeded once the command has run this long "

@@ -87,6 +87,13 @@ def read_flags(
             problems.append(f"{flag}: requires a value: {flag} {option.metavar}")
             values[option.name] = OptionValue(None, flag)
             continue
+        if option.accepts == "repeated":
+            parsed = []
+            for text in texts:
+                _parse_into(values, option, text, f"{flag} {_quoted(text)}", problems)
+                parsed.append(values[option.name].value)
+            values[option.name] = OptionValue(None if None in parsed else tuple(parsed), flag)
+            continue
         if len(set(texts)) > 1 and option.accepts != "list":
             problems.append(f"{flag}: specified {len(texts)} times; specify it once")
         text = ",".join(texts) if option.accepts == "list" else texts[-1]
@@ -277,10 +284,10 @@ def _strip_quotes(option: Option, text: str) -> str:
     """Strip surrounding whitespace and quotes from a value.
 
     ``docker --env-file`` keeps shell quotes and Windows line endings. ``--dir`` is not stripped,
-    because data may already exist at the literal path, nor are the free text of ``--message`` and
-    the start of a key in ``--prefix``.
+    because data may already exist at the literal path, nor are the free text of ``--message``,
+    the start of a key in ``--prefix`` and the shell command in ``--check``.
     """
-    if option.name in {"dir", "message", "prefix"}:
+    if option.name in {"dir", "message", "prefix", "check"}:
         return text
     text = text.strip()
     return text[1:-1] if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'" else text

@@ -34,7 +34,7 @@ class Option:
     ``accepts`` names the TOML type that is allowed besides a string: "number", "list", "switch" (a
     boolean, and a flag without a value) or "text" (none). ``warning_for`` returns a warning for a
     value that is valid but probably unintended, and otherwise "". ``short`` is a one-letter flag
-    with the same meaning.
+    with the same meaning. A flag that accepts "repeated" gives a tuple, and may contain commas.
     """
 
     name: str

@@ -69,6 +69,7 @@ SUBCOMMANDS = _by_name(
     Entry("cron", "cron NAME SCHEDULE -- COMMAND...", "run a command on a schedule"),
     Entry("delivery.sync", "sync PREFIX... --to PATH [-- COMMAND...]", "keep a file up to date"),
     Entry("delivery.status", "rollout NAME [--wait TIME]", "show or await the hosts of a rollout"),
+    Entry("discovery.register", "register NAME ADDRESS [-- COMMAND...]", "announce a service"),
     Entry("discovery.services", "services [NAME]", "list the instances of services"),
     Entry("txn", "txn [FILE]", "run an atomic, conditional transaction"),
     Entry("import_export", "import FILE", "write many keys from a file or a directory"),
@@ -154,11 +155,17 @@ class CommandLine:
         return UsageErrors(tuple(self.problems), self.hint, warnings)
 
 
+class WithoutClient(NamedTuple):
+    """A handler that creates its client itself, because that can take seconds."""
+
+    run: Callable[[RunSubcommand], int]
+
+
 @dataclass(frozen=True, slots=True)
 class Subcommand:
     """Declares a client subcommand. It also gets the connection options."""
 
-    run: Callable[[Client, RunSubcommand], int]
+    run: Callable[[Client, RunSubcommand], int] | WithoutClient
     """Returns the exit code, and leaves client errors to :mod:`anchor.cli.commands.dispatch`."""
     operands: tuple[int, int]
     """The minimum and maximum count."""

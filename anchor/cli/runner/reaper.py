@@ -10,7 +10,8 @@ to its owner, the process that started it, in lines on a socket:
 
 - The owner sends ``signal NUMBER``, ``forward NUMBER`` and ``deadline TIME``. The end of the
   stream kills the run.
-- The reaper sends the command's process ID, or a negated ``errno``, and later the exit code.
+- The reaper sends the command's process ID, or a negated ``errno``, and later the exit code. It
+  sends ``leftovers CODE`` in between if the command exits before its descendants.
 
 Without subreapers or ``/proc``, as on macOS, only the command's process group can be stopped.
 """
@@ -272,6 +273,7 @@ def _supervise(  # noqa: C901 - one event loop
     while run.reap() and not (keeps_daemons and run.exit_code is not None):
         now = time.clock_gettime(_CLOCK)
         if run.exit_code is not None and grace_end == NEVER:
+            _write(channel, b"leftovers %d\n" % run.exit_code)
             grace_end = now + grace_seconds
             if now > terminated_at + grace_seconds:  # a second SIGTERM could abort a cleanup
                 run.signal(signal.SIGTERM)

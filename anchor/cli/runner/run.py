@@ -58,30 +58,35 @@ class Run:
         keeps_daemons: bool = False,
         grace_seconds: float = GRACE_SECONDS,
         deadline: float = reaper.NEVER,
+        output: int | None = None,
+        on_command_exit: Callable[[], None] = lambda: None,
     ) -> None:
         """Start the plan's command in a new process group. Raises OSError.
 
-        ``on_event`` is called with EXITED in another thread.
+        ``on_event`` is called with EXITED in another thread. If descendants outlive the command,
+        ``on_command_exit`` is called first. ``output`` replaces standard output and error.
         The command inherits standard input only if ``stdin`` is true. Processes that it leaves
         behind get SIGTERM, and SIGKILL after ``grace_seconds``. With ``keeps_daemons``, they stay
         if the run was never signaled. For ``deadline``, see ``set_deadline``. With
         ``shares_group``, the command stays in our process group, and so can use our terminal.
         """
         self.exit_code = -signal.SIGKILL.value
-        """The command's, once the run has ended; the negated number if a signal killed it."""
+        """The command's, once it has exited; the negated number if a signal killed it."""
         environment = environment_of(plan, variables)
         command = [os.fsencode(word) for word in plan.command]
         arguments = command, environment, deadline, grace_seconds, keeps_daemons
-        self._on_event = on_event
+        self._on_event, self._on_command_exit = on_event, on_command_exit
         self._channel, other_end = socket.socketpair()
         self._replies = self._channel.makefile("rb")
         with contextlib.ExitStack() as on_failure, other_end:
             on_failure.enter_context(self._channel)
             on_failure.enter_context(self._replies)
-            # Children from before an ``exec`` of this program must not be taken for the run's.
+            # Another run, or children from before an ``exec``, must not be taken for this run's.
             self._is_subreaper = not _has_children() and _adopt_orphans(True)
-            on_failure.callback(_adopt_orphans, False)
-            self._reaper = _start_reaper(other_end.fileno(), stdin=stdin, shares_group=shares_group)
+            on_failure.callback(self._stop_adopting)
+            self._reaper = _start_reaper(
+                other_end.fileno(), output, stdin=stdin, shares_group=shares_group
+            )
             other_end.close()
             self._send(marshal.dumps((_REAPER_SOURCE, arguments)))
             self._pid = self._receive() or 0
@@ -134,10 +139,14 @@ class Run:
                 reaper.Descendants(command, is_subreaper=True).kill()
             else:
                 reaper.signal_group(command, signal.SIGKILL)
-        _adopt_orphans(False)  # before the reaper exits, so that daemons move to init
+        self._stop_adopting()  # before the reaper exits, so that daemons move to init
         self._hang_up()
         self._reaper.wait()
         self._on_event(EXITED)
+
+    def _stop_adopting(self) -> None:
+        if self._is_subreaper:
+            _adopt_orphans(False)
 
     def _send(self, data: bytes) -> None:
         with contextlib.suppress(OSError):  # the run has ended
@@ -145,8 +154,11 @@ class Run:
 
     def _receive(self) -> int | None:
         with contextlib.suppress(ConnectionError):
-            if line := self._replies.readline():
-                return int(line)
+            while line := self._replies.readline():
+                if not line.startswith(b"leftovers"):
+                    return int(line)
+                self.exit_code = int(line.split()[1])
+                self._on_command_exit()
         return None
 
     def _hang_up(self) -> None:
@@ -154,11 +166,15 @@ class Run:
             self._channel.shutdown(socket.SHUT_WR)
 
 
-def _start_reaper(channel: int, *, stdin: bool, shares_group: bool) -> subprocess.Popen[bytes]:
+def _start_reaper(
+    channel: int, output: int | None, *, stdin: bool, shares_group: bool
+) -> subprocess.Popen[bytes]:
     needs_home = "PYTHONHOME" in os.environ and not sys.flags.ignore_environment
     return subprocess.Popen(  # noqa: S603 - our own program
         [interpreter.executable(), "-PS" if needs_home else "-IS", "-c", _BOOTSTRAP, str(channel)],
         stdin=None if stdin else subprocess.DEVNULL,
+        stdout=output,
+        stderr=output,
         pass_fds=[channel],
         # Out of the reach of the terminal, and of a kill of our group. Otherwise it leaves later.
         process_group=None if shares_group else 0,

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import pty
-import select
 import signal
 import socket
 import subprocess
@@ -18,7 +17,7 @@ from anchor.cli.delivery.target import DeliveryError
 from anchor.cli.delivery.variables import variables_of
 from anchor.client import Client, Key
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
-from tests.cli.processes import COMMAND, environment, run
+from tests.cli.processes import COMMAND, environment, read_until, run
 from tests.cluster.processes import children_of, running_cluster
 
 pytestmark = pytest.mark.system
@@ -52,16 +51,6 @@ sys.exit(7)
 def node(tmp_path_factory):
     with running_cluster(tmp_path_factory.mktemp("cluster"), 1) as running:
         yield running.nodes[0]
-
-
-def read_until(descriptor, text):
-    seen = b""
-    while not seen.endswith(text.encode()):
-        assert select.select([descriptor], [], [], 60)[0], seen
-        byte = os.read(descriptor, 1)
-        assert byte, seen
-        seen += byte
-    return seen.decode()
 
 
 def line_of(process):
