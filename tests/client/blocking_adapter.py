@@ -110,6 +110,14 @@ class BlockingClient:
         """Load a configuration immediately, as the blocking client does."""
         return BlockingConfig(self._loop, self._operations.config(*arguments, **keywords))
 
+    def register(self, *arguments: Any, **keywords: Any) -> BlockingContext:
+        """Register immediately, as the blocking client does."""
+        return BlockingContext(self._loop, self._operations.register(*arguments, **keywords))
+
+    def service(self, *arguments: Any, **keywords: Any) -> BlockingContext:
+        """Load a service's instances immediately, as the blocking client does."""
+        return BlockingContext(self._loop, self._operations.service(*arguments, **keywords))
+
     def election(self, *arguments: Any, **keywords: Any) -> BlockingElection:
         """Return an election."""
         return BlockingElection(self._loop, self._operations.election(*arguments, **keywords))
@@ -172,6 +180,29 @@ class BlockingConfig(Mapping):
     def wait_for(self, *arguments: Any, **keywords: Any) -> Any:
         """Wait for a revision."""
         return self._loop.run(self._config.wait_for(*arguments, **keywords))
+
+
+class BlockingContext:
+    """An asyncio registration or service view whose methods run in the loop."""
+
+    def __init__(self, loop: BackgroundLoop, context: Any) -> None:
+        self._loop = loop
+        self._context = loop.run(context.__aenter__())
+
+    def __getattr__(self, name: str) -> Any:
+        attribute = getattr(self._context, name)
+
+        async def call(*arguments: Any) -> Any:
+            result = attribute(*arguments)
+            return await result if inspect.isawaitable(result) else result
+
+        return (lambda *each: self._loop.run(call(*each))) if callable(attribute) else attribute
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self._loop.run(self._context.__aexit__(*exception))
 
 
 class BlockingElection:

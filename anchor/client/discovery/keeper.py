@@ -46,7 +46,7 @@ WAIT_SECONDS = 2.0
 
 ROUND_FRACTION, MAX_ROUND_SECONDS = 1 / 5, 5.0
 MIN_ATTEMPT_SECONDS, MAX_ATTEMPT_SECONDS = 1.0, 2.5  # a new leader waits 3 s for overdue renewals
-RETRY_SECONDS = 0.4
+RETRY_SECONDS, RECHECK_SECONDS = 0.4, 0.05  # after an error, and after a lost race
 BATCH_KEYS = 128  # the limit of a transaction
 MAX_CLOSED_KEYS = 1000  # beyond that, a new session is cheaper than checking them
 
@@ -148,6 +148,7 @@ class Keeper:
         """Remove all keys for good."""
         for claim in list(self._claims):
             self.release(claim, message)
+        self._has_news = True  # A canceled round may have left work.
 
     def has_released(self, claim: Claim) -> bool:
         """Return whether the claim is gone, and the session too if no other needs it."""
@@ -207,9 +208,8 @@ class Keeper:
         if len(self._writers) > len(self._claims) + MAX_CLOSED_KEYS:
             self._abandon_session()
         claims = list(self._claims)
-        if clock() >= self._check_at:
-            self._check_at = clock() + self._round_seconds
-            self._renew_at = -math.inf
+        started_at = clock()
+        if is_full := started_at >= self._check_at:
             claims += [claim for claim in self._writers.values() if claim not in self._claims]
         else:
             claims = [claim for claim in claims if claim.wish is not claim.tried]
@@ -219,6 +219,10 @@ class Keeper:
                 steps.append(step)
             else:
                 self._finish(step, is_held=False)
+        if is_full:
+            if any(step.wish.value for step in steps):
+                await self._renew()
+            self._check_at = started_at + self._round_seconds
         steps.sort(key=lambda step: step.wish is step.claim.tried)  # new wishes first
         await self._in_batches(self._reconcile, steps)
 
@@ -299,7 +303,7 @@ class Keeper:
             for step in steps:
                 self._finish(step, is_held=step.wish.value is not None)
         else:
-            self._check_at = -math.inf
+            self._check_soon()
 
     def _finish(self, step: _Step, *, is_held: bool) -> None:
         claim, wish, _ = step
@@ -334,6 +338,8 @@ class Keeper:
                 if error.code not in SESSION_LOST and error.status != 403:
                     raise
                 self._abandon_session()
+                for claim in list(self._claims):
+                    claim.is_held &= error.status == 403 or claim.wish.value is None
         if not self._session:
             self._session = (await open_session(self._caller, self._ttl_seconds, self._budget())).id
             self._own_numbers.append(self._session[:_NUMBER_DIGITS])
@@ -341,8 +347,12 @@ class Keeper:
         self.expires_at = started_at + self._ttl_seconds
 
     def _abandon_session(self) -> None:
-        self._session, self._renew_at, self._check_at = "", -math.inf, -math.inf
+        self._session, self._renew_at = "", -math.inf
+        self._check_soon()
         self._writers = {key: each for key, each in self._writers.items() if each in self._claims}
+
+    def _check_soon(self) -> None:
+        self._check_at = min(self._check_at, clock() + RECHECK_SECONDS)
 
     def _budget(self) -> TimeBudget:
         seconds = min(max(self._ttl_seconds / 3, MIN_ATTEMPT_SECONDS), MAX_ATTEMPT_SECONDS)

@@ -238,24 +238,6 @@ def test_example_leader_is_succeeded_by_one_with_a_higher_token(cluster: Cluster
 
 
 @pytest.mark.blocking
-def test_example_registry_tracks_instances(cluster: Cluster) -> None:
-    """A new instance appears immediately; a killed one disappears after its TTL."""
-    address = endpoints(cluster)
-    with Program("registry.py", address, "follow", "web", "db") as watcher:
-        watcher.wait_for_line("web: none")
-        watcher.wait_for_line("db: none")
-        with (
-            Program("registry.py", address, "register", "web", "10.0.0.7:80"),
-            Program("registry.py", address, "register", "web", "10.0.0.8:80"),
-        ):
-            watcher.wait_for_line("web: 10.0.0.7:80, 10.0.0.8:80")
-            with Program("registry.py", address, "instances", "web") as query:
-                assert query.finish() == 0
-                assert query.lines == ["10.0.0.7:80", "10.0.0.8:80"]
-        eventually("the instances expire", lambda: watcher.lines.count("web: none") == 2)
-
-
-@pytest.mark.blocking
 def test_example_feeds_pydantic_settings(cluster: Cluster, monkeypatch) -> None:
     monkeypatch.setenv("APP_DATABASE", '{"port": 1}')
     address = endpoints(cluster)
