@@ -33,6 +33,7 @@ PATHS = {  # the longest path that matches decides
     "tests/benchmarks": EXTENDED,
     "tests/cluster": SYSTEM,
     "tests/console": EXTENDED,
+    "tests/console/test_services.py": SYSTEM,
     "tests/console/test_serving.py": SYSTEM,
     "tests/etcd/control_plane": EXTENDED,
     "tests/etcd/control_plane/test_checks.py": SYSTEM,

@@ -9,8 +9,10 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from datetime import UTC, datetime, timedelta
 from urllib.parse import quote
 
+from anchor import instances
 from tests.cluster.harness.secure import new_token
 
 SERVICES = ("checkout", "catalog", "payments", "search", "shipping", "accounts")
@@ -27,6 +29,7 @@ def in_use(cluster):
     _import_keys(node)
     _edit_configuration(node, tokens)
     _register_services(node, tokens["checkout"])
+    _queue_for_locks(node, tokens["checkout"])
     done = threading.Event()
     with ThreadPoolExecutor() as pool:
         users = zip(cluster.nodes, ("checkout", "deploy", "ann"), strict=False)
@@ -111,10 +114,25 @@ def _edit_configuration(node, tokens):
 
 
 def _register_services(node, token):
-    for number, service in enumerate(SERVICES):
-        _send(
-            node, "PUT", f"/kv/services/{service}/1?ttl=900s", f"10.0.3.{11 + number}:8080", token
-        )
+    def register(service, host, ttl="900s"):
+        meta = {"zone": ("eu-west", "us-east")[host % 2], "version": f"2.{14 + host % 3 // 2}.0"}
+        instance = instances.new_instance(service, f"10.0.3.{host}:8080", meta)
+        value = instances.encode(instance, datetime.now(UTC) - timedelta(minutes=host**3 % 3001))
+        path = f"/kv/services/{service}/{instance.id}"
+        _send(node, "PUT", f"{path}?ttl={ttl}", value, token)
+        return path
+
+    for host, service in enumerate((*SERVICES, "checkout", "checkout", "catalog"), 11):
+        register(service, host)
+    register("search", 31, ttl="1s")
+    for service, host, reason in (
+        ("checkout", 32, "stopped by SIGTERM"),
+        ("payments", 33, "the check failed 3 times: status 503"),
+    ):
+        _send(node, "DELETE", register(service, host), "", token, X_Message=reason)
+
+
+def _queue_for_locks(node, token):
     for name, clients in LOCKS.items():
         for number in range(clients):
             body = json.dumps({"ttl_seconds": (600, 120, 300)[number % 3]})

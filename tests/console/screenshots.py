@@ -25,7 +25,7 @@ from tests.console.chromium import running_browser
 from tests.console.clusters import cluster_with_tokens
 from tests.console.tabs import DESKTOP, PHONE, Tabs
 
-VIEWS = ("login", "cluster", "keys", "history", "locks", "usage", "access")
+VIEWS = ("login", "cluster", "keys", "history", "locks", "services", "rollouts", "usage", "access")
 LOOKS = {"light": ("light", DESKTOP), "dark": ("dark", DESKTOP), "phone": ("light", PHONE)}
 
 

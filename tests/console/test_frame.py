@@ -12,6 +12,7 @@ HEADINGS = {
     "keys": "Keys",
     "history": "History",
     "locks": "Locks and sessions",
+    "services": "Services",
     "rollouts": "Rollouts",
     "usage": "Usage",
     "access": "Access",

@@ -49,7 +49,7 @@ def test_the_token_stays_in_the_tab_until_the_user_logs_out(tabs, secure_cluster
     log_in(page, f" {node.token} ")
     page.reload()
     expect(navigation(page)).to_have_text(
-        ["Cluster", "Keys", "History", "Locks", "Rollouts", "Usage", "Access"]
+        ["Cluster", "Keys", "History", "Locks", "Services", "Rollouts", "Usage", "Access"]
     )
     stored = json.dumps(page.context.storage_state(indexed_db=True))
     assert node.token not in " ".join([*urls, page.url, stored, page.content()])
@@ -67,7 +67,9 @@ def test_the_views_follow_the_permissions_until_the_token_is_revoked(tabs, secur
     node = secure_cluster.nodes[1]
     created = new_token(node, "restricted", "login/")
     page = tabs.open(node, token=created["token"])
-    expect(navigation(page)).to_have_text(["Keys", "History", "Locks", "Rollouts", "Usage"])
+    expect(navigation(page)).to_have_text(
+        ["Keys", "History", "Locks", "Services", "Rollouts", "Usage"]
+    )
     expect(page.get_by_role("heading", level=1)).to_have_text("Keys")
     for view in ("Access", "Cluster"):
         page.goto(f"{origin(node)}/ui/#/{view.lower()}")

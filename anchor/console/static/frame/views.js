@@ -8,6 +8,7 @@ export const VIEWS = [
   { name: "history", title: "History", icon: "history", isAllowed: readsKeys },
   { name: "locks", title: "Locks", heading: "Locks and sessions", icon: "lock",
     isAllowed: () => true },
+  { name: "services", title: "Services", icon: "service", isAllowed: readsKeys },
   { name: "rollouts", title: "Rollouts", icon: "rollout", isAllowed: readsKeys },
   { name: "usage", title: "Usage", icon: "usage",
     isAllowed: (user) => user.seesState || readsKeys(user) },
