@@ -55,20 +55,30 @@ def _running(command, port, **options):
             proxy.kill()
 
 
+def nginx_program():
+    return require_packages("bookworm", "nginx") / "usr/sbin/nginx"
+
+
+def haproxy_program():
+    """Return the program, and the environment variables with which it finds its libraries."""
+    packages = "haproxy", "liblua5.3-0", "libopentracing-c-wrapper0", "libopentracing1"
+    root = require_packages("bookworm", *packages)
+    libraries = {"LD_LIBRARY_PATH": ":".join(map(str, (root / "usr/lib").glob("*-linux-gnu")))}
+    return root / "usr/sbin/haproxy", libraries
+
+
 def running_nginx(directory, port, servers):
     """Yield the URL of an nginx whose ``http`` block has this content."""
-    program = require_packages("bookworm", "nginx") / "usr/sbin/nginx"
+    program = nginx_program()
     (directory / f"nginx-{port}.conf").write_text(NGINX % servers)
     return _running([program, "-p", directory, "-c", f"nginx-{port}.conf", "-e", "stderr"], port)
 
 
 def running_haproxy(directory, port, configuration):
-    packages = "haproxy", "liblua5.3-0", "libopentracing-c-wrapper0", "libopentracing1"
-    root = require_packages("bookworm", *packages)
+    program, libraries = haproxy_program()
     file = directory / f"haproxy-{port}.cfg"
     file.write_text(configuration)
-    libraries = {"LD_LIBRARY_PATH": ":".join(map(str, (root / "usr/lib").glob("*-linux-gnu")))}
-    return _running([root / "usr/sbin/haproxy", "-db", "-f", file], port, env=libraries)
+    return _running([program, "-db", "-f", file], port, env=libraries)
 
 
 def plain_nginx(directory, node, location="/", settings=""):

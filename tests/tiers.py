@@ -35,6 +35,8 @@ PATHS = {  # the longest path that matches decides
     "tests/console": EXTENDED,
     "tests/console/test_services.py": SYSTEM,
     "tests/console/test_serving.py": SYSTEM,
+    "tests/discovery": EXTENDED,
+    "tests/discovery/test_proxies.py": SYSTEM,
     "tests/etcd/control_plane": EXTENDED,
     "tests/etcd/control_plane/test_checks.py": SYSTEM,
     "tests/etcd/control_plane/test_faults.py": SYSTEM,

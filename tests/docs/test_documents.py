@@ -13,6 +13,7 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand
 from anchor.node.monitoring.metrics import SECTIONS
 from anchor.testing import plugin
+from tests.discovery.page import COMMANDS as DISCOVERY_COMMANDS
 from tests.docs import reference
 from tests.docs.pages import PAGES, README, ROOT
 
@@ -28,7 +29,7 @@ def test_the_reference_is_current() -> None:
 
 
 def test_the_manual_can_be_read_in_an_evening() -> None:
-    assert len(PAGES) <= 20
+    assert len(PAGES) <= 21
     assert sum(len(page.read_text().split()) for page in PAGES) <= 30_000
 
 
@@ -100,3 +101,11 @@ def test_the_commands_that_keep_a_file_in_etc_current_are_valid() -> None:
     assert len(lines) == 2
     for line in lines:
         assert isinstance(parse_command_line(shlex.split(line), {}, "anchor"), RunSubcommand), line
+
+
+def test_the_commands_of_the_page_on_discovery_are_valid() -> None:
+    """``tests/discovery`` runs most of them."""
+    assert DISCOVERY_COMMANDS
+    for line in DISCOVERY_COMMANDS:
+        words = shlex.split(line, comments=True)
+        assert isinstance(parse_command_line(words, {}, "anchor"), RunSubcommand), line

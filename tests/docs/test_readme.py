@@ -85,6 +85,13 @@ def check_usage(shell: list[str], voters_up: int) -> None:
     _, file, variable = run_all(shell, "Deliver configuration to a program")
     assert yaml.safe_load(file) == {"db": {"host": "db1"}}
     assert variable == "db1"
+    register, services = commands("Register a service")
+    with Terminal(f"exec {register}", command=shell) as terminal:
+        terminal.shows("registered 127.0.0.1:8080")
+        assert "127.0.0.1:8080" in subprocess.check_output([*shell, services], text=True)
+        terminal.type("\x03")
+        terminal.end()
+    assert "127.0.0.1:8080" not in subprocess.check_output([*shell, services], text=True)
     (line,) = commands("Open the dashboard")
     with Terminal(f"exec {line}", command=shell) as terminal:
         terminal.shows(f"{voters_up} of 3 voters up")

@@ -33,6 +33,7 @@ var stories = map[string]story{
 	"no-leader": noLeader,
 	"burst":     burst,
 	"fan-out":   fanOut,
+	"resolve":   resolve,
 }
 
 func main() {

@@ -1,0 +1,1 @@
+"""Real proxies and other readers, configured as the manual's page on discovery says."""

@@ -1,0 +1,29 @@
+"""Extracts files and commands from the manual's page on discovery."""
+
+import re
+import shlex
+
+from anchor.cli import manual
+
+TEXT = (manual.DIRECTORY / "discovery.md").read_text().replace("\\\n", "")
+COMMANDS = re.findall(r"anchor\.pyz (.*)", TEXT)
+
+
+def adapted(text, replacements):
+    """Apply the replacements. Fail if the manual no longer has one of them."""
+    for old, new in replacements.items():
+        assert old in text, f"the manual has no {old!r} in {text!r}"
+        text = text.replace(old, str(new))
+    return text
+
+
+def file_text(name, replacements=None):
+    """Return the code block after the comment with this name."""
+    match = re.search(rf"<!-- {name} -->\n```\w*\n(.*?)```", TEXT, re.DOTALL)
+    return adapted(match[1], replacements or {})
+
+
+def command_with(part, replacements=None):
+    """Return the arguments of the only command that contains ``part``."""
+    (line,) = (each for each in COMMANDS if part in each)
+    return shlex.split(adapted(line, replacements or {}), comments=True)
