@@ -78,6 +78,7 @@ AUTHORIZED_ELSEWHERE = {
     "may_read",  # tests/etcd/services/test_txn_calls.py
     "keys_of_session",  # by the session's keys
     "measure_usage",  # counts only the keys that the caller may read
+    "readable_ranges",  # tests/api/kv/test_services.py
     "replaced_at",  # see below
     "sessions_from",  # by owner
     "watches",  # has its own wrapper
