@@ -289,6 +289,22 @@ def test_removals_during_an_outage_happen_afterwards(node, admin, relay, web, mo
         ]
 
 
+def test_only_one_close_waits_in_an_outage(relay, web, monkeypatch):
+    monkeypatch.setattr(keeper, "MAX_ATTEMPT_SECONDS", 0.2)
+    with Client(relay.endpoint) as client:
+        first, second = (client.register(web, each, ttl=LONG) for each in (A, B))
+        second.wait_registered(READY_SECONDS)
+        port = relay.port
+        relay.switch_to(None)
+        eventually("the outage is noticed", lambda: second.error)
+        monkeypatch.setattr(keeper, "WAIT_SECONDS", 0.05)
+        first.close()
+        monkeypatch.setattr(keeper, "WAIT_SECONDS", math.inf)
+        second.close()
+        assert second.is_registered
+        relay.switch_to(port)
+
+
 class DelayingHandler(relays._Handler):
     """Keeps the requests that put the address A, and responds like a broken proxy."""
 
