@@ -39,13 +39,16 @@ def test_both_clients_have_the_same_methods_and_signatures() -> None:
         "log",
         "diff",
         "config",
+        "register",
+        "service",
+        "set_healthy",
         "ticks",
         "lock",
         "semaphore",
         "election",
         "observe",
     }
-    for kind in ("Client", "Watch", "Lock", "Election"):
+    for kind in ("Client", "Watch", "Lock", "Election", "Registration", "Service"):
         one, other = getattr(anchor.client, kind), getattr(aio, kind)
         for name, method in inspect.getmembers(one, inspect.isfunction):
             if name.startswith("_") or name == "forked":
