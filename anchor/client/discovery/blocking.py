@@ -66,7 +66,7 @@ class _ThreadKeeper(Keeper):
 
 
 class Registration(BaseRegistration):
-    """An instance's key, kept by background threads. Call ``close``, or use ``with``.
+    """Keeps an ``instance`` under its ``key``, in the background. Call ``close``, or use ``with``.
 
     Any thread can use it. A forked child neither renews nor removes the key.
     """
