@@ -28,19 +28,20 @@ from anchor.cli.output import ERROR, OK, describe_error
 from anchor.cli.parse.subcommands import CommandLine, Subcommand, WithoutClient
 from anchor.cli.runner import service
 from anchor.cli.runner.run import EXITED, Run
-from anchor.client import BadCredentials
+from anchor.client import ClientError
 from anchor.client.clock import clock
 from anchor.client.core.credentials import VARIABLES
 from anchor.client.core.token_file import TokenFile
+from anchor.client.discovery.handles import TTL_SECONDS
 from anchor.system.line_writer import unblock_stderr
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.client import ClientError, Registration
+    from anchor.client import Registration
 
-TTL_SECONDS, INTERVAL_SECONDS, TIMEOUT_SECONDS, RISE, FALL = 10.0, 2.0, 2.0, 2, 3
+INTERVAL_SECONDS, TIMEOUT_SECONDS, RISE, FALL = 2.0, 2.0, 2, 3
 
 DRAIN_SECONDS = 3.0
 """``sync`` delays a change by up to 2 s while others follow, and the proxy must then reload."""
@@ -49,7 +50,7 @@ ECHO_SECONDS = 0.02
 """Signals this close count as one: timeout(1) signals its child, and then the whole group."""
 
 _FIRST_INTERVAL_SECONDS = 0.1
-_REPORT_SECONDS = 0.25
+_POLL_SECONDS = 0.25
 
 
 class _Signal(NamedTuple):
@@ -63,6 +64,20 @@ def run(plan: RunSubcommand) -> int:
     os.environ.update(plan.variables)
     unblock_stderr()
     return _Supervisor(plan).run()
+
+
+def _open_registration(plan: RunSubcommand, on_error: Callable[[Exception], None]) -> Registration:
+    """Return a registration that is not healthy yet. It waits for no node."""
+    if (path := os.environ.get(VARIABLES["token_file"])) and not os.environ.get(VARIABLES["token"]):
+        TokenFile(path).current()  # The kind of token decides for good whether a client uses TLS.
+    return connect(plan, sessions=True).register(
+        *plan.operands,
+        meta=dict(plan.options.get("meta", ())),
+        ttl=plan.seconds("ttl") or TTL_SECONDS,
+        prefix=plan.options.get("prefix", instances.PREFIX),
+        healthy=False,
+        on_error=on_error,
+    )
 
 
 class _Supervisor:
@@ -80,7 +95,11 @@ class _Supervisor:
         self._was_registered = self._is_registered = False
 
     def run(self) -> int:
-        service.receive_signals(lambda *received: self._events.put(_Signal(*received, clock())))
+        service.receive_signals(
+            lambda number, is_from_terminal: self._events.put(
+                _Signal(number, is_from_terminal, clock())
+            )
+        )
         # It starts first, because a lack of threads must not end a running command.
         threading.Thread(target=self._register, daemon=True, name="checks").start()
         if self._plan.command:
@@ -93,7 +112,7 @@ class _Supervisor:
             except OSError as error:
                 return fail(self._subject, service.describe_start_error(self._plan, error), ERROR)
         self._started.set()
-        while (event := self._next_event(_REPORT_SECONDS)) is None:
+        while (event := self._next_event(_POLL_SECONDS)) is None:
             self._report()
         if isinstance(event, _Signal):
             event = self._stop(event)
@@ -161,40 +180,26 @@ class _Supervisor:
                 print_line(f"{self._subject}: registered {registration.instance.address}", INFO)
             self._is_registered = is_registered
 
-    def _report_error(self, error: ClientError) -> None:
+    def _report_error(self, error: Exception) -> None:
         self._is_registered = False
-        print_error(f"{self._subject}: {describe_error(error)}; trying again")
+        reason = describe_error(error) if isinstance(error, ClientError) else repr(error)
+        print_error(f"{self._subject}: {reason}; trying again")
 
     def _register(self) -> None:
-        plan = self._plan
         self._started.wait()
-        self._await_token()
-        self._registration = registration = connect(plan, sessions=True).register(
-            *plan.operands,
-            meta=dict(plan.options.get("meta", ())),
-            ttl=plan.seconds("ttl") or TTL_SECONDS,
-            prefix=plan.options.get("prefix", instances.PREFIX),
-            healthy=False,
-            on_error=self._report_error,
-        )
-        if "check" in plan.options:
-            self._run_checks(registration)
-        elif not self._left.is_set():
-            registration.set_healthy(True)
-
-    def _await_token(self) -> None:
-        """Wait for the token file, because its token decides whether a new client uses TLS."""
-        path, has_reported = os.environ.get(VARIABLES["token_file"]), False
-        while path and not os.environ.get(VARIABLES["token"]):
+        reported = ""
+        while self._registration is None:
             try:
-                TokenFile(path).current()
-            except BadCredentials as error:
-                if not has_reported:
+                self._registration = _open_registration(self._plan, self._report_error)
+            except Exception as error:  # noqa: BLE001 - an unreadable token, or a lack of threads
+                if repr(error) != reported:
                     self._report_error(error)
-                has_reported = True
-                time.sleep(_REPORT_SECONDS)
-            else:
-                return
+                reported = repr(error)
+                time.sleep(_POLL_SECONDS)
+        if "check" in self._plan.options:
+            self._run_checks(self._registration)
+        elif not self._left.is_set():
+            self._registration.set_healthy(True)
 
     def _run_checks(self, registration: Registration) -> None:
         plan, reasons = self._plan, set[str]()  # those printed since it was last healthy
@@ -283,9 +288,10 @@ SUBCOMMANDS = {
         "ADDRESS is HOST:PORT. The instance's key exists while the command runs, from the first "
         "check that succeeds. The command starts and keeps running without the cluster. SIGTERM "
         "and SIGINT deregister, wait for --drain, and then go to the command; a second signal ends "
-        "the wait. Ctrl-C and other signals reach the command at once. Exits with the command's "
-        "exit code. An HTTP check uses no proxy and follows no redirect, sends the URL's user and "
-        "password, and trusts the CAs of the system or of SSL_CERT_FILE.",
+        "the wait. Under systemd, this needs KillMode=mixed. Ctrl-C and other signals reach the "
+        "command at once. Exits with the command's exit code. An HTTP check uses no proxy and "
+        "follows no redirect, sends the URL's user and password, and trusts the CAs of the system "
+        "or of SSL_CERT_FILE.",
         options=_OPTIONS, check=_check,
         extra_operands_hint="Put '--' before the command, and quotes around a check command.",
     ),

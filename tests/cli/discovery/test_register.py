@@ -17,10 +17,12 @@ import pytest
 
 from anchor.cli.discovery.register import ECHO_SECONDS
 from anchor.client import Client
+from tests.api.serving import serving
 from tests.cli.delivery.syncing import Sync
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cli.processes import COMMAND, environment, read_until, run
 from tests.cluster.processes import children_of, is_running, running_cluster
+from tests.security.pki import create_pki
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -34,6 +36,9 @@ os.write(1, b"started\\n")
 while (number := signal.sigwait(numbers)) != signal.SIGTERM or sys.argv[1:]:
     os.write(1, f"{number.name}\\n".encode())
 sys.exit(7)
+"""  # fmt: skip
+ON_TERMINAL = sys.executable, "-ISc", """
+import os, sys; os.login_tty(os.dup(0)); os.execvp(sys.argv[1], sys.argv[1:])
 """  # fmt: skip
 FOREVER = "--drain=1h"
 
@@ -52,9 +57,9 @@ class Service:
         self.client = stack.enter_context(Client(endpoint))
         self.key = f"{directory.name}/web/127-0-0-1-80"
 
-    def start(self, *options, command=SERVER, wrapper=(), **streams):
+    def start(self, *options, command=SERVER, wrapper=(), program=COMMAND, **streams):
         words = [
-            "env", "--default-signal=INT,QUIT,HUP", *wrapper, *COMMAND, "register", "web",
+            "env", "--default-signal=INT,QUIT,HUP", *wrapper, *program, "register", "web",
             "127.0.0.1:80", f"--prefix={self.directory.name}", *options,
             *(("--", *command) if command else ()),
         ]  # fmt: skip
@@ -195,6 +200,54 @@ def test_the_command_runs_with_a_silent_cluster_and_stops_without_a_drain(web):
         assert process.wait(60) == 7
 
 
+@pytest.mark.parametrize(
+    ("fault", "message"),
+    [
+        ("socket.getaddrinfo = lambda *a, **k: throw(socket.gaierror(-2, 'no name'))", "no name"),
+        ("client.Client.register = lambda *a, **k: throw(MemoryError())", "MemoryError"),
+        ("keeper.Keeper._round = lambda self: throw(KeyError('bug'))", "bug"),
+    ],
+    ids=["lookup", "setup", "keeper"],
+)
+def test_no_error_in_the_background_stops_the_command(web, fault, message):
+    script = (
+        "import socket, sys; from anchor import __main__, client\n"
+        "from anchor.client.discovery import keeper\n"
+        f"def throw(error): raise error\n{fault}\nsys.exit(__main__.main())"
+    )
+    process, log = web.start(FOREVER, "--ttl=1s", program=(sys.executable, "-c", script))
+    log.wait_for(message)
+    process.send_signal(signal.SIGHUP)
+    assert next_line(process) == "SIGHUP"
+    process.terminate()
+    assert process.wait(60) == 7
+
+
+def test_the_key_appears_once_the_token_file_exists_and_returns_after_a_deletion(web):
+    _, log = web.start("--token-file=token", "--ttl=3s")
+    log.wait_for("trying again")
+    token = run("token", "new", "web", "--read=x", ANCHOR_ENDPOINTS=web.endpoint).stdout
+    (web.directory / "new").write_bytes(token)
+    (web.directory / "new").replace(web.directory / "token")
+    web.wait_for_key()
+    web.client.delete(web.key)
+    web.wait_for_key()
+
+
+def test_the_command_runs_with_a_rejected_token_until_that_is_replaced(web):
+    pki = create_pki(web.directory / "pki", "node1")
+    (web.directory / "token").write_text("wrong")
+    (web.directory / "new").write_text("root")
+    with serving({"TEST_SECURE": str(pki / "node1"), "TEST_USERS": "", "TEST_ADMIN": "root"}) as s:
+        options = f"--endpoints=localhost:{s.port}", f"--ca={pki}/ca.crt", "--token-file=token"
+        process, log = web.start(*options, "--ttl=3s")
+        log.wait_for("authentication failed")
+        (web.directory / "new").replace(web.directory / "token")
+        log.wait_for("registered")
+        process.send_signal(signal.SIGHUP)
+        assert next_line(process) == "SIGHUP"
+
+
 def test_a_paused_cluster_does_not_keep_a_registered_instance_from_stopping(web, node):
     process, log = web.start("--drain=10ms", "--timeout=1h", "--ttl=1h")
     log.wait_for("registered")
@@ -226,11 +279,10 @@ def test_standard_error_needs_no_reader(web, is_closed):
 def test_the_command_reads_the_terminal_and_ctrl_c_deregisters_without_a_drain(web):
     script = 'trap "echo caught" INT; echo started; until read x; do :; done; exit $x'
     terminal, other_end = pty.openpty()
-    take = "import os,sys; os.login_tty(os.dup(0)); os.execvp(sys.argv[1], sys.argv[1:])"
     with os.fdopen(terminal, "wb", buffering=0) as keyboard, os.fdopen(other_end, "rb"):
         process, log = web.start(
             FOREVER, command=("sh", "-c", script), stdin=other_end,
-            wrapper=(sys.executable, "-ISc", take),
+            wrapper=ON_TERMINAL,
         )  # fmt: skip
         read_until(terminal, "started")
         web.wait_for_key()
@@ -240,3 +292,24 @@ def test_the_command_reads_the_terminal_and_ctrl_c_deregisters_without_a_drain(w
         keyboard.write(b"5\n")
         assert process.wait(60) == 5
     assert "draining" not in log.errors
+
+
+def test_killing_a_background_job_drains_before_the_signal_reaches_the_command(web):
+    job = 'set -m; "$@" & read x; kill %1; read x; kill -USR1 %1; read x; kill -KILL %1'
+    terminal, other_end = pty.openpty()
+    with os.fdopen(terminal, "wb", buffering=0) as keyboard, os.fdopen(other_end, "rb"):
+        process, _ = web.start(
+            FOREVER, command=("env", *SERVER), stdin=other_end,
+            wrapper=(*ON_TERMINAL, "bash", "-c", job, "bash"),
+        )  # fmt: skip
+        try:
+            seen = read_until(terminal, "registered")
+            if "started" not in seen:
+                read_until(terminal, "started")
+            keyboard.write(b"\n")
+            read_until(terminal, "draining")
+            keyboard.write(b"\n")
+            read_until(terminal, "SIGUSR1")
+        finally:
+            keyboard.write(b"\n\n\n")
+            process.wait(60)
