@@ -32,6 +32,7 @@ from anchor.client import ClientError
 from anchor.client.clock import clock
 from anchor.client.core.credentials import VARIABLES
 from anchor.client.core.token_file import TokenFile
+from anchor.client.discovery.blocking import close_registrations
 from anchor.client.discovery.handles import TTL_SECONDS
 from anchor.system.line_writer import unblock_stderr
 
@@ -63,7 +64,9 @@ def run(plan: RunSubcommand) -> int:
     """Run ``register``, and return the command's exit code, or 0 without a command."""
     os.environ.update(plan.variables)
     unblock_stderr()
-    return _Supervisor(plan).run()
+    exit_code = _Supervisor(plan).run()
+    close_registrations(None, "register exited", 0)  # Do not wait for the cluster a second time.
+    return exit_code
 
 
 def _open_registration(plan: RunSubcommand, on_error: Callable[[Exception], None]) -> Registration:

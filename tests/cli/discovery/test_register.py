@@ -248,6 +248,25 @@ def test_the_command_runs_with_a_rejected_token_until_that_is_replaced(web):
         assert next_line(process) == "SIGHUP"
 
 
+@pytest.mark.extended
+def test_the_key_returns_after_an_expiry_and_after_the_cluster_has_lost_its_data(tmp_path):
+    with running_cluster(tmp_path / "cluster", 1) as cluster, contextlib.ExitStack() as stack:
+        (node,) = cluster.nodes
+        web = Service(tmp_path, f"127.0.0.1:{node.http_port}", stack)
+        process, log = web.start("--ttl=2s")
+        web.wait_for_key()
+        process.send_signal(signal.SIGSTOP)
+        web.wait_for_removal("expire")
+        process.send_signal(signal.SIGCONT)
+        web.wait_for_key()
+        node.lose_disk()
+        log.wait_for("trying again")
+        cluster.start()
+        web.wait_for_key()
+        process.send_signal(signal.SIGHUP)
+        assert next_line(process) == "SIGHUP"
+
+
 def test_a_paused_cluster_does_not_keep_a_registered_instance_from_stopping(web, node):
     process, log = web.start("--drain=10ms", "--timeout=1h", "--ttl=1h")
     log.wait_for("registered")
