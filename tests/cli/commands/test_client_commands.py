@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli import commands, delivery, errors
+from anchor.cli import commands, delivery, discovery, errors
 from anchor.cli.commands import dispatch, snapshot
 from anchor.cli.commands.snapshot import RunSnapshot
 from anchor.cli.output import table
@@ -441,13 +441,14 @@ def test_table_escapes_control_characters() -> None:
 
 def test_every_subcommand_handler_can_be_loaded() -> None:
     for name in subcommands.SUBCOMMANDS:
-        assert callable(subcommands.load(name).run), name
+        handler = subcommands.load(name).run
+        assert callable(handler.run if isinstance(handler, subcommands.WithoutClient) else handler)
 
 
 def test_the_table_lists_every_declared_subcommand_with_its_module() -> None:
     declared = {
         name: prefix + module.name
-        for package, prefix in ((commands, ""), (delivery, "delivery."))
+        for package, prefix in ((commands, ""), (delivery, "delivery."), (discovery, "discovery."))
         for module in pkgutil.iter_modules(package.__path__)
         for name in getattr(import_module(f"{package.__name__}.{module.name}"), "SUBCOMMANDS", ())
     }
