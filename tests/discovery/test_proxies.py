@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from anchor.client import Client
-from tests.cluster.processes import RESPONSE_SECONDS, running_cluster, wait_until_gone
+from tests.cluster.processes import RESPONSE_SECONDS, NodeProcess, running_cluster, wait_until_gone
 from tests.discovery.programs import Load, Proxy, new_address, register_command, running, server_pid
 from tests.waiting import eventually
 
@@ -96,11 +96,11 @@ def restart_each_instance(site):
     assert site.failures == []
 
 
-def stop_the_cluster(site, seconds, ttl_seconds):
+def stop_the_cluster(site, stop, seconds, ttl_seconds):
     with site.under_load():
         before = site.changes
         for node in site.cluster.nodes:
-            node.stop()
+            stop(node)
         time.sleep(seconds)
         site.cluster.start()
         time.sleep(GRACE_SECONDS + ttl_seconds + 1)  # A session that was not renewed is gone now.
@@ -114,7 +114,7 @@ def test_a_rolling_restart_fails_no_request(site):
 
 
 def test_an_outage_and_the_idle_time_after_it_cause_no_failure_write_or_reload(site):
-    stop_the_cluster(site, TTL_SECONDS + 1, TTL_SECONDS)
+    stop_the_cluster(site, NodeProcess.stop, TTL_SECONDS + 1, TTL_SECONDS)
 
 
 def test_an_unhealthy_server_gets_no_requests_until_it_recovers(site):
@@ -146,7 +146,7 @@ def test_a_dead_server_fails_requests_only_until_it_is_deregistered(site):
 @pytest.mark.extended
 def test_the_default_settings_outlast_a_restart_and_a_minute_without_the_cluster(tmp_path):
     with running_site(tmp_path, ()) as site:
-        stop_the_cluster(site, 60, 10)
+        stop_the_cluster(site, NodeProcess.kill, 60, 10)
         restart_each_instance(site)
 
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.discovery import page
 from tests.packaging.built_file import PYTHON
 from tests.packaging.systemd_machine import Machine, why_unavailable
 from tests.seaweedfs import WRITER
@@ -342,3 +343,29 @@ def test_install_migrates_a_dynamic_user_service(machine: Machine, pyz: Path) ->
     assert "ANCHOR_REPLACE" not in run(
         machine, "cat", f"/proc/{unit_value(machine, 'MainPID')}/environ"
     )
+
+
+@pytest.mark.parametrize("is_drained", [True, False], ids=["as in the manual", "without KillMode"])
+def test_a_registered_service_is_drained(machine: Machine, pyz: Path, *, is_drained: bool) -> None:
+    changes = {
+        "host1:8001,host2:8001,host3:8001": "localhost:8001",
+        "10.0.0.7": "127.0.0.1",
+        "-- /opt/web/server": f"--drain 1h -- {PYTHON} -m http.server -b 127.0.0.1 8080",
+    }
+    unit = page.file_text("web.service", changes | ({} if is_drained else {"KillMode=mixed": ""}))
+    run(machine, PYTHON, pyz, "install", "--id", "node1")
+    run(machine, "anchor.pyz", "ready", "--wait=60")
+    run(machine, "sh", "-c", 'echo "$0" >/etc/systemd/system/web.service', unit)
+    run(machine, "systemctl", "daemon-reload")
+    run(machine, "systemctl", "start", "web")
+
+    def is_listed() -> bool:
+        return "127.0.0.1:8080" in run(machine, "anchor.pyz", "services")
+
+    eventually("the instance is registered", is_listed)
+    run(machine, "systemctl", "stop", "--no-block", "web")
+    eventually("the instance has left", lambda: not is_listed())
+    connect = machine.run("bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/8080")
+    machine.run("systemctl", "kill", "--signal=KILL", "web")
+    run(machine, "systemctl", "stop", "web")
+    assert (connect.returncode == 0) == is_drained
