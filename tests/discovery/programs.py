@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tests.cli.delivery.syncing import text_of
 from tests.cli.processes import COMMAND, environment
-from tests.cluster.processes import RESPONSE_SECONDS
+from tests.cluster.processes import RESPONSE_SECONDS, children_of
 from tests.discovery import page
 from tests.ports import free_ports
 from tests.proxies import NGINX, haproxy_program, is_listening, nginx_program
@@ -110,6 +110,11 @@ class Proxy:
     @property
     def reloads(self):
         return len(text_of(self.directory / "reloads") or "")
+
+    @property
+    def has_old_workers(self):
+        """Whether a process with an earlier configuration may still be serving a request."""
+        return len(children_of(int(text_of(self.directory / "pid")))) > 1
 
     def lists(self, address):
         return address in self.file.read_text().replace(";", " ").split()

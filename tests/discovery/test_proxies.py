@@ -15,9 +15,9 @@ from tests.waiting import eventually
 pytestmark = pytest.mark.long
 
 KINDS = "nginx", "haproxy"
-TTL_SECONDS = 5
+TTL_SECONDS = 8
 GRACE_SECONDS = 3  # nothing expires for this long after an election
-FLAGS = f"--ttl={TTL_SECONDS}s", "--check-interval=500ms", "--check-timeout=30s"
+FLAGS = f"--ttl={TTL_SECONDS}s", "--drain=1h", "--check-interval=500ms", "--check-timeout=30s"
 
 
 class Site:
@@ -57,7 +57,8 @@ class Site:
 
         def is_served():
             is_listed = any(proxy.lists(without) for proxy in self.proxies)
-            return not is_listed and all(load.servers == pids for load in self.loads)
+            is_current = not is_listed and all(load.servers == pids for load in self.loads)
+            return is_current and not any(proxy.has_old_workers for proxy in self.proxies)
 
         eventually(f"the proxies use all instances except {without}", is_served)
 
@@ -85,10 +86,14 @@ def site(tmp_path_factory):
         yield started
 
 
-def restart_each_instance(site):
+def restart_each_instance(site, ends_drain):
+    """With ``ends_drain``, a second signal follows the reloads, however slow the machine is."""
     with site.under_load():
         for address in site.addresses:
             site.registers[address].terminate()
+            if ends_drain:
+                site.wait_until_served(without=address)
+                site.registers[address].terminate()
             site.registers[address].wait(RESPONSE_SECONDS)
             wait_until_gone([site.pids[address]])
             site.start(address)
@@ -110,7 +115,7 @@ def stop_the_cluster(site, stop, seconds, ttl_seconds):
 
 
 def test_a_rolling_restart_fails_no_request(site):
-    restart_each_instance(site)
+    restart_each_instance(site, ends_drain=True)
 
 
 def test_an_outage_and_the_idle_time_after_it_cause_no_failure_write_or_reload(site):
@@ -147,7 +152,7 @@ def test_a_dead_server_fails_requests_only_until_it_is_deregistered(site):
 def test_the_default_settings_outlast_a_restart_and_a_minute_without_the_cluster(tmp_path):
     with running_site(tmp_path, ()) as site:
         stop_the_cluster(site, NodeProcess.kill, 60, 10)
-        restart_each_instance(site)
+        restart_each_instance(site, ends_drain=False)
 
 
 @pytest.mark.extended
