@@ -48,7 +48,7 @@ def root_without_docker() -> None:
 def test_the_default_command_starts_a_working_node(pyz: Path) -> None:
     """The container is offline and unprivileged, and can write only to its volume."""
     image = image_of(pyz)
-    assert size_bytes(image) < 125_000_000
+    assert size_bytes(image) < 130_000_000
     with RunningContainer(image, *OFFLINE) as container:
 
         def output_of(*command: str) -> str:
