@@ -120,7 +120,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         _USERS,
         _RESTORE_ADVICE,
     ),
-    "6a110e1": (),
+    "6a110e1": (Correction("node2: GET /", "The index names the version and /services.", "/body"),),
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""
 

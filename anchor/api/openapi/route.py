@@ -51,6 +51,7 @@ This is anchor {version}, a key-value store. {leader}
   /kv?prefix=P                list the keys with prefix P
   /watch?prefix=P             stream the changes to those keys
   /history?prefix=P           who changed them, and when
+  /services                   registered instances, for Prometheus
   /locks                      lock holders and waiters
   /status  /members  /events  node status, cluster members and the event log
   /readyz  /metrics           for load balancers and for Prometheus
