@@ -12,7 +12,7 @@ import shutil
 import ssl
 import threading
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 
@@ -70,7 +70,7 @@ def check_of(plan: RunSubcommand, instance: Instance) -> Callable[[float], None]
     if text == "tcp":
         return partial(_attempt, "the TCP check", partial(_connect, instance))
     if _URL.match(text):
-        return partial(_attempt, "the HTTP check", partial(_get, text, Credentials({})))
+        return partial(_attempt, "the HTTP check", partial(_get, text))
     return partial(_attempt, "the check command", _Command(plan, text).run)
 
 
@@ -82,6 +82,7 @@ def _attempt(subject: str, check: Callable[[float], None], seconds: float) -> No
     except TimeoutError:
         reason = f"took more than {seconds:g} s"
     except ssl.SSLCertVerificationError as error:
+        _trust.cache_clear()  # The file of CAs may have been replaced with the certificate.
         reason = f"rejected the certificate: {error.verify_message} (SSL_CERT_FILE names the CAs)"
     except OSError as error:
         reason = f"failed: {error.strerror or 'the connection was closed'}"
@@ -97,8 +98,14 @@ def _connect(instance: Instance, deadline: float) -> None:
     run_sync(open_socket(instance.host, instance.port, deadline)).close()
 
 
-def _get(text: str, trust: Credentials, deadline: float) -> None:
-    """Send a GET on a new connection, without a proxy. ``trust`` has only the system's CAs."""
+@cache
+def _trust() -> ssl.SSLContext:
+    """Return a context with the system's CAs, and none of anchor's credentials."""
+    return Credentials({}).context()
+
+
+def _get(text: str, deadline: float) -> None:
+    """Send a GET on a new connection, without a proxy."""
     url = urlsplit(text)
     host, is_secure = url.hostname or "", url.scheme == "https"
     target = os.fsencode((url.path or "/") + (f"?{url.query}" if url.query else ""))
@@ -113,7 +120,7 @@ def _get(text: str, trust: Credentials, deadline: float) -> None:
     sock = run_sync(open_socket(host, url.port or (443 if is_secure else 80), deadline))
     with contextlib.closing(Connection(host, sock, {})) as connection:
         if is_secure:
-            sock.start_tls(trust.context(), host)
+            sock.start_tls(_trust(), host)
         sock.sendall(b"\r\n".join((*head, b"", b"")))
         response = connection.getresponse()
         with contextlib.suppress(ssl.SSLEOFError):  # Many servers send no close_notify.

@@ -17,6 +17,7 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
 from anchor.instances import new_instance
 from tests.cluster.processes import wait_until_gone
+from tests.ports import free_ports
 from tests.waiting import eventually
 
 LONG = 60.0
@@ -42,7 +43,7 @@ def reason_of(attempt, seconds=LONG):
 
 
 @contextlib.contextmanager
-def serving(response, repeated=b"", pause_seconds=0.0, tls=None):
+def serving(response, repeated=b"", pause_seconds=0.0, tls=None, port=0):
     """Yield the port of a server that responds once, and a list that gets the request."""
     requests, stopped = [], threading.Event()
 
@@ -55,7 +56,7 @@ def serving(response, repeated=b"", pause_seconds=0.0, tls=None):
             while repeated and not stopped.wait(pause_seconds):
                 sock.sendall(repeated)
 
-    with socket.create_server(("127.0.0.1", 0)) as listener:
+    with socket.create_server(("127.0.0.1", port)) as listener:
         listener.settimeout(LONG)
         thread = threading.Thread(target=serve)
         thread.start()
@@ -158,20 +159,29 @@ def test_https_trusts_ssl_cert_file_and_uses_no_certificate_of_anchor(tmp_path, 
     pem = str(tmp_path / "both.pem")
     request = "openssl req -x509 -nodes -newkey ed25519 -subj /CN=a -addext"
     words = [*request.split(), "subjectAltName=IP:127.0.0.1", "-keyout", "-"]
-    Path(pem).write_bytes(subprocess.run(words, check=True, capture_output=True).stdout)
-    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=pem)
-    tls.load_cert_chain(pem)
+
+    def renew():
+        Path(pem).write_bytes(subprocess.run(words, check=True, capture_output=True).stdout)
+        tls.load_cert_chain(pem)
 
     def attempt(host="127.0.0.1"):
-        with serving(OK + b"\r\nno close_notify", tls=tls) as (port, _):
-            return reason_of(check(f"https://{host}:{port}/"))
+        with serving(OK + b"\r\nno close_notify", tls=tls, port=port):
+            return reason_of(checks[host])
 
+    (port,) = free_ports(1)
+    checks = {host: check(f"https://{host}:{port}/") for host in ("127.0.0.1", "localhost")}
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    renew()
     monkeypatch.setenv("ANCHOR_CA", pem)
     monkeypatch.setenv("ANCHOR_CERT", pem)
     assert "SSL_CERT_FILE" in attempt()
     monkeypatch.setenv("SSL_CERT_FILE", pem)
     assert attempt() == ""
     assert "not valid for 'localhost'" in attempt("localhost")
+    assert attempt() == ""
+    renew()
+    assert "" in {attempt(), attempt()}
+    tls.load_verify_locations(pem)
     tls.verify_mode = ssl.CERT_REQUIRED
     assert "the HTTP check failed" in attempt()
 
