@@ -172,7 +172,8 @@ class Keeper:
             self._has_news = False
             try:
                 await self._round()
-            except ClientError as error:
+            except Exception as cause:  # noqa: BLE001 - a lack of memory must not end it for good
+                error = cause if isinstance(cause, ClientError) else ClientError(repr(cause))
                 self._check_at = -math.inf
                 for claim in list(self._claims):
                     if claim.wish.value is not None or claim.wish is not claim.applied:

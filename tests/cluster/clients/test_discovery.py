@@ -14,6 +14,7 @@ import uuid
 from collections import Counter
 from contextlib import ExitStack
 from datetime import timedelta
+from unittest.mock import Mock
 
 import pytest
 
@@ -187,6 +188,16 @@ def test_it_starts_without_a_cluster_and_returns_after_an_expiry(node, admin, re
         relay.switch_to(node.http_port)
         one.wait_registered(READY_SECONDS)
         assert history(admin, one.key)[:3] == ["put", "expire", "put"]
+
+
+def test_it_outlives_an_unexpected_error(node, web, monkeypatch):
+    errors = queue.Queue()
+    with Client(node.url) as client, monkeypatch.context() as patch:
+        patch.setattr(keeper, "open_session", Mock(side_effect=MemoryError))
+        with client.register(web, A, on_error=errors.put) as one:
+            assert "MemoryError" in str(take(errors))
+            patch.undo()
+            one.wait_registered(READY_SECONDS)
 
 
 def test_entering_and_closing_need_no_cluster(web):
