@@ -64,7 +64,10 @@ def run(plan: RunSubcommand) -> int:
     """Run ``register``, and return the command's exit code, or 0 without a command."""
     os.environ.update(plan.variables)
     unblock_stderr()
-    exit_code = _Supervisor(plan).run()
+    supervisor = _Supervisor(plan)
+    exit_code = supervisor.run()
+    if supervisor.has_key():
+        print_error(f"register {plan.operands[0]}: could not remove the key; it will expire")
     close_registrations(None, "register exited", 0)  # Do not wait for the cluster a second time.
     return exit_code
 
@@ -96,6 +99,9 @@ class _Supervisor:
         self._started = threading.Event()
         self._left = threading.Event()
         self._was_registered = self._is_registered = False
+
+    def has_key(self) -> bool:
+        return self._registration is not None and self._registration.is_registered
 
     def run(self) -> int:
         service.receive_signals(
@@ -138,10 +144,12 @@ class _Supervisor:
         seconds = DRAIN_SECONDS if seconds is None else seconds
         if seconds and self._was_registered and not self._has_reached_command(first):
             print_line(f"{self._subject}: draining for {seconds:g} s", INFO)
-            drained_at = clock() + seconds
+            drained_at, had_key = clock() + seconds, self.has_key()
             while (remaining := drained_at - clock()) > 0:
-                if isinstance(event := self._next_event(remaining), str):
+                if isinstance(event := self._next_event(min(remaining, _POLL_SECONDS)), str):
                     return event
+                if had_key and not self.has_key():  # A failover has delayed the removal.
+                    drained_at, had_key = clock() + seconds, False
                 if event and event.received_at > first.received_at + ECHO_SECONDS:
                     first = event
                     break
@@ -180,7 +188,8 @@ class _Supervisor:
             self._was_registered |= registration.is_registered
             is_registered = registration.is_registered and registration.error is None
             if is_registered and not self._is_registered:
-                print_line(f"{self._subject}: registered {registration.instance.address}", INFO)
+                place = f"{registration.instance.address} as {registration.key}"
+                print_line(f"{self._subject}: registered {place}", INFO)
             self._is_registered = is_registered
 
     def _report_error(self, error: Exception) -> None:

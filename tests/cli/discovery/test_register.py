@@ -103,7 +103,7 @@ def test_sigterm_deregisters_and_drains_while_other_signals_only_reach_the_comma
     (pid,) = children_of(process.pid) if wrapper else (process.pid,)
     key = web.wait_for_key()
     assert json.loads(key.value)["meta"] == {"zone": "a,b"}
-    log.wait_for("registered 127.0.0.1:80")
+    log.wait_for(f"registered 127.0.0.1:80 as {web.key}")
     for name in ("SIGHUP", "SIGUSR1", "SIGQUIT"):
         os.kill(pid, signal.Signals[name])
         assert next_line(process) == name
@@ -276,6 +276,23 @@ def test_a_paused_cluster_does_not_keep_a_registered_instance_from_stopping(web,
         assert process.wait(60) == 7
     finally:
         node.resume()
+    assert "could not remove the key" in log.errors
+
+
+def test_the_drain_counts_from_a_removal_that_was_delayed(web, node):
+    process, log = web.start("--drain=6s", "--ttl=1h")
+    log.wait_for("registered")
+    node.pause()
+    try:
+        process.terminate()
+        log.wait_for("draining")
+        log.wait_for("trying again")
+        resumed_at = time.monotonic()
+    finally:
+        node.resume()
+    assert process.wait(60) == 7
+    assert time.monotonic() >= resumed_at + 6
+    web.wait_for_removal("stopped by SIGTERM")
 
 
 @pytest.mark.parametrize("is_closed", [True, False], ids=["closed", "full"])
