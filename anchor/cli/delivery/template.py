@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import traceback
 from collections.abc import Mapping
 from datetime import date
@@ -24,7 +25,13 @@ import jinja2
 from jinja2 import nodes, runtime
 
 from anchor.cli.delivery.formats import name_of, text_of, yaml_text
-from anchor.cli.delivery.services import Services
+from anchor.cli.delivery.services import (
+    Metadata,
+    MetadataError,
+    MetadataText,
+    Services,
+    error_about,
+)
 from anchor.cli.delivery.target import DeliveryError, NoKeysError
 from anchor.cli.errors import warn_of_skipped
 from anchor.system.text import printable
@@ -37,6 +44,7 @@ if TYPE_CHECKING:
 # ruff: noqa: ANN401 - a template can pass any value
 
 _METHOD_FILTER = "_method"
+_SYNTAX = re.compile(r"[;{}]|\\$")  # It would start another directive, or continue the line.
 
 
 class Template:
@@ -54,7 +62,7 @@ class Template:
         """
         texts, services = _Keys(keys), Services(keys)
         try:
-            output = self._render(keys=texts, services=services, instances=services)
+            output = self._render(texts, services)
         finally:
             if not keys.is_past:
                 warn_of_skipped(dict(sorted(services.skipped.items() - self._skipped.items())))
@@ -68,7 +76,7 @@ class Template:
             )
         return output
 
-    def _render(self, **variables: object) -> bytes:
+    def _render(self, keys: _Keys, services: Services) -> bytes:
         try:
             source = self.path.read_bytes().decode()
         except (OSError, UnicodeDecodeError) as error:
@@ -78,7 +86,14 @@ class Template:
         try:
             code = environment.compile(source, self.path.name, str(self.path))
             template = jinja2.Template.from_code(environment, code, environment.make_globals(None))
-            return template.render(variables).encode()
+            while True:
+                try:
+                    return template.render(
+                        keys=keys, services=services, instances=services
+                    ).encode()
+                except MetadataError as error:
+                    if not services.skip(error):
+                        raise
         except Exception as error:  # noqa: BLE001 - an expression can raise anything
             place = f"the template {self.path}"
             for frame, line in traceback.walk_tb(error.__traceback__):
@@ -153,7 +168,7 @@ class _Environment(jinja2.Environment):
             undefined=jinja2.StrictUndefined,
             keep_trailing_newline=True,
             newline_sequence=newline,
-            finalize=_defined,
+            finalize=_printed,
         )
         self._sources = ""
         self.filters |= {
@@ -196,7 +211,17 @@ class _Environment(jinja2.Environment):
             return obj[argument]
         hint = obj.describe_missing(argument) if isinstance(obj, _Keys) else None
         is_literal = str(argument) in self._sources  # Any other may be a secret value.
-        return self.undefined(hint, obj, argument if is_literal else "(a computed name)")
+        name = argument if is_literal else "(a computed name)"
+        if isinstance(obj, Metadata):
+            error: Any = partial(MetadataError, obj.key, name)
+            return self.undefined("it is missing; set it, or use the filter default", exc=error)
+        return self.undefined(hint, obj, name)
+
+
+def _printed(value: Any) -> Any:
+    if isinstance(value, MetadataText) and _SYNTAX.search(value):
+        raise error_about(value, "it has ';', a brace or a final backslash; quote it with to_json")
+    return _defined(value)
 
 
 def _defined(value: Any) -> Any:
@@ -213,7 +238,9 @@ def _number(convert: Any, value: Any, default: Any = None, *rest: Any, **options
     """Apply Jinja2's ``int`` or ``float``, but fail where they would silently give 0."""
     number = convert(value, default, *rest, **options)
     if number is None:
-        raise DeliveryError("the value is not a number; correct it, or give the filter a default")
+        raise error_about(
+            value, "the value is not a number; correct it, or give the filter a default"
+        )
     return number
 
 
@@ -222,7 +249,7 @@ def _from_json(text: Any) -> Any:
         return json.loads(_defined(text))
     except json.JSONDecodeError as error:
         where = f"line {error.lineno}, column {error.colno}"
-        raise DeliveryError(f"from_json: the value is not valid JSON at its {where}") from None
+        raise error_about(text, f"from_json: the value is not valid JSON at its {where}") from None
 
 
 def _from_yaml(text: Any) -> Any:
@@ -233,7 +260,7 @@ def _from_yaml(text: Any) -> Any:
     except yaml.YAMLError as error:
         mark = getattr(error, "problem_mark", None)
         where = f" at its line {mark.line + 1}, column {mark.column + 1}" if mark else ""
-        raise DeliveryError(f"from_yaml: the value is not valid YAML{where}") from None
+        raise error_about(text, f"from_yaml: the value is not valid YAML{where}") from None
 
 
 def _to_json(value: Any, indent: int | None = None) -> str:

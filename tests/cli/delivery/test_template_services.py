@@ -7,7 +7,7 @@ import json
 import pytest
 
 from anchor.cli.delivery.source import Input
-from anchor.cli.delivery.target import NoKeysError
+from anchor.cli.delivery.target import DeliveryError, NoKeysError
 from anchor.cli.delivery.template import Template
 
 ALL = "{% for each in instances %}{{ each.service }}={{ each.address }} {% endfor %}"
@@ -75,6 +75,47 @@ def test_no_value_adds_a_line(rendered, capsys):
     source = "{% for each in instances %}{{ each.values() | join }}{{ each.meta.k | default }}\n"
     assert len(rendered(source + "{% endfor %}", {b"s/web/": keys}).splitlines()) == 1
     assert len(capsys.readouterr().err.splitlines()) == 3
+
+
+@pytest.mark.parametrize(
+    ("expression", "meta"),
+    [
+        ("each.meta.w", {}),
+        ("each.meta['w'] | int", {}),
+        ("each.meta.w | int", {"w": "secret"}),
+        ("each.meta.w | from_json", {"w": "secret"}),
+        ("each.meta.w | from_yaml", {"w": "[secret"}),
+        ("each.meta.w | default(1)", {"w": "1; server secret:80"}),
+        ("each.meta.values() | first", {"w": "} secret {"}),
+        ("each.meta.w", {"w": "secret\\"}),
+    ],
+)
+def test_unusable_metadata_leaves_out_only_its_instance(rendered, capsys, expression, meta):
+    keys = {b"1": at("a", meta=meta), b"2": at("b", meta={"w": "2"}), b"3": at("c", meta=meta)}
+    for name in ("instances", "services.web", "instances"):
+        source = (
+            f"{{% for each in {name} %}}{{{{ each.host }}}}={{{{ {expression} }}}}{{% endfor %}}"
+        )
+        assert rendered(source, {b"s/web/": keys}) == "b=2"
+    first, _ = capsys.readouterr().err.splitlines()
+    assert "skipped the key 's/web/1': the metadata w: " in first
+    assert "secret" not in first
+
+
+def test_any_metadata_can_be_quoted_parsed_or_ignored(rendered):
+    source = (
+        "{% set m = instances[0].meta %}{{ m.w | to_json }} {{ (m.j | from_json).a }} {{ m.key }}"
+    )
+    meta = {"w": "1;", "j": '{"a": 2}', "key": "k", "unused": ";"}
+    assert rendered(source, {b"s/web/": {b"1": at("a", meta=meta)}}) == '"1;" 2 k'
+
+
+def test_metadata_that_no_instance_has_is_an_error_of_the_template(rendered):
+    keys = {b"web/1": at("a", meta={"zone": "z"}), b"db/1": at("b")}
+    with pytest.raises(DeliveryError, match="line 1: the metadata zon: it is missing"):
+        rendered("{{ services.db }}{{ services.web[0].meta.zon }}", {b"s/": keys})
+    source = "{% for all in services.values() %}{{ all[0].meta.zone }}{% endfor %}"
+    assert rendered(source, {b"s/": keys}) == "z"
 
 
 def test_a_malformed_value_is_reported_once_until_it_is_corrected(rendered, capsys):
