@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from anchor.node.reads.scanner import Cursor
     from anchor.node.store import Store
 
-_NEEDS_PREFIX = re.compile(r"[0-9]|__|service$")
+_NEEDS_PREFIX = re.compile(r"[0-9]|__|(service|job|instance)$")  # The last two identify a target.
 
 
 def list_services(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:

@@ -42,7 +42,7 @@ _LINKS = {
 _LABELS = record(
     {"service": text(), "__meta_anchor_id": text(), "__meta_anchor_since?": text()},
     "Also the metadata. In its names, `.` and `-` become `_`, and `meta_` is put before "
-    "`service`, a digit or `__`.",
+    "`service`, `job`, `instance`, a digit or `__`.",
     additionalProperties=text(),
 )
 

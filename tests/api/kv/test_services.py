@@ -65,12 +65,13 @@ def test_a_prefix_selects_whole_names_and_no_deeper_root(app):
 
 def test_any_metadata_gives_valid_labels_and_replaces_no_other(app):
     names = "service", "__address__", "_-scheme__", "1st", "a-b", "a_b", "a.b", "services"
+    names += "job", "instance"
     put(app, "web/a", meta={name: name for name in names})
     (group,) = app.request("admin", "GET", "/services").json
     assert group["labels"] == {
         "service": "web", "meta_service": "service", "meta___address__": "__address__",
         "meta___scheme__": "_-scheme__", "meta_1st": "1st", "a_b": "a_b", "services": "services",
-        "__meta_anchor_id": "a",
+        "meta_job": "job", "meta_instance": "instance", "__meta_anchor_id": "a",
     }  # fmt: skip
     assert all(re.fullmatch(r"[a-zA-Z_]\w*", name) for name in group["labels"])
 
