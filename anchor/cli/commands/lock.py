@@ -25,6 +25,7 @@ from anchor.cli.options.options import LOCK_TOKEN_VARIABLE, OWN, Option
 from anchor.cli.output import ERROR, LOCKED, describe_error
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.runner.run import EXITED, GRACE_SECONDS, Run
+from anchor.cli.runner.service import describe_start_error, shell_exit_code
 from anchor.client import Client, ClientError, Lock, Locked
 from anchor.client.clock import clock
 from anchor.client.core.lock_protocol import TTL_SECONDS
@@ -114,7 +115,7 @@ class _LockRunner:
         code = command.exit_code
         if self._was_lost and not code:
             return ERROR
-        return code if code >= 0 else 128 - code
+        return shell_exit_code(code)
 
     def run_while_leader(self) -> int:
         """Repeat ``run_once`` until the command exits on its own.
@@ -177,8 +178,7 @@ class _LockRunner:
                 stdin=stdin, grace_seconds=grace_seconds, deadline=deadline,
             )  # fmt: skip
         except OSError as error:
-            name = printable(self._plan.command[0], 80)
-            print_error(f"{self._subject}: cannot start {name}: {error.strerror or error}")
+            print_error(f"{self._subject}: {describe_start_error(self._plan, error)}")
             self._is_running = False
             return None
 

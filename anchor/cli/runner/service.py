@@ -1,4 +1,4 @@
-"""What ``exec --restart`` and ``register`` need to stand in for a long-running command."""
+"""What ``exec --restart``, ``register`` and ``lock`` need to stand in for their command."""
 
 from __future__ import annotations
 
