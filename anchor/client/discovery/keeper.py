@@ -44,9 +44,9 @@ if TYPE_CHECKING:
 WAIT_SECONDS = 2.0
 """How long the application waits for the first attempt to register, and for a removal."""
 
-ROUND_FRACTION, MAX_ROUND_SECONDS = 1 / 5, 5.0
+ROUND_FRACTION, MAX_ROUND_SECONDS = 1 / 3, 5.0
 MIN_ATTEMPT_SECONDS, MAX_ATTEMPT_SECONDS = 1.0, 2.5  # a new leader waits 3 s for overdue renewals
-RETRY_SECONDS, RECHECK_SECONDS = 0.4, 0.05  # after an error, and after a lost race
+RETRY_SECONDS, RECHECK_SECONDS = 0.4, 0.05  # after the first error, and after a lost race
 BATCH_KEYS = 128  # the limit of a transaction
 MAX_CLOSED_KEYS = 1000  # beyond that, a new session is cheaper than checking them
 
@@ -166,12 +166,18 @@ class Keeper:
         await self.runtime.wait_until(lambda: self.is_ended, seconds)
 
     async def keep(self) -> None:
-        """Run rounds, through any error."""
+        """Run rounds, through any error.
+
+        Retries slow down to the rate of normal rounds. Otherwise thousands of clients would keep an
+        overloaded cluster from recovering.
+        """
+        pause = 0.0
         while not self.is_ended:
             await self.runtime.wait_until(lambda: self._has_news, self._check_at - clock())
             self._has_news = False
             try:
                 await self._round()
+                pause = 0.0
             except Exception as cause:  # noqa: BLE001 - a lack of memory must not end it for good
                 error = cause if isinstance(cause, ClientError) else ClientError(repr(cause))
                 self._check_at = -math.inf
@@ -179,9 +185,10 @@ class Keeper:
                     if claim.wish.value is not None or claim.wish is not claim.applied:
                         self._set_error(claim, error)
                 self.runtime.notify()
-                pause = RETRY_SECONDS if is_transient(error) else self._round_seconds
-                pause *= random.uniform(0.5, 1)  # noqa: S311 - jitter
-                await self.runtime.wait_until(lambda: self._has_news, pause)
+                pause = max(2 * pause, RETRY_SECONDS) if is_transient(error) else math.inf
+                pause = min(pause, self._round_seconds)
+                seconds = pause * random.uniform(0.5, 1)  # noqa: S311 - jitter
+                await self.runtime.wait_until(lambda: self._has_news, seconds)
             if not self._claims:
                 await self._end()
             self.runtime.notify()

@@ -18,7 +18,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from anchor.client import Client, ClientError, ConfigTimeout, Key, Refused, aio
+from anchor.client import Client, ClientError, ConfigTimeout, Key, Refused, Unreachable, aio
 from anchor.client.discovery import aio as aio_discovery
 from anchor.client.discovery import blocking, keeper
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
@@ -204,6 +204,23 @@ def test_entering_and_closing_need_no_cluster(web):
     with Client(f"127.0.0.1:{free_ports(1)[0]}") as client, client.register(web, A) as one:
         assert one.error is not None
     assert not one.is_registered
+
+
+def test_retries_slow_down_to_the_rate_of_normal_rounds(node, web, monkeypatch):
+    """Fast retries of thousands of clients would keep an overloaded cluster down."""
+    times = []
+
+    async def fail(_self):
+        times.append(time.monotonic())
+        raise Unreachable("the node does not respond")
+
+    monkeypatch.setattr(keeper, "RETRY_SECONDS", 0.001)
+    monkeypatch.setattr(keeper, "MAX_ROUND_SECONDS", 0.2)
+    with Client(node.url) as client, monkeypatch.context() as outage:
+        outage.setattr(keeper.Keeper, "_round", fail)
+        client.register(web, A)
+        eventually("it has retried", lambda: len(times) > 10)
+    assert times[10] - times[9] >= 0.1
 
 
 def test_every_removal_has_a_message(node, admin, web):
