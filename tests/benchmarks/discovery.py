@@ -29,7 +29,7 @@ from tests.cluster.processes import RESPONSE_SECONDS, children_of, command, runn
 from tests.soak.heavy.monitor import cpu_seconds_of
 from tests.waiting import READY_SECONDS, eventually
 
-ROWS = ("shared", "separate")
+ROWS = {"shared": 2000, "separate": 1000}  # the instances; 2,000 sessions saturate two cores
 LARGE, SMALL = "large", "small"  # the names of the services
 STOPPED = "stopped.internal:8080"
 PAUSE_SECONDS = 0.5  # between a registration and its stop, so that they are not one burst
@@ -44,6 +44,8 @@ class RegistrationLostError(Exception):
 def hold_registrations(endpoints, numbers, ttl, is_shared, pipe):
     """Register instances, report that on the pipe, and keep them until its other end is closed."""
     logging.disable(logging.WARNING)  # Each registration reports each failover.
+    # They stand for other hosts. Their thousands of threads would leave the nodes no CPU time.
+    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
     with ExitStack() as stack:
         client = None
         for number in numbers:
@@ -58,11 +60,11 @@ def hold_registrations(endpoints, numbers, ttl, is_shared, pipe):
 
 
 @contextmanager
-def registered(endpoints, options, *, is_shared):
+def registered(endpoints, count, options, *, is_shared):
     context, pipes = multiprocessing.get_context("spawn"), []
     with ExitStack() as stack:
         for first in range(options.processes):
-            numbers = range(first, options.instances, options.processes)
+            numbers = range(first, count, options.processes)
             ours, theirs = map(stack.enter_context, context.Pipe())
             arguments = endpoints, numbers, options.ttl, is_shared, theirs
             process = context.Process(target=hold_registrations, args=arguments)
@@ -151,16 +153,17 @@ def stops(endpoints, service, directory, count):
     return f"median {median(seconds):.3f} s, worst {max(seconds):.3f} s"
 
 
-def measure(cluster, directory, options, *, is_shared):
+def measure(cluster, directory, options, row):
     """Yield the title and the result of each phase."""
     endpoints = ",".join(node.url for node in cluster.nodes)
-    seconds, count = 2 * options.ttl, options.instances
+    seconds, count = 2 * options.ttl, options.instances or ROWS[row]
     phases = {
         "idle": lambda: idle(cluster, seconds),
         "leader killed": lambda: failover(cluster, seconds, "kill", "start"),
         "leader paused": lambda: failover(cluster, seconds, "pause", "resume"),
     }
-    with Client(endpoints) as client, registered(endpoints, options, is_shared=is_shared):
+    is_shared = row == "shared"
+    with Client(endpoints) as client, registered(endpoints, count, options, is_shared=is_shared):
         with holding(client, count):  # also covers the time between the phases
             for title, run in phases.items():
                 with holding(client, count):
@@ -174,7 +177,7 @@ def measure(cluster, directory, options, *, is_shared):
 def main(arguments=None):
     parser = argparse.ArgumentParser("python -m tests.benchmarks.discovery", description=__doc__)
     parser.add_argument("--only", choices=ROWS, help="skip the other row")
-    parser.add_argument("--instances", type=int, default=2000, help="in all (2000)")
+    parser.add_argument("--instances", type=int, help="in all (2000 shared, 1000 separate)")
     parser.add_argument("--processes", type=int, default=20, help="that register them (20)")
     parser.add_argument("--ttl", type=float, default=10, help="in seconds (10)")
     parser.add_argument("--stops", type=int, default=10, help="per service (10)")
@@ -182,7 +185,7 @@ def main(arguments=None):
     resource.setrlimit(resource.RLIMIT_NOFILE, resource.getrlimit(resource.RLIMIT_NOFILE)[1:] * 2)
     for row in [options.only] if options.only else ROWS:
         with tempfile.TemporaryDirectory() as name, running_cluster(Path(name), 3) as cluster:
-            for title, result in measure(cluster, Path(name), options, is_shared=row == "shared"):
+            for title, result in measure(cluster, Path(name), options, row):
                 print(f"{row:10}{title:18}{result}", flush=True)
 
 
