@@ -34,6 +34,7 @@ LARGE, SMALL = "large", "small"  # the names of the services
 STOPPED = "stopped.internal:8080"
 PAUSE_SECONDS = 0.5  # between a registration and its stop, so that they are not one burst
 POLL_SECONDS = 0.002
+MANY_INSTANCES = 25  # in one process
 TEMPLATE = "{% for each in instances %}server {{ each.address }};\n{% endfor %}"
 
 
@@ -44,8 +45,10 @@ class RegistrationLostError(Exception):
 def hold_registrations(endpoints, numbers, ttl, is_shared, pipe):
     """Register instances, report that on the pipe, and keep them until its other end is closed."""
     logging.disable(logging.WARNING)  # Each registration reports each failover.
-    # They stand for other hosts. Their thousands of threads would leave the nodes no CPU time.
-    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+    if len(numbers) >= MANY_INSTANCES:
+        # They stand for other hosts, and their threads would leave the nodes no CPU time. At this
+        # priority they miss their renewals unless the machine is otherwise idle.
+        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
     with ExitStack() as stack:
         client = None
         for number in numbers:
