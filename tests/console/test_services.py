@@ -84,14 +84,14 @@ def test_thousands_of_instances_can_be_searched_and_are_read_only_after_a_change
 ):
     node = cluster.nodes[0]
     puts = [
-        put_operation("many/", f"s{n % 20}", f"10.1.{n // 100}.{n % 100}:80", rack=f"r{n}.")
+        put_operation("thousands/", f"s{n % 20}", f"10.1.{n // 100}.{n % 100}:80", rack=f"r{n}.")
         for n in range(2001)
     ]
     client.put(puts[0]["put"], puts[0]["value"])
     client.delete(puts[0]["put"])
     for start in range(1, len(puts), 100):
         post(node, "/txn", {"then": puts[start : start + 100]})
-    page = tabs.open(node, "services?prefix=many/")
+    page = tabs.open(node, "services?prefix=thousands/")
     expect(page.get_by_text("The first 200 of 2,000")).to_be_visible()
     expect(column(page, "Removals", 2)).to_have_text(["10-1-0-0-80"])
 
