@@ -131,8 +131,8 @@ def take(calls):
     return calls.get(timeout=READY_SECONDS)
 
 
-def change_grant(node, user, verb, prefix):
-    body = json.dumps({verb: {"read": [{"prefix": prefix}], "write": [{"prefix": prefix}]}})
+def change_grant(node, user, action, prefix):
+    body = json.dumps({action: {"read": [{"prefix": prefix}], "write": [{"prefix": prefix}]}})
     assert node.request("POST", f"/users/{user}", body.encode())[0] == 200
 
 
