@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import socket
 import threading
+from contextlib import ExitStack
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -11,6 +13,7 @@ import pytest
 from anchor.client import Client, Unreachable
 from anchor.client.connections import Request
 from anchor.client.core import retry
+from anchor.client.core.resolver import Name
 from anchor.client.download import open_download
 from anchor.settings import split_address
 from tests.client.fakes import FakeNode, Reply
@@ -77,6 +80,16 @@ def test_calls_share_a_lookup_that_hangs(dns: SlowDns) -> None:
         with Client("hangs:1", timeout=0.02) as client, pytest.raises(Unreachable):
             client.get("k")
     assert dns.lookups == ["hangs"]
+
+
+@pytest.mark.blocking
+def test_simultaneous_connections_are_notified_once_each() -> None:
+    """After a failover, thousands of tasks start to connect before the first one resumes."""
+    name, notified = Name("127.0.0.1", 1), []
+    with ExitStack() as waiting:
+        for number in range(100):
+            waiting.enter_context(name.look_up(partial(notified.append, number), 1))
+    assert notified == list(range(100))
 
 
 def test_late_error_is_reported(dns: SlowDns) -> None:

@@ -109,7 +109,8 @@ class Name:
                 self._recent_until = now + (0 if isinstance(result, Exception) else RECENT_SECONDS)
                 seconds = min(now - started_at, RECENT_SECONDS)
                 self._slow_seconds = seconds if seconds > LOOKUP_WAIT_SECONDS else 0.0
-                listeners = list(self._listeners)
+                # Each is called once. Thousands of tasks may connect before the first one resumes.
+                listeners, self._listeners = self._listeners, set()
             for listener in listeners:
                 listener()
 
