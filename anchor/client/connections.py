@@ -58,6 +58,9 @@ MAX_HEDGES = 2
 SLOW_MEMORY_SECONDS = 10.0
 """How long hedging starts later after a response that was merely slow, to spare a busy node."""
 
+INTERIM_STATUSES = frozenset(range(100, 200)) - {101}
+"""The final response follows these, such as 103 Early Hints (RFC 9110 §15.2)."""
+
 _UPLOAD_BYTES_PER_SECOND = 1 << 20  # A large request gets more time before it is sent again.
 _POLL_SECONDS = 0.01
 _IO_ERRORS = (OSError, http.client.HTTPException, ValueError)

@@ -17,7 +17,7 @@ import threading
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from anchor.client.clock import clock
-from anchor.client.connections import Response, describe_error, serialize_request
+from anchor.client.connections import INTERIM_STATUSES, Response, describe_error, serialize_request
 from anchor.client.core.credentials import open_connection
 from anchor.client.core.resolver import LOOKUP_WAIT_SECONDS, connect_to_first, name_of
 from anchor.client.endpoints import host_and_port
@@ -91,6 +91,9 @@ class Connection:
         response = http.client.HTTPResponse(self.timed, method=self._method)  # type: ignore[arg-type]
         try:
             response.begin()
+            while response.status in INTERIM_STATUSES:  # ``http.client`` skips only 100.
+                response.headers = None  # type: ignore[assignment]  # lets it read another head
+                response.begin()
         except BaseException:
             response.close()
             raise

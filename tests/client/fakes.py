@@ -39,6 +39,7 @@ class Act(enum.Enum):
     DRIP_HEAD = "trickle an endless response head"
     DRIP_BODY = "trickle the response body"
     FALL_SILENT = "send the head, then nothing until the test ends"
+    INTERIM = "send interim responses before the value v, as a proxy may"
 
 
 PARTIAL_RESPONSES: dict[Act, bytes] = {
@@ -47,6 +48,10 @@ PARTIAL_RESPONSES: dict[Act, bytes] = {
     Act.DRIP_HEAD: b"HTTP/1.1 200 OK\r\nX-Long: ",
     Act.DRIP_BODY: b"HTTP/1.1 200 OK\r\nContent-Length: 60000\r\n\r\n",
     Act.FALL_SILENT: b"HTTP/1.1 200 OK\r\nX-Revision: 1\r\nContent-Length: 60000\r\n\r\n",
+    Act.INTERIM: (
+        b"HTTP/1.1 102 Processing\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n"
+        b"HTTP/1.1 200 OK\r\nX-Revision: 1\r\nContent-Length: 1\r\n\r\nv"
+    ),
 }
 DRIP_SECONDS = 0.05
 

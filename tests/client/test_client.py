@@ -57,6 +57,11 @@ def test_ttl_is_sent_in_seconds() -> None:
         ]
 
 
+def test_interim_responses_are_skipped() -> None:
+    with FakeNode([Act.INTERIM]) as node, Client(node.endpoint) as client:
+        assert client.get("k") == b"v"
+
+
 def test_calls_reuse_one_connection() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         for _ in range(3):

@@ -13,7 +13,7 @@ import ssl
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from anchor.client.clock import clock
-from anchor.client.connections import Response, serialize_request
+from anchor.client.connections import INTERIM_STATUSES, Response, serialize_request
 from anchor.client.core.credentials import open_connection
 from anchor.client.core.resolver import LOOKUP_WAIT_SECONDS, connect_to_first, name_of
 from anchor.client.endpoints import host_and_port
@@ -144,6 +144,7 @@ MAX_LINE_BYTES = 1 << 12
 """The limit for a chunk-size line, including extensions."""
 
 _END_OF_HEAD = re.compile(rb"\n\r?\n")
+_INTERIM_LINES = tuple(b"HTTP/1.1 %d" % status for status in INTERIM_STATUSES)
 _OTHER_FIELDS = (
     rb"(?:(?!(?i:connection|content-length|transfer-encoding):)"
     rb"[A-Za-z-]{1,99}: [!-~][ -~]{0,999}\r\n){0,40}"
@@ -201,8 +202,8 @@ def take_head(received: bytearray, method: str, *, ended: bool) -> Head | None:
                 raise http.client.LineTooLong("head")
             return None
         size = len(received) if match is None else match.end()
-        if match is not None and received.startswith(b"HTTP/1.1 100"):
-            del received[:size]  # skip "100 Continue"
+        if match is not None and received.startswith(_INTERIM_LINES):
+            del received[:size]
             continue
         head = http.client.HTTPResponse(_BufferSocket(received[:size]), method=method)  # type: ignore[arg-type]
         head.begin()

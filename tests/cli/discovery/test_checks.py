@@ -21,6 +21,7 @@ from tests.ports import free_ports
 from tests.waiting import eventually
 
 LONG = 60.0
+HINTS = b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>; rel=preload\r\n\r\n"
 OK = b"HTTP/1.1 200 OK\r\n"
 
 
@@ -116,8 +117,11 @@ def test_only_results_in_a_row_change_the_state_after_the_first_success(results,
         (OK, b"", "got no valid HTTP response"),
         (OK, b"Endless: head\r\n", "got no valid HTTP response"),
         (b"", b"", "failed: the connection was closed"),
+        (2 * HINTS + OK + b"\r\n", b"", ""),
+        (HINTS + b"HTTP/1.1 503 x\r\n\r\n", b"", "got status 503"),
+        (HINTS, b"", "failed: the connection was closed"),
     ],
-    ids=range(8),
+    ids=range(11),
 )
 def test_only_a_2xx_response_is_healthy(response, repeated, reason):
     with serving(response, repeated) as (port, _):
