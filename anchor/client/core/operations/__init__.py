@@ -131,18 +131,23 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
         self, connections: ConnectionPool, sleep: Callable[[float], Awaitable[None]]
     ) -> Operations[W]:
         """Return a copy whose reads and watches use this I/O. It shares the known endpoints."""
-        rng = random.Random()  # noqa: S311 - jitter, not a secret
-        caller = RetryingCaller(self._endpoints, connections, rng, sleep, discovers_members=False)
+        caller = self.caller_through(connections, sleep, discovers_members=False)
         reader = copy.copy(self)
         reader._caller, reader._send = caller, caller.call  # noqa: SLF001 - of the same class
         return reader
 
     def caller_through(
-        self, connections: ConnectionPool | None, sleep: Callable[[float], Awaitable[None]]
+        self,
+        connections: ConnectionPool | None,
+        sleep: Callable[[float], Awaitable[None]],
+        *,
+        discovers_members: bool = True,
     ) -> RetryingCaller:
         """Return a caller for background work, by default on the client's connections."""
         rng, pool = random.Random(), connections or self._connections  # noqa: S311 - jitter
-        return RetryingCaller(self._endpoints, pool, rng, sleep, discovers_members=True)
+        return RetryingCaller(
+            self._endpoints, pool, rng, sleep, discovers_members=discovers_members
+        )
 
     def lines_of(self, name: str | bytes) -> LockQueue:
         """Return a reader for a lock's queue of holder and waiters."""
