@@ -248,7 +248,6 @@ def test_the_command_runs_with_a_rejected_token_until_that_is_replaced(web):
         assert next_line(process) == "SIGHUP"
 
 
-@pytest.mark.extended
 def test_the_key_returns_after_an_expiry_and_after_the_cluster_has_lost_its_data(tmp_path):
     with running_cluster(tmp_path / "cluster", 1) as cluster, contextlib.ExitStack() as stack:
         (node,) = cluster.nodes

@@ -364,7 +364,6 @@ def test_a_put_with_an_unknown_outcome_leaves_nothing(node, admin, relay, web, i
         eventually("no key is left", lambda: admin.get(one.key) is None)
 
 
-@pytest.mark.extended
 def test_the_keys_are_right_after_a_restore_and_in_a_new_cluster(node, relay, web, tmp_path):
     def keys_in(server):
         with Client(server.url) as reader:
@@ -400,7 +399,6 @@ def test_the_key_returns_in_a_cluster_that_lost_its_data(tmp_path, web):
         eventually("the key returns", lambda: client.get(one.key, timeout=READY_SECONDS))
 
 
-@pytest.mark.extended
 @pytest.mark.usefixtures("real_timing")
 @pytest.mark.parametrize("fault", [paused, restarted])
 def test_the_loss_of_the_leader_costs_no_registration(cluster, web, fault):
@@ -418,7 +416,6 @@ def test_the_loss_of_the_leader_costs_no_registration(cluster, web, fault):
             assert history(reader, one.key) == ["put", CLOSED]
 
 
-@pytest.mark.extended
 @pytest.mark.usefixtures("real_timing")
 def test_an_outage_longer_than_the_ttl_costs_no_registration(tmp_path, web):
     with running_cluster(tmp_path, 3) as cluster, Client([n.url for n in cluster.nodes]) as client:
@@ -462,7 +459,6 @@ def test_hundreds_share_a_session_and_a_forbidden_one_harms_none(
         assert not other.is_registered
 
 
-@pytest.mark.extended
 def test_a_full_cluster_refuses_only_new_keys(tmp_path, web, await_rounds):
     errors = queue.Queue()
     with running_cluster(tmp_path, 1, "--quota-bytes=4MiB") as cluster:
