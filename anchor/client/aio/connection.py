@@ -7,6 +7,7 @@ import contextlib
 import http.client
 import io
 import math
+import os
 import re
 import socket
 import ssl
@@ -424,18 +425,32 @@ async def _resolve(host: str, port: int, deadline: float) -> Resolution:
     """Resolve a host name. Raises LookupPendingError if that is slow."""
     loop = asyncio.get_running_loop()
     resolved: asyncio.Future[None] = loop.create_future()
+    is_new = False
 
     def notify() -> None:
+        nonlocal is_new
+        is_new = True
         with contextlib.suppress(RuntimeError):  # the loop was closed
             loop.call_soon_threadsafe(_set_result, resolved, None)
 
     name = name_of(host, port)
     with name.look_up(notify, min(LOOKUP_WAIT_SECONDS, deadline - clock())) as seconds:
-        await asyncio.wait([resolved], timeout=seconds)
-        return name.result(is_new=resolved.done())
+        if not is_new:  # An IP address is resolved at once.
+            await asyncio.wait([resolved], timeout=seconds)
+        return name.result(is_new=is_new)
 
 
 async def _connect(sock: socket.socket, address: Any, seconds: float) -> None:  # noqa: ANN401
+    """Connect a socket.
+
+    ``asyncio.timeout`` would discard an established connection if the loop is late, and the retries
+    of thousands of tasks would keep it late.
+    """
+    loop = asyncio.get_running_loop()
     sock.setblocking(False)
-    async with asyncio.timeout(seconds):
-        await asyncio.get_running_loop().sock_connect(sock, address)
+    with contextlib.suppress(BlockingIOError, InterruptedError):
+        sock.connect(address)
+    if not await _is_ready(sock, clock() + seconds, loop.add_writer, loop.remove_writer):
+        raise TimeoutError
+    if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+        raise OSError(code, os.strerror(code))

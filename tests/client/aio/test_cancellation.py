@@ -159,7 +159,7 @@ def test_canceled_watch_still_delivers_each_change_once() -> None:
         for number in range(1, 12):
             seen, cancelled = asyncio.run(read_changes(node, number))
             assert seen == changes
-            assert cancelled or number > 6
+            assert cancelled or number > 4  # Two connections, and a response on each.
     gc.collect()
 
 

@@ -6,7 +6,9 @@ import asyncio
 import gc
 import http.client
 import inspect
+import selectors
 import socket
+import time
 from typing import TYPE_CHECKING
 
 import pytest
@@ -19,6 +21,7 @@ from anchor.client.aio.connection import (
     MAX_HEAD_BYTES,
     MAX_LINE_BYTES,
     Body,
+    connect,
     serialize_request,
     take_head,
 )
@@ -104,6 +107,22 @@ def test_queueing_counts_against_the_timeout_and_reads_bypass_queued_writes(
 
     with FakeNode(script) as node:
         asyncio.run(call(node))
+
+
+def test_a_late_event_loop_keeps_an_established_connection() -> None:
+    class LateSelector(selectors.DefaultSelector):
+        def select(self, timeout=None):
+            time.sleep(0.1)  # Thousands of other tasks have run.
+            return super().select(timeout)
+
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(LateSelector())) as runner,
+    ):
+        connection = runner.run(connect(f"127.0.0.1:{listener.getsockname()[1]}", 0.05))
+        connection.close()
+        with listener.accept()[0] as accepted:
+            assert accepted.recv(1) == b""
 
 
 def test_client_can_be_used_from_successive_event_loops() -> None:
