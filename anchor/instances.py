@@ -29,7 +29,7 @@ DNS_TTL_SECONDS = 5
 _NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}")
 _ID = re.compile(r"[A-Za-z0-9_.:@=+\[\]-]{1,300}")  # etcd's clients use the address
 # Unlike ``str.isprintable``, this does not depend on the reader's version of Unicode.
-_NOT_TEXT = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
+NOT_TEXT = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
 _NAME_RULE = "use letters, digits, '_', '.' and '-'"
 _MAX_LABEL_CHARACTERS = 63  # RFC 1035 §2.3.4
 
@@ -162,6 +162,6 @@ def _checked_meta(meta: object) -> dict[str, str]:
     for name, text in meta.items():
         if not isinstance(name, str) or not _NAME.fullmatch(name):
             raise ValueError(f"{name!r:.80} cannot be a name in the metadata; {_NAME_RULE}")
-        if not isinstance(text, str) or _NOT_TEXT.search(text):
+        if not isinstance(text, str) or NOT_TEXT.search(text):
             raise ValueError(f"the metadata {name} is not one line of printable text")
     return dict(sorted(meta.items()))

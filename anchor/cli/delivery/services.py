@@ -1,57 +1,21 @@
-"""The variables ``services`` and ``instances`` of a template, for one rendering.
-
-Each instance chooses its own metadata, so a template can fail on one instance alone. It then raises
-``MetadataError`` with that instance's key, and is rendered again without the instance.
-"""
+"""The variables ``services`` and ``instances`` of a template, for one rendering."""
 
 from __future__ import annotations
 
 import os
 from collections import defaultdict
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from anchor import instances
-from anchor.cli.delivery.target import DeliveryError
+from anchor.cli.delivery.metadata import Metadata, MetadataError, Origin
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from anchor.cli.delivery.source import Input
-
-
-class MetadataError(DeliveryError):
-    """A template cannot use the metadata ``name`` of the instance with this key."""
-
-    def __init__(self, key: bytes, name: str, reason: str) -> None:
-        super().__init__(f"the metadata {name}: {reason}")
-        self.key, self.name = key, name
-
-
-class MetadataText(str):
-    """A value in the metadata, which knows its instance."""
-
-    __slots__ = ("_key", "_name")
-    _key: bytes
-    _name: str
-
-
-def error_about(value: object, reason: str) -> DeliveryError:
-    """Return the error for a value that a template cannot use."""
-    if isinstance(value, MetadataText):
-        return MetadataError(value._key, value._name, reason)  # noqa: SLF001 - hidden from templates
-    return DeliveryError(reason)
-
-
-class Metadata(dict[str, MetadataText]):
-    """The metadata of the instance with this key."""
-
-    def __init__(self, key: bytes, meta: Mapping[str, str]) -> None:
-        self.key = key
-        for name, text in meta.items():
-            self[name] = value = MetadataText(text)
-            value._key, value._name = key, name  # noqa: SLF001 - as above
 
 
 class Services(Mapping[str, list[dict[str, Any]]]):
@@ -65,7 +29,6 @@ class Services(Mapping[str, list[dict[str, Any]]]):
         self.skipped: dict[bytes, str] = {}  # why each key that was looked at is no instance
         self._input = keys
         self._parsed: dict[str, list[dict[str, Any]]] = {}
-        self._names: set[str] = set()  # in the metadata of any parsed instance
 
     def skip(self, error: MetadataError) -> bool:
         """Leave an instance out, unless none has that metadata: the template may misspell it."""
@@ -75,6 +38,16 @@ class Services(Mapping[str, list[dict[str, Any]]]):
         for found in self._parsed.values():
             found[:] = (each for each in found if each["meta"].key != error.key)
         return True
+
+    @cached_property
+    def _names(self) -> set[str]:
+        """The names in the metadata of any instance, even of a service that is not looked up."""
+        names: set[str] = set()
+        for values in self._values.values():
+            for key, (value, prefix) in values.items():
+                with suppress(ValueError):
+                    names.update(instances.parse(key, value, prefix).meta)
+        return names
 
     @cached_property
     def _values(self) -> dict[str, dict[bytes, tuple[bytes, bytes]]]:
@@ -96,8 +69,9 @@ class Services(Mapping[str, list[dict[str, Any]]]):
                 except ValueError as error:
                     self.skipped[key] = str(error)
                 else:
-                    found.append(instance.fields() | {"meta": Metadata(key, instance.meta)})
-                    self._names.update(instance.meta)
+                    meta = Metadata(key)
+                    meta |= {n: Origin(key, n).mark(text) for n, text in instance.meta.items()}
+                    found.append(instance.fields() | {"meta": meta})
             self._parsed[name] = found
         return self._parsed[name]
 

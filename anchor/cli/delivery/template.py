@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import traceback
 from collections.abc import Mapping
 from datetime import date
@@ -25,13 +24,16 @@ import jinja2
 from jinja2 import nodes, runtime
 
 from anchor.cli.delivery.formats import name_of, text_of, yaml_text
-from anchor.cli.delivery.services import (
+from anchor.cli.delivery.metadata import (
     Metadata,
     MetadataError,
-    MetadataText,
-    Services,
+    Origin,
+    UnsafeText,
     error_about,
+    keeping_origin,
+    unguarded,
 )
+from anchor.cli.delivery.services import Services
 from anchor.cli.delivery.target import DeliveryError, NoKeysError
 from anchor.cli.errors import warn_of_skipped
 from anchor.system.text import printable
@@ -44,7 +46,7 @@ if TYPE_CHECKING:
 # ruff: noqa: ANN401 - a template can pass any value
 
 _METHOD_FILTER = "_method"
-_SYNTAX = re.compile(r"[;{}]|\\$")  # It would start another directive, or continue the line.
+_TEXT_FILTERS = "from_json", "from_yaml", "lower", "replace", "trim", "upper"
 
 
 class Template:
@@ -168,7 +170,7 @@ class _Environment(jinja2.Environment):
             undefined=jinja2.StrictUndefined,
             keep_trailing_newline=True,
             newline_sequence=newline,
-            finalize=_printed,
+            finalize=_defined,
         )
         self._sources = ""
         self.filters |= {
@@ -181,6 +183,7 @@ class _Environment(jinja2.Environment):
             "float": partial(_number, self.filters["float"]),
             _METHOD_FILTER: self._method,
         }
+        self.filters |= {name: keeping_origin(self.filters[name]) for name in _TEXT_FILTERS}
 
     def compile(self, source: Any, name: Any = None, filename: Any = None, *rest: Any) -> Any:
         """Compile a template, in which ``a.b()`` prefers the method ``b`` to the member."""
@@ -213,15 +216,11 @@ class _Environment(jinja2.Environment):
         is_literal = str(argument) in self._sources  # Any other may be a secret value.
         name = argument if is_literal else "(a computed name)"
         if isinstance(obj, Metadata):
-            error: Any = partial(MetadataError, obj.key, name)
-            return self.undefined("it is missing; set it, or use the filter default", exc=error)
+            error: Any = partial(MetadataError, Origin(obj.key, obj.name or name))
+            subject = f"its member {name}" if obj.name else "it"
+            hint = f"{subject} is missing; set it, or use the filter default"
+            return self.undefined(hint, exc=error)
         return self.undefined(hint, obj, name)
-
-
-def _printed(value: Any) -> Any:
-    if isinstance(value, MetadataText) and _SYNTAX.search(value):
-        raise error_about(value, "it has ';', a brace or a final backslash; quote it with to_json")
-    return _defined(value)
 
 
 def _defined(value: Any) -> Any:
@@ -249,7 +248,7 @@ def _from_json(text: Any) -> Any:
         return json.loads(_defined(text))
     except json.JSONDecodeError as error:
         where = f"line {error.lineno}, column {error.colno}"
-        raise error_about(text, f"from_json: the value is not valid JSON at its {where}") from None
+        raise DeliveryError(f"from_json: the value is not valid JSON at its {where}") from None
 
 
 def _from_yaml(text: Any) -> Any:
@@ -260,11 +259,13 @@ def _from_yaml(text: Any) -> Any:
     except yaml.YAMLError as error:
         mark = getattr(error, "problem_mark", None)
         where = f" at its line {mark.line + 1}, column {mark.column + 1}" if mark else ""
-        raise error_about(text, f"from_yaml: the value is not valid YAML{where}") from None
+        raise DeliveryError(f"from_yaml: the value is not valid YAML{where}") from None
 
 
 def _to_json(value: Any, indent: int | None = None) -> str:
     def plain(other: Any) -> Any:
+        if isinstance(other, UnsafeText):
+            return unguarded(other)
         if isinstance(other, date):
             return other.isoformat()
         return dict(other) if isinstance(other, Mapping) else list(other)

@@ -88,6 +88,21 @@ def test_no_value_adds_a_line(rendered, capsys):
         ("each.meta.w | default(1)", {"w": "1; server secret:80"}),
         ("each.meta.values() | first", {"w": "} secret {"}),
         ("each.meta.w", {"w": "secret\\"}),
+        ("each.meta.w | trim | int", {"w": "secret"}),
+        *(
+            (f"each.meta.w{rest}", {"w": "1; secret"})
+            for rest in (
+                *(" | lower", " | title", " | urlencode", " | list | join", " | int", " | indent"),
+                *(" ~ ''", " + ''", ".strip()", ".split(',')[0]", "[:5]", " | replace('1', '2')"),
+            )
+        ),
+        ("'%s' % each.meta.w", {"w": "1; secret"}),
+        ("'{}'.format(each.meta.w)", {"w": "1; secret"}),
+        ("'x' | replace('x', each.meta.w)", {"w": "1; secret"}),
+        ("each.meta.values() | join", {"w": "1; secret"}),
+        ("each.meta.w | from_json", {"w": '"1\\n secret"'}),
+        ("each.meta.w | from_yaml", {"w": '"1\\x3b secret"'}),
+        ("each.meta.w.strip() | from_json", {"w": '"1\\n secret"'}),
     ],
 )
 def test_unusable_metadata_leaves_out_only_its_instance(rendered, capsys, expression, meta):
@@ -100,6 +115,42 @@ def test_unusable_metadata_leaves_out_only_its_instance(rendered, capsys, expres
     first, _ = capsys.readouterr().err.splitlines()
     assert "skipped the key 's/web/1': the metadata w: " in first
     assert "secret" not in first
+
+
+@pytest.mark.parametrize("parse", ["from_json", "from_yaml", "trim | from_json"])
+@pytest.mark.parametrize(
+    "bad", [{"w": ["1\n secret"]}, {"w": ["1; secret"]}, {"w": {"secret;": 1}}, {}], ids=str
+)
+def test_parsed_metadata_is_guarded_like_any_other(rendered, capsys, parse, bad):
+    values = {b"1": bad, b"2": {"w": ["2"]}}
+    keys = {key: at("a", meta={"j": json.dumps(each)}) for key, each in values.items()}
+    source = (
+        f"{{% for each in instances %}}{{{{ (each.meta.j | {parse}).w | join }}}}{{% endfor %}}"
+    )
+    assert rendered(source, {b"s/web/": keys}) == "2"
+    warning = capsys.readouterr().err
+    assert "skipped the key 's/web/1': the metadata j: " in warning
+    assert "secret" not in warning
+
+
+@pytest.mark.parametrize(
+    ("expression", "expected"),
+    [
+        ("w.split(';') | join(' ')", "a b"),
+        ("w | replace(';', ',')", "a,b"),
+        ("'server X;' | replace('X', w[0])", "server a;"),
+        ("w | upper | to_json", '"A;B"'),
+        ("{'w': [w]} | to_yaml | trim", '{w: ["a;b"]}'),
+        ("[w == 'a;b', w in ['x'], 'b' in w, w.startswith('a'), w | length]",
+         "[True, False, True, True, 3]"),
+        ("['c', w, 'a'] | sort | to_json", '["a", "a;b", "c"]'),
+        ("(y | from_yaml)[1][1][0]", "x"),
+    ],
+)  # fmt: skip
+def test_unsafe_metadata_can_be_compared_and_made_safe(rendered, expression, expected):
+    source = "{% set w, y = instances[0].meta.w, instances[0].meta.y %}{{ " + expression + " }}"
+    keys = {b"1": at("a", meta={"w": "a;b", "y": "&a [x, *a]"})}
+    assert rendered(source, {b"s/web/": keys}) == expected
 
 
 def test_any_metadata_can_be_quoted_parsed_or_ignored(rendered):
@@ -116,6 +167,8 @@ def test_metadata_that_no_instance_has_is_an_error_of_the_template(rendered):
         rendered("{{ services.db }}{{ services.web[0].meta.zon }}", {b"s/": keys})
     source = "{% for all in services.values() %}{{ all[0].meta.zone }}{% endfor %}"
     assert rendered(source, {b"s/": keys}) == "z"
+    source = "{% for each in services.db %}{{ each.meta.zone }}{% endfor %}" + WEB
+    assert rendered(source, {b"s/": keys}) == "a:80"
 
 
 def test_a_malformed_value_is_reported_once_until_it_is_corrected(rendered, capsys):
