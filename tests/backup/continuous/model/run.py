@@ -112,6 +112,12 @@ class Run:
             self.counts["ordinary"] += 1
             self._check_ordinary(self.rng.choice(world.clusters))
 
+    def _take_ordinary_backup(self, cluster):
+        """A clock that was set back can repeat a name. The backup then takes a later second."""
+        self.world.sleep(1)
+        while not cluster.leader.process.take_backup():
+            self.world.sleep(1)
+
     def _draw_clock(self):
         """Set the clock of the hosts on which the next history starts."""
         if "wrong_clock" in self._variant:
@@ -123,8 +129,7 @@ class Run:
     def _check_ordinary(self, cluster):
         for each in self.world.clusters:
             self.write(each)
-            self.world.sleep(1)
-            each.leader.process.take_backup()
+            self._take_ordinary_backup(each)
         keys = keys_in(cluster.leader.disk.store)
         try:
             restored = self._restore(LATEST)
@@ -434,8 +439,7 @@ class Run:
         if cluster.is_continuous:
             self.settle(cluster)
         else:
-            world.sleep(1)
-            cluster.leader.process.take_backup()
+            self._take_ordinary_backup(cluster)
             target, self._needs_flag = Target(time_us=int(cluster.now) * 1_000_000), True
         archive = self._archive(own_cluster=own_timeline(cluster))
         cluster_id, disks = world.new_disks(self.rng.choice((1, 3)), cluster.id)

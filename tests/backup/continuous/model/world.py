@@ -200,7 +200,9 @@ class Process:
             return self.archiver.prepare_backup(self.machine.applied_index)
 
     def take_backup(self, keep=100):
+        """Return False if the location already has a backup of that name."""
         node, machine, now = self._node, self.machine, self._node.cluster.now
+        is_new = True
         with suppress(BackupError, LocationError):
             timeline = self._prepare_backup()
             expired = list_backups(node.mount.path, timeline, node.id, now).expired_names(keep)
@@ -213,10 +215,11 @@ class Process:
                 node.mount.replace(record, b"")
             header = backup_header(machine, node.disk.identity, "", "model")
             content = encode_backup(header, backup_records(node.disk.store).items())
-            node.mount.create(name, age.encrypt(content, recipients))
+            is_new = node.mount.create(name, age.encrypt(content, recipients))
             self._required_index = 0
             node.mount.delete(*(each for each in expired if each not in {name, record}))
             delete_unneeded_segments(node.mount, timeline, node.id, lambda: None)
+        return is_new
 
 
 class Node:
