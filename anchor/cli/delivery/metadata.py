@@ -27,11 +27,11 @@ _UNSAFE = "';', a brace, a line break or an escape"
 
 
 class MetadataError(DeliveryError):
-    """A template cannot use a part of one instance's metadata."""
+    """A template cannot use a part of one instance's metadata, or misses a ``member`` in it."""
 
-    def __init__(self, origin: Origin, reason: str) -> None:
+    def __init__(self, origin: Origin, reason: str, member: str = "") -> None:
         super().__init__(f"the metadata {origin.name}: {reason}")
-        self.key, self.name = origin.key, origin.name
+        self.key, self.name, self.member = origin.key, origin.name, member
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,7 +32,8 @@ class Services(Mapping[str, list[dict[str, Any]]]):
 
     def skip(self, error: MetadataError) -> bool:
         """Leave an instance out, unless none has that metadata: the template may misspell it."""
-        if error.name not in self._names or error.key in self.skipped:
+        is_known = any(error.member in text for text in self._metadata.get(error.name, ()))
+        if not is_known or error.key in self.skipped:
             return False
         self.skipped[error.key] = str(error)
         for found in self._parsed.values():
@@ -40,14 +41,15 @@ class Services(Mapping[str, list[dict[str, Any]]]):
         return True
 
     @cached_property
-    def _names(self) -> set[str]:
-        """The names in the metadata of any instance, even of a service that is not looked up."""
-        names: set[str] = set()
+    def _metadata(self) -> dict[str, set[str]]:
+        """By name, the metadata of all instances, even of a service that is not looked up."""
+        texts: dict[str, set[str]] = defaultdict(set)
         for values in self._values.values():
             for key, (value, prefix) in values.items():
                 with suppress(ValueError):
-                    names.update(instances.parse(key, value, prefix).meta)
-        return names
+                    for name, text in instances.parse(key, value, prefix).meta.items():
+                        texts[name].add(text)
+        return texts
 
     @cached_property
     def _values(self) -> dict[str, dict[bytes, tuple[bytes, bytes]]]:

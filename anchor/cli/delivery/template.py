@@ -216,7 +216,8 @@ class _Environment(jinja2.Environment):
         is_literal = str(argument) in self._sources  # Any other may be a secret value.
         name = argument if is_literal else "(a computed name)"
         if isinstance(obj, Metadata):
-            error: Any = partial(MetadataError, Origin(obj.key, obj.name or name))
+            member = str(name) if obj.name else ""
+            error: Any = partial(MetadataError, Origin(obj.key, obj.name or name), member=member)
             subject = f"its member {name}" if obj.name else "it"
             hint = f"{subject} is missing; set it, or use the filter default"
             return self.undefined(hint, exc=error)

@@ -171,6 +171,13 @@ def test_metadata_that_no_instance_has_is_an_error_of_the_template(rendered):
     assert rendered(source, {b"s/": keys}) == "a:80"
 
 
+def test_a_member_that_no_instance_has_is_an_error_of_the_template(rendered):
+    keys = {b"web/1": at("a", meta={"j": '{"weight": 1}'}), b"db/1": at("b")}
+    source = "{% for each in services.web %}{{ (each.meta.j | from_json).wieght }}{% endfor %}"
+    with pytest.raises(DeliveryError, match="line 1: the metadata j: its member wieght is missing"):
+        rendered(source, {b"s/": keys})
+
+
 def test_a_malformed_value_is_reported_once_until_it_is_corrected(rendered, capsys):
     def warnings(value, **options):
         assert rendered(WEB, {b"s/web/": {b"1": at("a"), b"2": value}}, **options).startswith(
