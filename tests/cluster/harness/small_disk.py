@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -40,15 +40,17 @@ def small_disk(path: Path, size_mib: int) -> AbstractContextManager[None]:
     return mounted(path, "-t", "tmpfs", "-o", f"size={size_mib}m", "tmpfs")
 
 
-def fill(node: NodeProcess) -> Path:
-    """Fill the rest of a node's disk, as another program might, and return the filler file."""
+def fill(node: NodeProcess, leave_bytes: int = 0) -> Path:
+    """Fill a node's disk, as another program might, and return the filler file.
+
+    The free space never falls below ``leave_bytes``. A running node could measure a lower value,
+    and would act on it until its next measurement.
+    """
     path = node.directory / "filling"
-    with path.open("wb", buffering=0) as file:
-        try:
-            while True:
-                file.write(bytes(MIB))
-        except OSError:
-            return path
+    with path.open("wb", buffering=0) as file, suppress(OSError):
+        while (excess_bytes := shutil.disk_usage(path).free - leave_bytes) > 0:
+            file.write(bytes(min(MIB, excess_bytes)))
+    return path
 
 
 def status_of(node: NodeProcess) -> dict[str, Any]:

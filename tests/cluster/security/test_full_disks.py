@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import ssl
 from base64 import b64encode
 from contextlib import ExitStack, contextmanager
@@ -51,8 +50,7 @@ def test_permissions_are_enforced_and_changeable_when_only_deletes_fit(tmp_path:
         for key in "abc":
             assert request_as(node, billing, "PUT", f"/kv/app/{key}", "v") == 200
             assert node.request("PUT", f"/kv/{key}", b"v")[0] == 200
-        filler = fill(node)
-        os.truncate(filler, filler.stat().st_size - 15 * MIB)
+        fill(node, leave_bytes=15 * MIB)
         eventually(
             "the disk is full", lambda: request_as(node, billing, "PUT", "/kv/app/a", "v") == 507
         )

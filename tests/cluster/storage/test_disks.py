@@ -239,6 +239,19 @@ def test_single_node_with_a_full_disk_serves_reads(tmp_path: Path) -> None:
         eventually("writes succeed again", lambda: outcome_of(node, "PUT", "/kv/k") == (200, ""))
 
 
+def test_deletes_resume_before_writes_when_a_little_space_is_freed(tmp_path: Path) -> None:
+    with single_node_on_small_disk(tmp_path) as node:
+        filler = fill(node)
+        eventually("the node sees that no space is left", lambda: is_out_of_space(node))
+        assert outcome_of(node, "DELETE", "/kv/k") == (507, "disk_full")
+        os.truncate(filler, filler.stat().st_size - 15 * MIB)
+        eventually(
+            "the node sees the free space", lambda: status_of(node)["disk"]["free_bytes"] > 12 * MIB
+        )
+        assert outcome_of(node, "PUT", "/kv/k") == (507, "disk_full")
+        assert outcome_of(node, "DELETE", "/kv/k") == (200, "")
+
+
 def test_node_restarts_on_a_disk_that_filled_up_meanwhile(tmp_path: Path) -> None:
     """It uses the space of its ballast file, and accepts writes once more is free."""
     with single_node_on_small_disk(tmp_path) as node:
