@@ -453,9 +453,11 @@ class Node:
 
     def _tick(self) -> None:
         loop = self.loop
+        # A long heartbeat interval is divided evenly, so that it does not delay the sweeps.
+        interval = loop.heartbeat_seconds / max(1, round(loop.heartbeat_seconds / SWEEP_SECONDS))
         while not loop.is_dead:
             election_seconds = loop.seconds_until(max(1, self.raft.ticks_until_election))
-            pause_seconds = min(aligned_timers.until(loop.heartbeat_seconds), election_seconds)
+            pause_seconds = min(aligned_timers.until(interval), election_seconds)
             due = time.monotonic() + pause_seconds
             gevent.sleep(pause_seconds)
             lag_seconds = max(0.0, time.monotonic() - due)

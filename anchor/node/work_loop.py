@@ -116,10 +116,11 @@ class WorkLoop:
 
     def advance_clock(self) -> None:
         """Give Raft the ticks that are due. This must precede any use of the leader lease."""
-        due = int((clock() - self._started_at) / self._tick_seconds)
+        due, rest_seconds = divmod(clock() - self._started_at, self._tick_seconds)
         if due > self._ticks_done:
-            self.replica.tick(due - self._ticks_done)
-            self._ticks_done = due
+            self.replica.tick(int(due) - self._ticks_done)
+            self._ticks_done = int(due)
+        self.replica.clock.advance_within_tick(1000 * rest_seconds)
 
     def seconds_until(self, ticks: int) -> float:
         """Return how long to sleep until Raft is due this many more ticks."""

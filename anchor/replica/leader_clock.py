@@ -5,6 +5,9 @@ state machine's time and advances by its own ticks. The clock therefore stops wh
 leader, and wrong or jumping host clocks do not affect it. A pause of the leader counts for at most
 one election timeout, because clients could not renew during it.
 
+The clock counts parts of a tick too. Otherwise a TTL would start up to a tick before its write, and
+expire that much too early.
+
 The clock also stands still while clients cannot renew: while the leader rejects all writes, and
 once it has had entries outstanding for an election timeout without applying any.
 
@@ -40,6 +43,8 @@ class LeaderClock:
         self._max_step_ticks = raft.options.election_timeout_ticks
         self._term = 0  # the term in which the clock is running
         self._now_ms = 0.0
+        self._is_running = False
+        self._within_tick_ms = 0.0  # the part of the next tick that has passed already
         # The time and term of the last applied entry, and the ticks with a leader since then.
         self._last_applied = (machine.clock_ms, machine.applied_term)
         self._ticks_since = 0
@@ -49,10 +54,19 @@ class LeaderClock:
 
     def tick(self, elapsed_ticks: int, *, rejects_writes: bool = False) -> None:
         if self.now_ms() is not None:
-            if not self._is_blocked(elapsed_ticks) and not rejects_writes:
-                self._now_ms += min(elapsed_ticks, self._max_step_ticks) * self._tick_ms
+            self._is_running = not self._is_blocked(elapsed_ticks) and not rejects_writes
+            if self._is_running:
+                ticks = min(elapsed_ticks, self._max_step_ticks)
+                self._now_ms += ticks * self._tick_ms - self._within_tick_ms
         elif not self._resynchronize() and self._raft.leader_id is not None:
             self._ticks_since += elapsed_ticks
+        self._within_tick_ms = 0.0
+
+    def advance_within_tick(self, since_tick_ms: float) -> None:
+        """Advance to this time after the last tick."""
+        if self._is_running:
+            self._now_ms += since_tick_ms - self._within_tick_ms
+        self._within_tick_ms = since_tick_ms
 
     def _is_blocked(self, elapsed_ticks: int) -> bool:
         """Return whether renewals have been queued behind entries that make no progress."""
@@ -94,7 +108,7 @@ class LeaderClock:
                 return None
             if not raft.cluster_supports(SESSIONS_PROTOCOL):
                 return None
-            self._term = raft.term
+            self._term, self._is_running = raft.term, True
             self._now_ms = float(max(1, self._machine.clock_ms))
         return int(self._now_ms)
 

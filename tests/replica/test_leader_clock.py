@@ -205,3 +205,33 @@ def test_state_enters_protocol_5_even_if_its_first_write_had_no_time() -> None:
     world.run()
     world.tick(10)
     assert all(replica.machine.has_protocol_5 for replica in world.replicas.values())
+
+
+def test_part_of_a_tick_counts_once() -> None:
+    clock = leader_with().clock()
+    assert clock.now_ms() == 500
+    clock.advance_within_tick(3)
+    clock.advance_within_tick(7)
+    assert clock.now_ms() == 507
+    clock.tick(1)
+    clock.advance_within_tick(2)
+    assert clock.now_ms() == 500 + TICK_MS + 2
+
+
+def test_new_leader_does_not_count_the_part_of_a_tick_before_its_term() -> None:
+    leader = leader_with(applied_term=2)
+    clock = leader.clock()
+    clock.advance_within_tick(7)
+    leader.applied_term = 3
+    assert clock.now_ms() == 500
+    clock.tick(1)
+    assert clock.now_ms() == 500 + TICK_MS - 7
+
+
+def test_stopped_clock_stands_still_within_a_tick() -> None:
+    clock = leader_with().clock()
+    clock.tick(1, rejects_writes=True)
+    clock.advance_within_tick(7)
+    assert clock.now_ms() == 500
+    clock.tick(1)
+    assert clock.now_ms() == 500 + TICK_MS - 7

@@ -1,6 +1,6 @@
 """Monitors free disk space and the quota, and rejects writes that do not fit.
 
-The node polls ten times a second. The disk is *full* while free space is below the reserve
+The node polls several times a second. The disk is *full* while free space is below the reserve
 (:mod:`anchor.storage.disk_space`). The node then rejects writes that add data, and a leader
 transfers leadership to a member with more space. Deletions are accepted as long as they fit,
 because they free space. Below that level the node rejects all commands but still votes. The disk is

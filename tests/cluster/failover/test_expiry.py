@@ -1,14 +1,17 @@
-"""Key expiry during a failover."""
+"""Keys expire neither early nor much too late, with any heartbeat and during a failover."""
 
 from __future__ import annotations
 
 import json
 import time
+from collections import deque
 from typing import TYPE_CHECKING
+
+import pytest
 
 from anchor.fsm.apply.context import GRACE_MS
 from tests.cluster.harness.sessions import open_session
-from tests.cluster.processes import Cluster, NodeProcess
+from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.stopwatch import Stopwatch
 from tests.waiting import eventually
 
@@ -18,6 +21,7 @@ if TYPE_CHECKING:
 TTL_SECONDS = 4
 # Includes an election.
 EXPIRY_SLACK_SECONDS = 15.0
+RARE_HEARTBEATS = ("--heartbeat=60s", "--election-timeout=180s")
 
 
 def write_all(node: NodeProcess) -> None:
@@ -71,3 +75,28 @@ def test_no_key_expires_early_when_the_leader_dies(tmp_path: Path) -> None:
         raise
     finally:
         cluster.kill_all()
+
+
+@pytest.mark.parametrize("flags", [(), ("--heartbeat=2s", "--election-timeout=6s")], ids=str)
+def test_no_key_expires_early_whenever_in_a_tick_it_is_written(tmp_path, flags):
+    """The TTL is no multiple of a tick. The writes also make the leader expire keys at once."""
+    ttl_ms, deadlines = 1035, deque()
+    with running_cluster(tmp_path, 1, *flags) as cluster:
+        (node,) = cluster.nodes
+        ends_at = time.monotonic() + 3.5
+        while (now := time.monotonic()) < ends_at:
+            deadlines.append(now + ttl_ms / 1000)
+            assert node.request("PUT", f"/kv/{deadlines[-1]}?ttl={ttl_ms}ms", b"v")[0] == 200
+            while len(deadlines) > 1 and deadlines[0] < time.monotonic() + 0.005:
+                deadlines.popleft()
+            if node.request("GET", f"/kv/{deadlines[0]}")[0] != 200:
+                assert time.monotonic() >= deadlines[0] - 0.001  # entries have whole milliseconds
+
+
+def test_rare_heartbeats_do_not_delay_an_expiry(tmp_path):
+    with running_cluster(tmp_path, 1, *RARE_HEARTBEATS) as cluster, Stopwatch() as stopwatch:
+        (node,) = cluster.nodes
+        for _ in range(2):  # the first may be just before a heartbeat
+            assert node.request("PUT", "/kv/k?ttl=1s", b"v")[0] == 200
+            eventually("the key expires", lambda: node.request("GET", "/kv/k")[0] == 404)
+        assert stopwatch.seconds < 2 * 4
