@@ -22,11 +22,9 @@ if TYPE_CHECKING:
     from anchor.replica.replica import Replica
     from anchor.transport import Transport
 
-SWEEPS_PER_SECOND = 10
-
 
 class NodeStats:
-    """Owns all statistics of one node. Call ``sweep`` ten times a second."""
+    """Owns all statistics of one node. Call ``sweep`` several times a second."""
 
     def __init__(
         self,
@@ -34,9 +32,11 @@ class NodeStats:
         transport: Transport,
         events: Events,
         election_timeout_seconds: float,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._raft = replica.raft
         self._transport = transport
+        self._clock = clock
         self.requests = RequestStats()
         self.round_trips = RoundTrips()
         self.elections = ElectionTracker(
@@ -47,13 +47,13 @@ class NodeStats:
         self.hub_lag = LoopLag(events, election_timeout_seconds)
         self.stalls = StallMonitor()
         self.installed_snapshots = 0
-        self._sweeps = 0
+        self._second = int(clock())
 
     def sweep(self) -> bool:
         """Update the time-based statistics; return True once per second."""
-        self._sweeps += 1
-        is_second = self._sweeps % SWEEPS_PER_SECOND == 0
-        if is_second:
+        previous, self._second = self._second, int(self._clock())
+        is_second = self._second != previous
+        if is_second:  # only once after a pause, which must stay in the window of stalls
             self.requests.rotate()
             self.stalls.rotate()
         self.update_apply_lag()
