@@ -70,6 +70,9 @@ class MetadataText(str):
     __slots__ = ("_origin",)
     _origin: Origin
 
+    def __getitem__(self, index: Any) -> Any:
+        return self._origin.mark(super().__getitem__(index))
+
 
 @total_ordering
 class UnsafeText:
@@ -109,7 +112,7 @@ class UnsafeText:
 
     def __getattr__(self, name: str) -> Any:
         """Return a method of ``str``, such as ``split``."""
-        return partial(keeping_origin(getattr(str, name)), self)
+        return method_of(self, name)
 
 
 def unguarded(value: Any) -> Any:
@@ -136,6 +139,11 @@ def keeping_origin(function: Callable[..., Any]) -> Callable[..., Any]:
         return result if origin is None else origin.mark(result)
 
     return apply
+
+
+def method_of(text: MetadataText | UnsafeText, name: str) -> Any:
+    """Return a method of ``str`` whose result is metadata of the same instance."""
+    return partial(keeping_origin(getattr(str, name)), text)
 
 
 def error_about(value: object, reason: str) -> DeliveryError:

@@ -27,10 +27,12 @@ from anchor.cli.delivery.formats import name_of, text_of, yaml_text
 from anchor.cli.delivery.metadata import (
     Metadata,
     MetadataError,
+    MetadataText,
     Origin,
     UnsafeText,
     error_about,
     keeping_origin,
+    method_of,
     unguarded,
 )
 from anchor.cli.delivery.services import Services
@@ -198,6 +200,8 @@ class _Environment(jinja2.Environment):
         return super().compile(tree, name, filename, *rest)
 
     def _method(self, owner: Any, name: str) -> Any:
+        if isinstance(owner, MetadataText):
+            return method_of(owner, name)
         return super().getattr(owner, name)
 
     def getattr(self, obj: Any, attribute: str) -> Any:

@@ -88,7 +88,10 @@ def test_no_value_adds_a_line(rendered, capsys):
         ("each.meta.w | default(1)", {"w": "1; server secret:80"}),
         ("each.meta.values() | first", {"w": "} secret {"}),
         ("each.meta.w", {"w": "secret\\"}),
-        ("each.meta.w | trim | int", {"w": "secret"}),
+        *(
+            (f"each.meta.w{rest} | int", {"w": "secret"})
+            for rest in (" | trim", ".strip()", ".split(',')[0]", ".split() | first", "[:5]")
+        ),
         *(
             (f"each.meta.w{rest}", {"w": "1; secret"})
             for rest in (
