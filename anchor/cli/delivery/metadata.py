@@ -48,20 +48,24 @@ class Origin:
             text._origin = self
             return text
         seen = {} if seen is None else seen  # YAML's aliases can repeat or contain a value.
+        if isinstance(value, tuple):
+            return tuple(self.mark(each, seen) for each in value)
         if id(value) not in seen and isinstance(value, dict):
             members = seen[id(value)] = Metadata(self.key, self.name)
             for name, each in value.items():
-                if isinstance(name, str) and _is_unsafe(name):
+                if _is_unsafe(name):
                     raise MetadataError(self, f"a member's name has {_UNSAFE}")
                 members[name] = self.mark(each, seen)
-        elif id(value) not in seen and isinstance(value, list | tuple | set):
+        elif id(value) not in seen and isinstance(value, list | set):
             items = seen[id(value)] = []
             items += (self.mark(each, seen) for each in value)
         return seen.get(id(value), value)
 
 
-def _is_unsafe(text: str) -> bool:
-    return bool(_SYNTAX.search(text) or instances.NOT_TEXT.search(text))
+def _is_unsafe(value: object) -> bool:
+    return isinstance(value, str) and bool(
+        _SYNTAX.search(value) or instances.NOT_TEXT.search(value)
+    )
 
 
 class MetadataText(str):
@@ -136,6 +140,9 @@ def keeping_origin(function: Callable[..., Any]) -> Callable[..., Any]:
             result = function(*plain, **options)
         except DeliveryError as error:
             raise error if origin is None else MetadataError(origin, str(error)) from None
+        was_safe = isinstance(subject, MetadataText)
+        if was_safe and _is_unsafe(result) and any(map(_is_unsafe, arguments)):
+            return result  # The syntax is the template's own, as in replace(',', ';').
         return result if origin is None else origin.mark(result)
 
     return apply

@@ -156,6 +156,20 @@ def test_unsafe_metadata_can_be_compared_and_made_safe(rendered, expression, exp
     assert rendered(source, {b"s/web/": keys}) == expected
 
 
+@pytest.mark.parametrize(
+    ("expression", "expected"),
+    [
+        ("w.replace(',', '; allow ')", "a; allow b"),
+        ("w | replace(',', '\\n')", "a\nb"),
+        ("'%s=%s' % w.partition(',')[::2]", "a=b"),
+    ],
+)
+def test_template_can_add_its_own_syntax_to_safe_metadata_only(rendered, expression, expected):
+    source = "{% for each in instances %}{% set w = each.meta.w %}{{ " + expression + " }}"
+    keys = {b"1": at("a", meta={"w": "a,b"}), b"2": at("b", meta={"w": "c,d; secret"})}
+    assert rendered(source + "{% endfor %}", {b"s/web/": keys}) == expected
+
+
 def test_any_metadata_can_be_quoted_parsed_or_ignored(rendered):
     source = (
         "{% set m = instances[0].meta %}{{ m.w | to_json }} {{ (m.j | from_json).a }} {{ m.key }}"
