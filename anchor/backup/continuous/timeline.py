@@ -141,6 +141,7 @@ class Timeline:
             if (survey := self._survey(self.id, self._listed_index)) is None:
                 return
             if (verdict := self._compare(survey)) is not Verdict.OTHER:
+                self._update_doubt(survey, verdict)
                 self._accept(survey, is_verified=verdict is not Verdict.AHEAD)
                 if survey.last_timeline <= self._last_number or not self.is_verified:
                     return
@@ -161,6 +162,12 @@ class Timeline:
             if verdict is Verdict.UNKNOWN and not self._may_continue(survey):
                 self._doubtful_index = survey.head.log_index
             self._accept(survey, is_verified=True)
+
+    def _update_doubt(self, survey: Survey, verdict: Verdict) -> None:
+        """Extend a doubt to a later head, unless that is known not to come from a clone."""
+        if 0 < self._doubtful_index < survey.head.log_index and verdict is not Verdict.AHEAD:
+            is_own = verdict is Verdict.SAME or self._may_continue(survey)
+            self._doubtful_index = 0 if is_own else survey.head.log_index
 
     def leave_if_doubtful(self) -> None:
         """Move to a new timeline before a gap is recorded in one that may be a clone's."""

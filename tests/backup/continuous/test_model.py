@@ -38,3 +38,7 @@ def test_seeds_that_once_found_a_fault(tmp_path, case):
 
 def test_a_seed_whose_clock_repeats_the_name_of_a_backup(tmp_path):
     assert run_seed(922671000, tmp_path, "ordinary wrong_clock")["ordinary"]
+
+
+def test_a_clone_that_advances_a_doubtful_timeline_does_not_end_the_doubt(tmp_path):
+    assert run_seed(980282019, tmp_path, "clone wrong_clock")["claims"]
