@@ -28,6 +28,22 @@ _ISSUER_KEY_ID = re.compile(
 )
 
 
+class MalformedDateError(ValueError):
+    """A certificate in ``file`` has a date that does not exist. OpenSSL loads it all the same."""
+
+    def __init__(self, file: Path) -> None:
+        super().__init__(f"{file} has a malformed date")
+        self.file = file
+
+
+def seconds_of(file: Path, date: object) -> float:
+    """Return a certificate's date in seconds since 1970. Raises MalformedDateError."""
+    try:
+        return float(ssl.cert_time_to_seconds(str(date)))
+    except ValueError:
+        raise MalformedDateError(file) from None
+
+
 @dataclass(frozen=True, slots=True)
 class ChainCertificate:
     """The fields of a certificate that determine its chain. Key ids are empty if it has none."""
@@ -51,7 +67,7 @@ class ChainCertificate:
             _name(fields["issuer"]),
             _key_id(_SUBJECT_KEY_ID, der),
             _key_id(_ISSUER_KEY_ID, der),
-            float(ssl.cert_time_to_seconds(str(fields["notAfter"]))),
+            seconds_of(file, fields["notAfter"]),
             is_ca,
         )
 

@@ -12,7 +12,14 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NoReturn
 
-from anchor.security.expiry import PEM_CERTIFICATE, ChainCertificate, cas_in, first_to_expire
+from anchor.security.expiry import (
+    PEM_CERTIFICATE,
+    ChainCertificate,
+    MalformedDateError,
+    cas_in,
+    first_to_expire,
+    seconds_of,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -73,6 +80,13 @@ def validate(files: TlsFiles, *, is_peer: bool) -> ValidFiles:
     A peer certificate must come from its CA, and allow both server and client authentication. The
     client port's certificate only serves, and may come from a CA that only the clients know.
     """
+    try:
+        return _validate(files, is_peer=is_peer)
+    except MalformedDateError as error:
+        reject(error.file, "has a malformed date, so it is damaged; copy it again")
+
+
+def _validate(files: TlsFiles, *, is_peer: bool) -> ValidFiles:
     ca_pem = _read_text(files.ca)
     bundles = {files.certificate: _read_text(files.certificate), files.ca: ca_pem}
     _check_key_mode(files.key)
@@ -171,7 +185,7 @@ def _reject_key_pair(files: TlsFiles, error: ssl.SSLError) -> NoReturn:
 def _check_dates(files: TlsFiles, fields: Mapping[str, object]) -> None:
     now = time.time()
     valid_from, expires_at = (
-        ssl.cert_time_to_seconds(str(fields[name])) for name in ("notBefore", "notAfter")
+        seconds_of(files.certificate, fields[name]) for name in ("notBefore", "notAfter")
     )
     if expires_at <= now:
         hint = "renew it with your CA, or with anchor.pyz secure renew DIR"

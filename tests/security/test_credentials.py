@@ -19,6 +19,7 @@ from anchor.security import pki_directory
 from anchor.security.credentials import Credentials, load
 from anchor.security.names import CA_FILE, CA_KEY_FILE, NODE_FILES
 from anchor.security.pki_directory import CertificateAuthority, KeyPair
+from anchor.security.validation import BadCredentials, validate
 from anchor.settings import CredentialFiles
 from tests.security.pki import create_pki, files_in, intermediate_ca
 from tests.security.support import load_error
@@ -271,3 +272,29 @@ def test_renewal_errors_name_the_damaged_certificate_or_the_encrypted_ca_key(
     (directory / CA_KEY_FILE).write_bytes(locked)
     with pytest.raises(pki_directory.PkiError, match="cannot be used: Password"):
         pki_directory.renew(directory)
+
+
+def with_damaged_date(file: Path, field: str) -> str:
+    """Return the file's certificate, with a month that does not exist in one of its dates."""
+    certificate = x509.load_pem_x509_certificate(file.read_bytes())
+    date = getattr(certificate, field).strftime("%y%m%d%H%M%SZ").encode()
+    der = certificate.public_bytes(serialization.Encoding.DER)
+    assert date in der
+    return ssl.DER_cert_to_PEM_cert(der.replace(date, date[:2] + b"99" + date[4:]))
+
+
+@pytest.mark.parametrize(
+    ("name", "field"),
+    [
+        ("certificate", "not_valid_before_utc"),
+        ("certificate", "not_valid_after_utc"),
+        ("ca", "not_valid_after_utc"),
+    ],
+)
+def test_a_damaged_date_is_an_error_that_names_the_file(directory, name, field):
+    files = files_in(directory / "node1")
+    file = getattr(files, name)
+    file.write_text(with_damaged_date(file, field))
+    with pytest.raises(BadCredentials, match=f"^{file}: has a malformed date"):
+        validate(files, is_peer=False)
+    assert str(file) in load_error(files)
