@@ -164,8 +164,10 @@ class Timeline:
             self._accept(survey, is_verified=True)
 
     def _update_doubt(self, survey: Survey, verdict: Verdict) -> None:
-        """Extend a doubt to a later head, unless that is known not to come from a clone."""
-        if 0 < self._doubtful_index < survey.head.log_index and verdict is not Verdict.AHEAD:
+        """Doubt what a clone may have added: a gap record, or entries after a doubtful head."""
+        is_extended = 0 < self._doubtful_index < survey.head.log_index
+        has_new_gap = survey.gap_index > self.survey.gap_index
+        if (is_extended or has_new_gap) and verdict is not Verdict.AHEAD:
             is_own = verdict is Verdict.SAME or self._may_continue(survey)
             self._doubtful_index = 0 if is_own else survey.head.log_index
 

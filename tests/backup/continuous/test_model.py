@@ -40,5 +40,9 @@ def test_a_seed_whose_clock_repeats_the_name_of_a_backup(tmp_path):
     assert run_seed(922671000, tmp_path, "ordinary wrong_clock")["ordinary"]
 
 
-def test_a_clone_that_advances_a_doubtful_timeline_does_not_end_the_doubt(tmp_path):
-    assert run_seed(980282019, tmp_path, "clone wrong_clock")["claims"]
+CLONES = {"it advances a doubtful timeline": 980282019, "it records a gap": 7000528}
+
+
+@pytest.mark.parametrize("case", CLONES)
+def test_what_a_clone_writes_is_not_taken_for_the_own_history(tmp_path, case):
+    assert run_seed(CLONES[case], tmp_path, "clone wrong_clock")["claims"]
