@@ -111,11 +111,13 @@ class Bundle:
         self.has_found_damage = True
         return compile(self.read(path), path, "exec", dont_inherit=True)
 
-    def library(self, path: str) -> str:
-        """Return a path from which an extension module can be loaded."""
+    def is_intact(self, path: str) -> bool:
+        """Return whether an unpacked file has the content that the archive has."""
         entry = self.entry(path)
-        if entry and self._is_private() and checksum(path) == entry[2]:
-            return path
+        return entry is not None and self._is_private() and checksum(path) == entry[2]
+
+    def copy_library(self, path: str) -> str:
+        """Return a path outside the cache from which an extension module can be loaded."""
         self.has_found_damage = True
         # The file stays open, because the dynamic linker identifies a library by its path.
         descriptor = anonymous_file(os.path.basename(path), self.read(path))
@@ -170,8 +172,14 @@ class LibraryLoader(ExtensionFileLoader):
     """Loads an extension module of the bundle."""
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
-        """Load the library."""
-        spec.origin = current.library(self.path)
+        """Load the unpacked library, or else a copy from the archive."""
+        if current.is_intact(self.path):
+            try:
+                return super().create_module(spec)
+            except ImportError:
+                if current.is_intact(self.path):  # or it was deleted between the check and the load
+                    raise
+        spec.origin = current.copy_library(self.path)
         return super().create_module(spec)
 
 

@@ -94,8 +94,10 @@ def exit_on_sigterm() -> None:
 def set_up_imports(archive_path: str, target: str, index: Index) -> None:
     """Make imports independent of the paths that may change while the program runs."""
     archives = [hold(archive_path)]
-    if os.access(copy := os.path.join(target, ARCHIVE_COPY), os.R_OK):
-        archives.append(hold(copy))
+    try:  # noqa: SIM105 - contextlib is slow to import
+        archives.append(hold(os.path.join(target, ARCHIVE_COPY)))
+    except OSError:  # the cache may be cleaned at any time
+        pass
     # The standard library may be behind a link that an upgrade of Python changes.
     for paths in (sys.path, sys.modules["encodings"].__path__):
         paths[:] = map(os.path.realpath, filter(os.path.isdir, paths))

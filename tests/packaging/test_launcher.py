@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import importlib.util
 import os
+import shutil
 import sys
 import threading
 import zipfile
@@ -12,6 +13,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 
 import pytest
+from markupsafe import _speedups
 
 from tests.packaging.built_file import ROOT
 
@@ -178,6 +180,32 @@ def test_a_repair_replaces_files_instead_of_overwriting_them(archive: Path, tmp_
         provide(archive, tmp_path / "root")
         assert opened.read() == b"old!"
     assert native.read_bytes() == b"\x7fELF"
+
+
+def test_a_library_loads_if_the_cache_is_deleted_after_its_check(
+    archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with zipfile.ZipFile(archive, "a", zipfile.ZIP_DEFLATED) as file:
+        file.write(_speedups.__file__, "site-packages/_speedups.so")
+    root, bundle = tmp_path / "root", launcher.anchor_bundle
+    packages = str(root / NAME / "site-packages")
+    index = launcher.ensure_unpacked(str(archive), str(root), NAME)
+    checksum = bundle.checksum
+
+    def check_and_delete(path: str) -> int:
+        crc = checksum(path)
+        shutil.rmtree(root)
+        return crc
+
+    monkeypatch.setattr(bundle, "checksum", check_and_delete)
+    with archive.open("rb") as held:
+        current = bundle.Bundle(packages, index, [held.fileno()])
+        monkeypatch.setattr(bundle, "current", current, raising=False)
+        spec = bundle.Finder(packages).find_spec("_speedups")
+        module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    assert module._escape_inner("<") == "&lt;"
+    assert current.has_found_damage
 
 
 @pytest.mark.parametrize("mode", [0o770, 0o707, 0o777, 0o1777])
