@@ -46,3 +46,7 @@ CLONES = {"it advances a doubtful timeline": 980282019, "it records a gap": 7000
 @pytest.mark.parametrize("case", CLONES)
 def test_what_a_clone_writes_is_not_taken_for_the_own_history(tmp_path, case):
     assert run_seed(CLONES[case], tmp_path, "clone wrong_clock")["claims"]
+
+
+def test_a_clone_and_a_rollback_to_its_past_end_on_separate_timelines(tmp_path):
+    assert run_seed(7000134, tmp_path, "clone")["roll_back"]

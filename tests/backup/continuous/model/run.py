@@ -14,7 +14,7 @@ from anchor.backup.replay.catalog import AmbiguousError
 from anchor.backup.replay.verify import verify
 from anchor.backup.scheduled.recipients import Keys
 from anchor.backup.segments import segment_prefix
-from anchor.backup.timelines import timeline_id
+from anchor.backup.timelines import MARKER_SECONDS, timeline_id
 from anchor.fsm import Write
 from anchor.raft import SnapshotMetadata
 from tests.backup.continuous.model.world import IDENTITIES, Process, World, keys_in
@@ -22,6 +22,7 @@ from tests.fsm.random_log import backup_records
 
 EVENTS = 30
 SETTLE_SECONDS = 40
+RENEWAL_SECONDS = MARKER_SECONDS + 2  # every running cluster has rewritten its marker by then
 WEIGHTS = {
     "write": 30, "idle": 12, "keep_alive": 4, "elect": 4, "compact": 8, "back_up": 6,
     "crash": 6, "restart_all": 3, "isolate": 3, "heal": 6, "break_storage": 5, "unmount": 2,
@@ -226,7 +227,7 @@ class Run:
         for cluster in world.clusters:
             self.heal(cluster)
         self._finish_key_change()
-        world.sleep(SETTLE_SECONDS)
+        self._wait_for_stable_timelines()
         self._families |= {cluster.family for cluster in world.clusters}
         for cluster in world.clusters:
             recently = Target(time_us=int((cluster.now - 15) * 1e6))
@@ -244,6 +245,18 @@ class Run:
         archive = self._archive()
         for catalog in archive.restorable[-1:]:
             assert verify(archive, catalog).problems == []
+
+    def _wait_for_stable_timelines(self):
+        """Until its marker is rewritten, a running cluster seems replaced by a newer timeline."""
+        world = self.world
+        archivers = [node.process.archiver for each in world.clusters for node in each.nodes]
+        world.sleep(SETTLE_SECONDS - RENEWAL_SECONDS)
+        for _ in range(3):
+            before = [each.timeline_id for each in archivers]
+            world.sleep(RENEWAL_SECONDS)
+            if len(world.clusters) == 1 or before == [each.timeline_id for each in archivers]:
+                return
+        raise AssertionError("the clusters keep changing their timelines")
 
     def _check_choice(self, cluster, target):
         """A time by a wrong clock may lie in several histories, or before the first backup."""
