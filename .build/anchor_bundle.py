@@ -84,10 +84,15 @@ class Bundle:
                 return entry
         return None
 
-    def has_directory(self, path: str) -> bool:
-        """Return whether the archive has files below this path."""
-        prefixes = tuple(f"{layer}{path[len(self.packages) + 1 :]}/" for layer in LAYERS)
-        return any(name.startswith(prefixes) for name in self._index)
+    def files_below(self, path: str) -> list[str]:
+        """Return the paths of the archive's files in a directory and its subdirectories."""
+        prefixes = (f"{layer}{path[len(self.packages) + 1 :]}/" for layer in LAYERS)
+        return [
+            f"{path}/{name[len(prefix) :]}"
+            for prefix in prefixes
+            for name in self._index
+            if name.startswith(prefix)
+        ]
 
     def read(self, path: str) -> bytes:
         """Return a file's content from the archive. Raises OSError."""
@@ -149,7 +154,7 @@ class Finder:
                     return spec_from_file_location(
                         name, path, loader=loader, submodule_search_locations=locations
                     )
-        if not current.has_directory(stem):
+        if not current.files_below(stem):
             return None
         namespace = ModuleSpec(name, None)
         namespace.submodule_search_locations = [stem]
@@ -176,9 +181,8 @@ class LibraryLoader(ExtensionFileLoader):
         if current.is_intact(self.path):
             try:
                 return super().create_module(spec)
-            except ImportError:
-                if current.is_intact(self.path):  # or it was deleted between the check and the load
-                    raise
+            except ImportError:  # it may have been deleted since the check; other errors recur
+                pass
         spec.origin = current.copy_library(self.path)
         return super().create_module(spec)
 

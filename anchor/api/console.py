@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from anchor import console
 from anchor.api.http.responses import Problem, Response, not_found, send
+from anchor.system import interpreter
 
 if TYPE_CHECKING:
     import falcon
@@ -78,7 +79,7 @@ def get_file(req: falcon.Request, resp: falcon.Response, path: str = "index.html
 
 def _load(file: Path) -> tuple[str, Response]:
     """Return a file's ETag and response."""
-    content = file.read_bytes()
+    content = interpreter.read_file(str(file))
     etag = f'"{hashlib.sha256(content).hexdigest()[:20]}"'
     headers = f"Content-Type: {_MEDIA_TYPES[file.suffix]}\r\nETag: {etag}\r\n{_HEADERS}"
     return etag, Response(200, headers.encode(), content)
@@ -88,6 +89,6 @@ def _load(file: Path) -> tuple[str, Response]:
 # path is never resolved on the file system.
 _FILES = {
     file.relative_to(_STATIC).as_posix(): _load(file)
-    for file in _STATIC.rglob("*")
+    for file in map(Path, interpreter.files_below(str(_STATIC)))
     if file.suffix in _MEDIA_TYPES
 }

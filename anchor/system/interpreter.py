@@ -1,4 +1,4 @@
-"""What a child process needs to run the same code as this one, after the host has changed.
+"""What this process and its children need to run the same code after the host has changed.
 
 Import this module early, because it resolves the interpreter's path then.
 """
@@ -28,6 +28,21 @@ def executable() -> str:
     If it was uninstalled, return its successor. The path is outside any virtual environment.
     """
     return _RESOLVED if os.access(_RESOLVED, os.X_OK) else sys.executable
+
+
+def read_file(path: str) -> bytes:
+    """Return one of anchor's own files, even if its unpacked copy is gone. Raises OSError."""
+    if bundle := sys.modules.get("anchor_bundle"):
+        return bytes(bundle.current.read(path))
+    with open(path, "rb") as file:  # noqa: PTH123 - pathlib is slow to import
+        return file.read()
+
+
+def files_below(directory: str) -> list[str]:
+    """Return the paths of anchor's own files in a directory and its subdirectories."""
+    if bundle := sys.modules.get("anchor_bundle"):
+        return list(bundle.current.files_below(directory))
+    return [f"{parent}/{name}" for parent, _, names in os.walk(directory) for name in names]
 
 
 def bundle_descriptors() -> list[int]:

@@ -147,6 +147,23 @@ def test_programs_outlast_their_cache_their_file_and_their_python(host: Host) ->
     assert re.search('"critical".*terminated by SIGKILL', node.log.read_text())
 
 
+def test_programs_start_if_the_cache_goes_right_after_its_check(host: Host) -> None:
+    hook = f"""if True:
+        import runpy, shutil, sys
+        def clean(event, arguments):
+            if event == "import" and arguments[0] == "anchor" and "anchor" not in sys.modules:
+                shutil.rmtree({str(host.cache)!r})
+        sys.addaudithook(clean)
+        runpy.run_path(sys.argv.pop(1), run_name="__main__")
+    """
+    host.command[-1:-1] = "-c", hook
+    host.start_node()
+    assert not host.cache.exists()
+    assert smoke.request(host.port, "GET", "/ui/")[0] == 200
+    assert host.run("lock", "job", "--", "echo", "has run") == "has run\n"
+    assert not host.cache.exists()
+
+
 def test_children_run_on_the_successor_of_a_removed_python(host: Host) -> None:
     other, removed = find_python(OTHERS[-1]), host.directory / "old" / "bin" / PYTHON.name
     removed.parent.mkdir(parents=True)

@@ -11,7 +11,6 @@ import socket
 import subprocess
 import sys
 import threading
-from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from anchor.cli.runner import reaper
@@ -31,7 +30,7 @@ GRACE_SECONDS = 5.0
 
 # The reaper gets its source and the command on its socket. So an upgrade that replaces our files
 # does not affect later runs, and a ``pkill -f`` for anchor or the command does not match it.
-_REAPER_SOURCE = Path(reaper.__file__).read_bytes()
+_REAPER_SOURCE = interpreter.read_file(reaper.__file__)
 _BOOTSTRAP = (
     "import marshal,sys;s,a=marshal.load(open(int(sys.argv[1]),'rb',closefd=False));"
     "exec(s);main(*a)"
