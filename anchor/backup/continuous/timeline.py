@@ -72,6 +72,7 @@ class Timeline:
         self._is_marker_live = False  # whether this node has seen the marker change
         self._listed_index = 0  # a survey checks the uploads after this entry
         self._doubtful_index = 0  # entries up to this one could not be compared
+        self._is_unchecked = False  # whether the head was accepted without a comparison
         self._last_number = 0  # of the timelines that were compared
 
     @property
@@ -87,7 +88,7 @@ class Timeline:
     @property
     def is_doubtful(self) -> bool:
         """Whether this node could not tell if the head is from its history."""
-        return 0 < self.head.log_index <= self._doubtful_index
+        return self._doubtful_index > 0 and self.head.log_index <= self._doubtful_index
 
     @property
     def lacks_parent(self) -> bool:
@@ -150,7 +151,7 @@ class Timeline:
         newest = timeline_id(cluster_id, number)
         if (survey := self._survey(newest, 0)) is None:
             return
-        verdict = Verdict.OTHER if own and self._is_from_copy(survey) else self._compare(survey)
+        verdict = self._compare_newer(newest, survey) if own else self._compare(survey)
         if own and verdict is not Verdict.SAME:  # a copy of this cluster runs beside it
             self._last_number = number if verdict is Verdict.OTHER else self._last_number
         elif verdict is Verdict.AHEAD:
@@ -159,17 +160,18 @@ class Timeline:
             self._replace(newest, number + 1)
         else:
             self._switch(newest, number)
-            if verdict is Verdict.UNKNOWN and not self._may_continue(survey):
-                self._doubtful_index = survey.head.log_index
+            self._update_doubt(survey, verdict)
             self._accept(survey, is_verified=True)
 
     def _update_doubt(self, survey: Survey, verdict: Verdict) -> None:
-        """Doubt what a clone may have added: a gap record, or entries after a doubtful head."""
-        is_extended = 0 < self._doubtful_index < survey.head.log_index
-        has_new_gap = survey.gap_index > self.survey.gap_index
-        if (is_extended or has_new_gap) and verdict is not Verdict.AHEAD:
+        """Doubt a head that a clone may have written, until a comparison or a peer confirms it."""
+        has_grown = survey.head.log_index > self.head.log_index
+        has_grown |= survey.gap_index > self.survey.gap_index
+        is_in_question = has_grown or self._is_unchecked or self._doubtful_index > 0
+        self._is_unchecked = verdict is Verdict.AHEAD
+        if is_in_question and not self._is_unchecked:
             is_own = verdict is Verdict.SAME or self._may_continue(survey)
-            self._doubtful_index = 0 if is_own else survey.head.log_index
+            self._doubtful_index = 0 if is_own else max(survey.head, survey.last_start).log_index
 
     def leave_if_doubtful(self) -> None:
         """Move to a new timeline before a gap is recorded in one that may be a clone's."""
@@ -181,16 +183,19 @@ class Timeline:
         self._accept(Survey(), is_verified=True)
         self.replaced = replaced
 
-    def _is_from_copy(self, survey: Survey) -> bool:
-        """Return whether another timeline's node has a namesake here that uses this timeline.
+    def _compare_newer(self, timeline: str, survey: Survey) -> Verdict:
+        """Compare a timeline that began after this node's. Its node must confirm that it uses it.
 
-        An idle copy has no entry that this cluster lacks, so a comparison would not show it.
+        An idle copy has no entry that this cluster lacks, so the entries would not show it. If this
+        cluster joined its timeline, the copy would start another, and so on without end.
         """
         if survey.marker is None:
-            return False
+            return self._compare(survey)
         node_id = survey.marker.node_id
         is_own = node_id == self._peers.own_id
-        return is_own or self._peers.report_of(node_id).get("timeline") == self.id
+        used = self.id if is_own else self._peers.report_of(node_id).get("timeline")
+        verdict = Verdict.OTHER if used == self.id else self._compare(survey)
+        return Verdict.UNKNOWN if verdict is Verdict.SAME and used != timeline else verdict
 
     def _may_continue(self, survey: Survey) -> bool:
         """Return whether a head that cannot be compared may be continued all the same.
@@ -204,7 +209,7 @@ class Timeline:
 
     def _switch(self, timeline: str, last_number: int) -> None:
         self.id, self.replaced, self._last_number = timeline, "", last_number
-        self.marker, self._doubtful_index = None, 0
+        self.marker, self._doubtful_index, self._is_unchecked = None, 0, True
         self.owns_marker = self.has_uploaded = self._is_marker_live = False
 
     def _survey(self, timeline: str, known_index: int) -> Survey | None:
@@ -262,7 +267,7 @@ class Timeline:
 
     def start_at(self, head: Head) -> None:
         """Record that this node has written a gap record that ends here."""
-        self.survey, self.replaced = Survey(head, head.log_index), ""
+        self.survey, self.replaced, self._is_unchecked = Survey(head, head.log_index), "", False
         self._listed_index, self._doubtful_index = head.log_index, 0
 
 

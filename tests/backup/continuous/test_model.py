@@ -40,13 +40,24 @@ def test_a_seed_whose_clock_repeats_the_name_of_a_backup(tmp_path):
     assert run_seed(922671000, tmp_path, "ordinary wrong_clock")["ordinary"]
 
 
-CLONES = {"it advances a doubtful timeline": 980282019, "it records a gap": 7000528}
+CLONES = {
+    "it advances a doubtful timeline": (980282019, "clone wrong_clock"),
+    "it records a gap": (7000528, "clone wrong_clock"),
+    "it advances the timeline while a node is isolated": (8103021, "clone wrong_clock"),
+    "its backup is the only object that a node can see": (8203471, "clone wrong_clock"),
+}
 
 
 @pytest.mark.parametrize("case", CLONES)
 def test_what_a_clone_writes_is_not_taken_for_the_own_history(tmp_path, case):
-    assert run_seed(CLONES[case], tmp_path, "clone wrong_clock")["claims"]
+    seed, variant = CLONES[case]
+    assert run_seed(seed, tmp_path, variant)["claims"]
 
 
-def test_a_clone_and_a_rollback_to_its_past_end_on_separate_timelines(tmp_path):
-    assert run_seed(7000134, tmp_path, "clone")["roll_back"]
+@pytest.mark.parametrize("seed", [8203072, 8203317, 8203819])
+def test_a_cluster_does_not_keep_joining_the_timelines_of_an_idle_copy(tmp_path, seed):
+    assert run_seed(seed, tmp_path)["clone"]
+
+
+def test_a_peer_ends_the_doubt_about_the_timeline_after_a_rollback(tmp_path):
+    assert run_seed(8103572, tmp_path, "clone")["roll_back"]

@@ -7,14 +7,16 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from anchor.backup.continuous import restore_worker
+from anchor.backup.continuous.archiver import QUIET_SECONDS
 from anchor.backup.locations import open_location
 from anchor.backup.locations.backups import list_full_backups
 from anchor.backup.replay import LATEST, Archive, ArchiveError, Target, state_at
+from anchor.backup.replay.archive import RUNNING_SECONDS
 from anchor.backup.replay.catalog import AmbiguousError
 from anchor.backup.replay.verify import verify
 from anchor.backup.scheduled.recipients import Keys
 from anchor.backup.segments import segment_prefix
-from anchor.backup.timelines import MARKER_SECONDS, timeline_id
+from anchor.backup.timelines import timeline_id
 from anchor.fsm import Write
 from anchor.raft import SnapshotMetadata
 from tests.backup.continuous.model.world import IDENTITIES, Process, World, keys_in
@@ -22,7 +24,6 @@ from tests.fsm.random_log import backup_records
 
 EVENTS = 30
 SETTLE_SECONDS = 40
-RENEWAL_SECONDS = MARKER_SECONDS + 2  # every running cluster has rewritten its marker by then
 WEIGHTS = {
     "write": 30, "idle": 12, "keep_alive": 4, "elect": 4, "compact": 8, "back_up": 6,
     "crash": 6, "restart_all": 3, "isolate": 3, "heal": 6, "break_storage": 5, "unmount": 2,
@@ -228,6 +229,8 @@ class Run:
             self.heal(cluster)
         self._finish_key_change()
         self._wait_for_stable_timelines()
+        for node in (node for cluster in world.clusters for node in cluster.nodes):
+            self._wait_for_idle_upload(node.process.archiver)
         self._families |= {cluster.family for cluster in world.clusters}
         for cluster in world.clusters:
             recently = Target(time_us=int((cluster.now - 15) * 1e6))
@@ -250,13 +253,19 @@ class Run:
         """Until its marker is rewritten, a running cluster seems replaced by a newer timeline."""
         world = self.world
         archivers = [node.process.archiver for each in world.clusters for node in each.nodes]
-        world.sleep(SETTLE_SECONDS - RENEWAL_SECONDS)
+        world.sleep(SETTLE_SECONDS - RUNNING_SECONDS)
         for _ in range(3):
             before = [each.timeline_id for each in archivers]
-            world.sleep(RENEWAL_SECONDS)
+            world.sleep(RUNNING_SECONDS)
             if len(world.clusters) == 1 or before == [each.timeline_id for each in archivers]:
                 return
         raise AssertionError("the clusters keep changing their timelines")
+
+    def _wait_for_idle_upload(self, archiver):
+        """A node that lacks the next entries can end its failure only after another's upload."""
+        for _ in range(int(QUIET_SECONDS)):
+            if archiver.failure and archiver.head.log_index < archiver.timeline.dropped_index:
+                self.world.sleep(1)
 
     def _check_choice(self, cluster, target):
         """A time by a wrong clock may lie in several histories, or before the first backup."""
