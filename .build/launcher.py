@@ -139,7 +139,7 @@ def candidates(environment: Mapping[str, str]) -> Iterator[str]:
     def absolute_path(name: str) -> str:
         # An empty or relative path in these is to be ignored (XDG base directories, 0.8).
         value = environment.get(name, "").partition(":")[0]
-        return value if os.path.isabs(value) else ""
+        return os.path.normpath(value) if os.path.isabs(value) else ""
 
     if environment.get("SHIV_ROOT"):
         yield os.path.abspath(os.path.expanduser(environment["SHIV_ROOT"]))

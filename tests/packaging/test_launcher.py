@@ -89,6 +89,11 @@ def test_empty_and_relative_paths_are_ignored() -> None:
     assert roots(environment) == roots({})
 
 
+def test_paths_are_normalized() -> None:
+    """The bundle finds its files by the prefix of their path, which ``pathlib`` normalizes."""
+    assert roots({"XDG_CACHE_HOME": "/a//b/./c/"})[0] == "/a/b/c/anchor"
+
+
 def test_only_site_packages_is_unpacked(archive: Path, tmp_path: Path) -> None:
     """The launcher's own modules stay in the archive, and the directory is private."""
     module = provide(archive, tmp_path / "root")
