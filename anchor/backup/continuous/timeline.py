@@ -16,7 +16,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.backup.segment_writer import time_of
 from anchor.backup.segments import parse_segment_name
-from anchor.backup.timelines import MARKER_SECONDS, NO_HEAD, Head, Marker, Survey, timeline_id
+from anchor.backup.timelines import (
+    MARKER_SECONDS,
+    NO_HEAD,
+    Head,
+    Marker,
+    Survey,
+    number_of,
+    timeline_id,
+)
 from anchor.fsm.mvcc.records import MAX_CLAMPED_US, to_ms
 from anchor.system.yielding import Yielder
 
@@ -72,8 +80,8 @@ class Timeline:
         self._is_marker_live = False  # whether this node has seen the marker change
         self._listed_index = 0  # a survey checks the uploads after this entry
         self._doubtful_index = 0  # entries up to this one could not be compared
-        self._is_unchecked = False  # whether the head was accepted without a comparison
         self._last_number = 0  # of the timelines that were compared
+        self._has_joined_unconfirmed = False  # see ``_compare_newer``
 
     @property
     def head(self) -> Head:
@@ -142,7 +150,8 @@ class Timeline:
             if (survey := self._survey(self.id, self._listed_index)) is None:
                 return
             if (verdict := self._compare(survey)) is not Verdict.OTHER:
-                self._update_doubt(survey, verdict)
+                if self._is_in_question(survey):
+                    self._update_doubt(survey, verdict)
                 self._accept(survey, is_verified=verdict is not Verdict.AHEAD)
                 if survey.last_timeline <= self._last_number or not self.is_verified:
                     return
@@ -163,15 +172,20 @@ class Timeline:
             self._update_doubt(survey, verdict)
             self._accept(survey, is_verified=True)
 
-    def _update_doubt(self, survey: Survey, verdict: Verdict) -> None:
-        """Doubt a head that a clone may have written, until a comparison or a peer confirms it."""
+    def _is_in_question(self, survey: Survey) -> bool:
+        """Return whether something suggests that a clone has written to this node's timeline.
+
+        Growth alone does not, or a node that returns by a snapshot would record needless gaps.
+        """
+        is_outdated = survey.last_timeline > number_of(self.id)
         has_grown = survey.head.log_index > self.head.log_index
-        has_grown |= survey.gap_index > self.survey.gap_index
-        is_in_question = has_grown or self._is_unchecked or self._doubtful_index > 0
-        self._is_unchecked = verdict is Verdict.AHEAD
-        if is_in_question and not self._is_unchecked:
-            is_own = verdict is Verdict.SAME or self._may_continue(survey)
-            self._doubtful_index = 0 if is_own else max(survey.head, survey.last_start).log_index
+        has_new_gap = survey.gap_index > self.survey.gap_index
+        return self._doubtful_index > 0 or has_new_gap or (is_outdated and has_grown)
+
+    def _update_doubt(self, survey: Survey, verdict: Verdict) -> None:
+        """Doubt the newest objects, unless the comparison or a peer confirms them."""
+        is_own = verdict is Verdict.SAME or self._may_continue(survey)
+        self._doubtful_index = 0 if is_own else max(survey.head, survey.last_start).log_index
 
     def leave_if_doubtful(self) -> None:
         """Move to a new timeline before a gap is recorded in one that may be a clone's."""
@@ -184,18 +198,22 @@ class Timeline:
         self.replaced = replaced
 
     def _compare_newer(self, timeline: str, survey: Survey) -> Verdict:
-        """Compare a timeline that began after this node's. Its node must confirm that it uses it.
+        """Compare a timeline that began after this node's, and ask its node whether it uses it.
 
         An idle copy has no entry that this cluster lacks, so the entries would not show it. If this
-        cluster joined its timeline, the copy would start another, and so on without end.
+        cluster joins its timeline, the copy starts another. A node that does not respond may have
+        died, so its timeline is joined, but only once, or the two would never stop.
         """
         if survey.marker is None:
             return self._compare(survey)
         node_id = survey.marker.node_id
         is_own = node_id == self._peers.own_id
         used = self.id if is_own else self._peers.report_of(node_id).get("timeline")
-        verdict = Verdict.OTHER if used == self.id else self._compare(survey)
-        return Verdict.UNKNOWN if verdict is Verdict.SAME and used != timeline else verdict
+        verdict = self._compare(survey) if used in {None, timeline} else Verdict.OTHER
+        if verdict is Verdict.SAME and used is None:
+            verdict = Verdict.UNKNOWN if self._has_joined_unconfirmed else verdict
+            self._has_joined_unconfirmed = True
+        return verdict
 
     def _may_continue(self, survey: Survey) -> bool:
         """Return whether a head that cannot be compared may be continued all the same.
@@ -209,7 +227,7 @@ class Timeline:
 
     def _switch(self, timeline: str, last_number: int) -> None:
         self.id, self.replaced, self._last_number = timeline, "", last_number
-        self.marker, self._doubtful_index, self._is_unchecked = None, 0, True
+        self.marker, self._doubtful_index = None, 0
         self.owns_marker = self.has_uploaded = self._is_marker_live = False
 
     def _survey(self, timeline: str, known_index: int) -> Survey | None:
@@ -267,7 +285,7 @@ class Timeline:
 
     def start_at(self, head: Head) -> None:
         """Record that this node has written a gap record that ends here."""
-        self.survey, self.replaced, self._is_unchecked = Survey(head, head.log_index), "", False
+        self.survey, self.replaced = Survey(head, head.log_index), ""
         self._listed_index, self._doubtful_index = head.log_index, 0
 
 

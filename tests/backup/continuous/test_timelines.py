@@ -202,3 +202,48 @@ def test_revision_from_before_the_new_timeline_began_is_not_taken_from_the_old_o
     assert value_at(world, Target(2)) == b"common"
     with pytest.raises(AmbiguousError):
         value_at(world, Target(4))
+
+
+def on_second_timeline(world):
+    put(cluster := world.bootstrap(3), b"common", seconds=15)
+    disks = copy_of(cluster)
+    put(cluster, b"abandoned", seconds=15)
+    put(cluster := replace(cluster, disks), b"new", seconds=60)
+    return cluster
+
+
+def timelines_of(cluster):
+    return {node.process.archiver.status()["timeline"] for node in cluster.current}
+
+
+def test_node_that_returns_by_a_snapshot_records_no_gap_although_the_uploader_is_dead(world):
+    cluster = on_second_timeline(world)
+    uploader, returning, _ = cluster.nodes
+    gaps = {*world.path.glob("gaps/*/*")}
+    returning.is_isolated = True
+    put(cluster, *[b"old"] * 40)
+    put(cluster, b"last", seconds=14)
+    for node in cluster.current:
+        node.compact()
+    uploader.process, returning.is_isolated = None, False
+    cluster.catch_up()
+    cluster.elect()
+    world.sleep(120)
+    assert {*world.path.glob("gaps/*/*")} == gaps
+    assert (timelines_of(cluster), value_at(world)) == ({2}, b"last")
+
+
+def test_nodes_join_a_timeline_whose_first_node_has_died(world):
+    cluster = on_second_timeline(world)
+    starter, *others = cluster.nodes
+    for node in others:
+        node.mount.failure_rate = 4.0
+    archiver = starter.process.archiver
+    archiver.timeline._replace(archiver.timeline_id, 3)  # as it does when it is in doubt
+    assert archiver._start_over()
+    put(cluster, b"first", seconds=12)
+    starter.process = None
+    for node in others:
+        node.mount.failure_rate = 0.0
+    put(cluster, b"last", seconds=60)
+    assert (timelines_of(cluster), value_at(world)) == ({3}, b"last")
