@@ -326,8 +326,9 @@ def test_nginx_checks_an_included_file_in_place_and_reloads(sync, client, tmp_pa
     with subprocess.Popen(nginx) as server:
         try:
             eventually("nginx has started", lambda: text_of(tmp_path / "nginx.pid"))
-            client.put("app/v", "one")
+            first = client.put("app/v", "one")
             with sync(*words, "--", *nginx, "-s", "reload") as process:
+                process.wait_for_write(first)  # until then, the listener may be that of `nginx -t`
                 eventually("nginx listens", lambda: is_listening(port))
                 assert response() == b"one"
                 good = site.read_text()
