@@ -30,7 +30,8 @@ def main() -> None:
 
     signal.signal(signal.SIGTERM, signal.SIG_IGN if "stubborn" in behaviors else end)
     signal.signal(signal.SIGINT, lambda *_: log(flags, "received SIGINT"))
-    (directory / "pid").write_text(str(os.getpid()))
+    (directory / "pid.new").write_text(str(os.getpid()))
+    (directory / "pid.new").replace(directory / "pid")  # SIGTERM must not leave an empty file.
     log(flags, f"starts with peers {flags.get('peers', 'none')}")
     if "grandchild" in behaviors:
         grandchild = subprocess.Popen([sys.executable, "-c", "import time; time.sleep(60)"])

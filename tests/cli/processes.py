@@ -62,6 +62,15 @@ def read_until(descriptor, text):
     return seen.decode()
 
 
+def read_to_end(terminal):
+    """Read a terminal whose other end is closed. One read may return only a part of the output."""
+    shown = b""
+    with suppress(OSError):
+        while chunk := os.read(terminal, 9000):
+            shown += chunk
+    return shown
+
+
 def on_terminal(endpoint, directory, *words):
     terminal, child_end = pty.openpty()
     with os.fdopen(terminal, "rb", buffering=0) as screen, os.fdopen(child_end, "wb") as output:
@@ -70,8 +79,4 @@ def on_terminal(endpoint, directory, *words):
             stdout=output, stderr=output, cwd=directory, env=environment(), check=False,
         )  # fmt: skip
         output.close()
-        shown = b""
-        with suppress(OSError):
-            while chunk := os.read(screen.fileno(), 9000):
-                shown += chunk
-    return result.returncode, shown.decode()
+        return result.returncode, read_to_end(screen.fileno()).decode()

@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 import urllib.request
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
@@ -20,7 +21,7 @@ from anchor.cli.local_cluster import node_arguments, not_ready_reason
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunCluster, RunNode
 from anchor.cli.parse.node import COMMON_SETTINGS
-from tests.cli.processes import ROOT, environment
+from tests.cli.processes import ROOT, environment, read_until
 from tests.cluster.processes import wait_until_gone
 from tests.ports import consecutive_ports
 
@@ -321,8 +322,11 @@ def test_closed_output_pipe_stops_the_cluster(tmp_path: Path) -> None:
             stdout=subprocess.PIPE, cwd=ROOT, env=environment(FAKE_IDS="node1 node2"),
         )  # fmt: skip
         assert writer.stdout is not None
-        writer.stdout.readline()
+        read_until(writer.stdout.fileno(), "Ctrl-C stops them")
         writer.stdout.close()
+        # Only a write reveals that the pipe is closed, so a node must log another line.
+        with suppress(ProcessLookupError):
+            os.kill(int((tmp_path / "other/node1/pid").read_text()), signal.SIGINT)
         assert writer.wait(SECONDS) == 0
         cluster.process.send_signal(signal.SIGTERM)
         assert cluster.wait_for_exit() == 0

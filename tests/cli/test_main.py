@@ -13,6 +13,7 @@ import pytest
 from anchor.cli.help import program_name
 from anchor.settings import VERSION
 from tests.cli.processes import ROOT, environment, run
+from tests.ports import free_ports
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -106,10 +107,8 @@ def test_usage_errors_are_one_per_line_and_exit_with_2() -> None:
 @pytest.mark.parametrize("which", ["--port", "--http-port"])
 def test_port_in_use_prints_one_line_and_exits_with_1(tmp_path: Path, which: str) -> None:
     other = {"--port": "--http-port", "--http-port": "--port"}[which]
-    with socket.create_server(("127.0.0.1", 0)) as taken, socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        port, free_port = taken.getsockname()[1], free.getsockname()[1]
-        free.close()
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port, (free_port,) = taken.getsockname()[1], free_ports(1)
         result = run("--id=a", f"--dir={tmp_path}", f"{which}={port}", f"{other}={free_port}")
     assert result.returncode == 1
     assert result.stderr.decode() == (

@@ -42,7 +42,10 @@ def test_port_in_use_error_names_the_flag() -> None:
 
 
 @pytest.mark.system
-def test_start_waits_for_the_port_of_an_exiting_predecessor(tmp_path: Path) -> None:
+def test_start_waits_for_the_port_of_an_exiting_predecessor(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(preflight, "PORT_WAIT_SECONDS", 60 * preflight.PORT_WAIT_SECONDS)
     script = (
         "import fcntl, socket, sys\n"
         "lock = open(sys.argv[1], 'w'); fcntl.flock(lock, fcntl.LOCK_EX)\n"

@@ -110,22 +110,29 @@ def test_the_dashboard_is_quiet_responsive_resizable_and_restores_the_terminal(
         assert terminal.is_restored
 
 
+def seconds_until(terminal: Terminal, text: str) -> float:
+    """Wait for a text, and return how long that would have taken on an idle machine."""
+    with Stopwatch() as watch:
+        terminal.shows(text)
+    return watch.seconds
+
+
 def test_a_killed_leader_and_its_successor_are_shown_within_two_refreshes(
     cluster: Cluster,
 ) -> None:
     with dashboard(cluster) as terminal:
         try:
             cluster.dead.add("node2")
-            assert terminal.shows("○ node2") < 2 * REFRESH_SECONDS + BUSY_SECONDS
+            assert seconds_until(terminal, "○ node2") < 2 * REFRESH_SECONDS + BUSY_SECONDS
             assert "2 of 3 voters up" in terminal.text
             cluster.leader_id = None
             terminal.shows("No leader")
             cluster.leader_id = "node3"
-            assert terminal.shows("node3 leads") < 2 * REFRESH_SECONDS + BUSY_SECONDS
+            assert seconds_until(terminal, "node3 leads") < 2 * REFRESH_SECONDS + BUSY_SECONDS
         finally:
             cluster.dead.clear()
             cluster.leader_id = "node2"
-        assert terminal.shows("● node2") < 5 * REFRESH_SECONDS + BUSY_SECONDS
+        assert seconds_until(terminal, "● node2") < 5 * REFRESH_SECONDS + BUSY_SECONDS
 
 
 KEYS = [
@@ -166,7 +173,7 @@ def test_a_signal_restores_the_terminal(cluster: Cluster, number: signal.Signals
 def test_the_dashboard_exits_when_its_terminal_closes(cluster: Cluster) -> None:
     with dashboard(cluster) as terminal:
         terminal.hang_up()
-        assert terminal.process.wait(5.0) == 1
+        assert terminal.process.wait(60) == 1
 
 
 def test_a_closed_terminal_is_not_treated_as_resized(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -19,7 +19,7 @@ from anchor.cli.commands.snapshot import RunSnapshot
 from anchor.cli.output import table
 from anchor.cli.parse import subcommands
 from anchor.cli.parse.actions import RunSubcommand
-from tests.cli.processes import COMMAND, environment, run
+from tests.cli.processes import COMMAND, environment, on_terminal, run
 from tests.client.fakes import (
     Act,
     FakeCluster,
@@ -34,6 +34,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 pytestmark = pytest.mark.system
+
+TIMEOUT = "--timeout=2s"  # It must expire, but only after a fake node has responded.
 
 STATUS = {
     "node_id": "n1", "role": "leader", "leader_id": "n1", "term": 3, "commit_index": 9,
@@ -83,21 +85,9 @@ def test_keys_and_values_need_not_be_utf8() -> None:
         assert missing.stderr == b"anchor: get \\xff\\r\\nforged: not found\n"
 
 
-def test_get_appends_a_newline_only_on_a_terminal() -> None:
+def test_get_appends_a_newline_only_on_a_terminal(tmp_path: Path) -> None:
     with FakeNode(Reply(200, b"value")) as node:
-        terminal, child_end = pty.openpty()
-        try:
-            subprocess.run(
-                [*COMMAND, "get", "k", "--endpoints", node.endpoint],
-                stdout=child_end,
-                env=environment(),
-                check=True,
-                timeout=60,
-            )
-            assert os.read(terminal, 100) == b"value\r\n"
-        finally:
-            os.close(terminal)
-            os.close(child_end)
+        assert on_terminal(node.endpoint, tmp_path, "get", "k") == (0, "value\r\n")
 
 
 def test_endpoints_variable_is_used_and_a_misspelled_one_warns() -> None:
@@ -123,7 +113,7 @@ def test_failed_put_prints_one_line_and_sets_the_exit_code(
     reply: Reply | Act, code: int, message: bytes
 ) -> None:
     with FakeNode(reply) as node:
-        result = run("put", "k", "v", "--endpoints", node.endpoint, "--timeout", "1s")
+        result = run("put", "k", "v", "--endpoints", node.endpoint, TIMEOUT)
     assert result.returncode == code
     assert result.stdout == b""
     assert result.stderr.startswith(b"anchor: put k: " + message)
@@ -204,7 +194,7 @@ def test_read_timeout_without_a_leader_exits_with_5() -> None:
         return LEADERLESS if seen.target == "/status" else Act.HANG
 
     with FakeNode(script) as node:
-        result = run("get", "k", "--endpoints", node.endpoint, "--timeout", "300ms")
+        result = run("get", "k", "--endpoints", node.endpoint, TIMEOUT)
     assert result.returncode == 5
     message = f"anchor: get k: no leader: {node.endpoint} did not respond in time\n"
     assert result.stderr.decode() == message
@@ -212,7 +202,7 @@ def test_read_timeout_without_a_leader_exits_with_5() -> None:
 
 def test_non_http_endpoint_gets_a_hint_about_the_peer_port() -> None:
     with FakeNode(Act.GARBAGE) as node:
-        result = run("get", "k", "--endpoints", node.endpoint, "--timeout", "300ms")
+        result = run("get", "k", "--endpoints", node.endpoint, TIMEOUT)
     assert result.returncode == 7
     assert result.stderr.decode() == (
         f"anchor: get k: unreachable: {node.endpoint} is not an HTTP server; "
@@ -233,7 +223,7 @@ def test_long_error_detail_is_not_truncated() -> None:
     """The hint comes last."""
     detail = "it is odd; " * 60 + "start this node once with --replace"
     with FakeNode(problem(503, "removed", detail=detail)) as node:
-        result = run("put", "k", "v", "--endpoints", node.endpoint, "--timeout", "300ms")
+        result = run("put", "k", "v", "--endpoints", node.endpoint, TIMEOUT)
     assert result.stderr.decode() == f"anchor: put k: rejected: removed: {detail}\n"
 
 
@@ -391,7 +381,7 @@ def test_failed_membership_change_sets_the_exit_code(
     reply: Reply, code: int, message: bytes
 ) -> None:
     with FakeNode(reply) as node:
-        result = run("member", "promote", "n4", "--endpoints", node.endpoint, "--timeout", "500ms")
+        result = run("member", "promote", "n4", "--endpoints", node.endpoint, TIMEOUT)
     assert (result.returncode, result.stdout) == (code, b"")
     assert message in result.stderr
 
@@ -429,7 +419,7 @@ def test_leader_is_shown_and_transferred() -> None:
         requests = [(seen.method, seen.target, seen.body) for seen in node.seen]
     assert requests[2:] == [("POST", "/leader", b'{"id": "n2"}'), ("POST", "/leader", b"{}")]
     with FakeNode(problem(503, "no_leader", retryable=True)) as node:
-        result = run("leader", "--endpoints", node.endpoint, "--timeout", "300ms")
+        result = run("leader", "--endpoints", node.endpoint, TIMEOUT)
     assert result.returncode == 5
 
 

@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 
 from anchor.client import Client
-from tests.cli.processes import COMMAND, environment, run
+from tests.cli.processes import COMMAND, environment, read_until, run
 from tests.cluster.processes import running_cluster
 
 pytestmark = pytest.mark.system
@@ -55,7 +55,7 @@ def answering(answer, endpoint, *words, **environ):
         variables = environment(ANCHOR_ENDPOINTS=endpoint, **environ)
         streams = dict.fromkeys(("stdin", "stdout", "stderr"), child)
         code = subprocess.call([*COMMAND, *map(str, words)], env=variables, timeout=60, **streams)
-        assert b"[y/N]" in os.read(terminal, 9000)
+        read_until(terminal, "[y/N]")
         return code
     finally:
         os.close(terminal), os.close(child)

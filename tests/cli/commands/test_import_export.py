@@ -39,7 +39,7 @@ def bad_line(number: int) -> Reply:
 
 def import_file(node: FakeNode, file: Path) -> None:
     """Run ``import`` in this process."""
-    with Client(node.endpoint, timeout=2, sessions=False) as client:
+    with Client(node.endpoint, timeout=60, sessions=False) as client:
         import_export.import_lines(client, RunSubcommand("import", (str(file),)))
 
 

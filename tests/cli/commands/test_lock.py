@@ -189,15 +189,14 @@ def test_elect_survives_an_outage_but_fails_if_the_cluster_is_unreachable_at_sta
 def test_partitioned_holder_terminates_its_command_within_the_ttl(
     cluster: Cluster, endpoint: str
 ) -> None:
-    program = "trap 'exit 0' TERM; while :; do sleep 0.05; done"
+    program = "trap 'exit 0' TERM; echo in; while :; do sleep 0.05; done"
     with start(
         "lock", "cut", "--ttl", "3s", "--endpoints", endpoint, "--", "sh", "-c", program
     ) as process:
-        with Client(endpoint) as client:
-            eventually("it holds", lambda: client.keys("cut/").entries)
+        assert process.stdout is not None
+        assert process.stdout.readline() == b"in\n"
         with paused(cluster.nodes[0]):
             with Stopwatch() as watch:
-                assert process.stdout is not None
                 assert process.stdout.readline().endswith(b"lock lost; terminating the command\n")
             assert watch.seconds < 3 + 1  # the TTL plus a margin
         assert process.wait(30) == 1  # the command succeeded, but the lock was lost

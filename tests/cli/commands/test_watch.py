@@ -18,7 +18,7 @@ from anchor.cli.commands.watch import CHANGED, CommandRunner, PendingChanges
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
 from anchor.client import Change, Client, Compacted
-from tests.cli.processes import COMMAND, environment, run
+from tests.cli.processes import COMMAND, environment, read_to_end, run
 from tests.client.fakes import FakeNode, Reply, json_reply
 from tests.client.replies import NUMBERS, line, put, watch_reply
 from tests.cluster.processes import Cluster, is_running, running_cluster
@@ -88,16 +88,14 @@ def test_watch_prints_escaped_columns_on_a_terminal() -> None:
         [watch_reply(unprintable + line(40) + line(41, type="delete", key="c")), compacted]
     ) as node:
         terminal, child_end = pty.openpty()
-        try:
+        with os.fdopen(terminal, "rb"):
             command = [*COMMAND, "watch", "--prefix", "", "--endpoints", node.endpoint]
-            subprocess.run(
-                command, stdout=child_end, stderr=subprocess.DEVNULL, env=environment(), timeout=60,
-                check=False,
-            )  # fmt: skip
-            shown = os.read(terminal, 9000).decode().split("\r\n")
-        finally:
-            os.close(terminal)
-            os.close(child_end)
+            with os.fdopen(child_end, "wb") as output:
+                subprocess.run(
+                    command, stdout=output, stderr=subprocess.DEVNULL, env=environment(),
+                    timeout=60, check=False,
+                )  # fmt: skip
+            shown = read_to_end(terminal).decode().split("\r\n")
     value = "\\x1b[1m" + "x" * 195 + "…"
     assert shown == [f"40  put     a\\nb  {value}", "41  delete  c", ""]
 
@@ -151,7 +149,8 @@ class RunnerHarness:
         self._log, self._go = directory / "log", directory / "go"
         os.mkfifo(self._go)
         log_run = 'echo "$ANCHOR_WATCH_KEY $ANCHOR_WATCH_REVISION" $ANCHOR_WATCH_CHANGED >> log'
-        command = ("sh", "-c", f"cd {directory}; {log_run}; read line < go; exit 3")
+        # With "<", a run would get an end of file if the previous line's writer closed late.
+        command = ("sh", "-c", f"cd {directory}; {log_run}; read line <> go; exit 3")
         self.events = EventQueue()
         self.changes = PendingChanges(cast("Watch", watch), self.events)
         self._runner = CommandRunner(

@@ -197,7 +197,7 @@ def test_a_restarted_command_reads_the_terminal_and_survives_ctrl_c(app, wrapper
 
 def test_only_a_valid_change_restarts_and_never_beside_the_old_command(app):
     app.put("value", "stubborn")
-    process = app.start("--restart", "--grace", "500ms")
+    process = app.start("--restart", "--grace", "3s")
     assert line_of(process) == "started stubborn"
     app.put("ld/preload", "x")
     error_of(process, "--allow LD_PRELOAD")

@@ -245,6 +245,7 @@ def test_the_failure_of_a_removed_host_does_not_stop_a_later_undo(fleet):
     fleet.put("two")
     eventually("the change", lambda: fleet.reached("two"))
     assert fleet.wait() == 0
+    eventually("the failure is deleted", lambda: not read_attempts(fleet.client, fleet.root))
     fleet.put("one")
     assert (fleet.wait(), fleet.values()) == (0, ["one"])
 

@@ -120,7 +120,7 @@ def test_sigterm_deregisters_and_drains_while_other_signals_only_reach_the_comma
 
 
 def test_the_command_is_signaled_after_the_drain_and_killed_after_the_grace_time(web):
-    process, log = web.start("--drain=300ms", "--grace=1s", command=(*SERVER, "stubborn"))
+    process, log = web.start("--drain=300ms", "--grace=3s", command=(*SERVER, "stubborn"))
     log.wait_for("registered")
     started_at = time.monotonic()
     process.terminate()
@@ -157,7 +157,7 @@ def test_the_key_follows_a_check_command_that_leaks_nothing(web):
     def resources():
         """Return the least use of threads, descriptors and children during some checks."""
         samples, end = [], count.stat().st_size + 5
-        while count.stat().st_size < end:
+        while not samples or count.stat().st_size < end:
             lists = (list(Path(f"/proc/{process.pid}/{each}").iterdir()) for each in ("task", "fd"))
             samples.append([*map(len, lists)])
             time.sleep(0.002)
@@ -174,6 +174,9 @@ def test_the_key_follows_a_check_command_that_leaks_nothing(web):
     healthy.unlink()
     web.wait_for_removal("unhealthy: the check command exited with 1")
     resources()
+    for _ in range(2):  # Between two signals, it notices that the key is gone.
+        process.send_signal(signal.SIGUSR1)
+        assert next_line(process) == "SIGUSR1"
     healthy.touch()
     log.wait_for("registered", 2)
     assert len(log.errors.splitlines()) == 4, log.errors

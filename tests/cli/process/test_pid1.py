@@ -21,7 +21,7 @@ import pytest
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cli.processes import COMMAND, environment
 from tests.cluster.processes import children_of
-from tests.ports import free_ports
+from tests.ports import consecutive_ports
 from tests.tui.pty_terminal import Terminal
 from tests.waiting import eventually
 
@@ -39,7 +39,7 @@ CONTAINER = (*NAMESPACE, "sh", "-c", '(sleep 0.2 &); sleep 0.3 & exec "$@"', "sh
 
 def flags(directory: Path) -> Sequence[str]:
     """Return the port and directory flags for a node, or for a cluster of up to three."""
-    port = free_ports(1)[0]
+    port = consecutive_ports(6)
     return f"--port={port}", f"--http-port={port + 3}", f"--dir={directory}"
 
 
@@ -136,7 +136,8 @@ def test_program_gets_its_children_exit_codes_and_orphans_are_reaped() -> None:
         eventually("the orphan is reaped", lambda: not Path(f"/proc/{orphan}").exists())
         assert process.poll() is None
         process.terminate()
-    assert process.returncode == 128 + signal.SIGTERM
+        # Leaving the block closes standard input, which would end the program too.
+        assert process.wait(60) == 128 + signal.SIGTERM
 
 
 @pytest.mark.parametrize(
