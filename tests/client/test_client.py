@@ -25,7 +25,7 @@ from tests.stopwatch import Stopwatch
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.client.fakes import RecordedSleep
+    from tests.client.fakes import RecordedSleep, SuspendableMachine
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
 
@@ -252,16 +252,18 @@ def test_trickled_response_does_not_extend_the_deadline(dripping: Act) -> None:
             assert watch.seconds < 2
 
 
-def test_download_timeout_applies_to_the_head_and_to_each_chunk() -> None:
+def test_download_timeout_applies_to_the_head_and_to_each_chunk(
+    machine: SuspendableMachine,
+) -> None:
     request = Request("GET", "/snapshot")
     with FakeNode(lambda _: Act.DRIP_HEAD) as node, Client(node.endpoint, timeout=0.3) as client:
         with Stopwatch() as watch, pytest.raises(Unreachable, match="in time"):
             open_download(client, request)
         assert watch.seconds < 2
-        node.script = lambda _: Act.DRIP_BODY
+        node.script, client.timeout = lambda _: Act.DRIP_BODY, 60
         with open_download(client, request) as download:
-            started_at = time.monotonic()
-            while time.monotonic() < started_at + 0.5:
+            for _ in range(3):
+                machine.sleep(50)
                 assert set(download.read(1 << 16)) == set(b"x")
 
 

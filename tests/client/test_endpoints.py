@@ -28,6 +28,13 @@ if TYPE_CHECKING:
 NO_LEADER = problem(503, "no_leader", retryable=True)
 
 
+@pytest.fixture(autouse=True)
+def _patient_discovery(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Discovery is best-effort, so a busy machine could make the client skip it for a minute."""
+    if request.function is not test_hanging_discovery_does_not_fail_the_call:
+        monkeypatch.setattr("anchor.client.core.retry.DISCOVERY_TIMEOUT_SECONDS", 60.0)
+
+
 def test_client_fails_over_to_discovered_members() -> None:
     cluster = FakeCluster()
     with (
@@ -228,9 +235,9 @@ def test_identity_check_counts_against_the_call_timeout(
             return await exchange(endpoint, request, seconds, *rest)
 
         monkeypatch.setattr(client._operations._connections, "exchange", recording_exchange)
-        client.remove("n9", timeout=1)
+        client.remove("n9", timeout=60)
         assert [path for path, _ in limits] == ["/remove", "/status", "/remove"]
-        assert limits[-1][1] <= 0.9
+        assert limits[-1][1] <= 59.9
 
 
 def test_discovery_replaces_removed_members() -> None:

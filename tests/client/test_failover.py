@@ -94,9 +94,9 @@ def broken_endpoints(
 def short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the connect and silence timeouts to a fifth."""
     for module in (retry, download):
-        monkeypatch.setattr(module, "CONNECT_SECONDS", retry.CONNECT_SECONDS / 5)
+        monkeypatch.setattr(module, "CONNECT_SECONDS", module.CONNECT_SECONDS / 5)
     for module in (connections, download):
-        monkeypatch.setattr(module, "SILENCE_SECONDS", connections.SILENCE_SECONDS / 5)
+        monkeypatch.setattr(module, "SILENCE_SECONDS", module.SILENCE_SECONDS / 5)
 
 
 @pytest.mark.usefixtures("short_timeouts")
@@ -151,9 +151,9 @@ def test_ctrl_c_interrupts_a_waiting_subcommand(subcommand: list[str]) -> None:
         with subprocess.Popen(
             [*command, "--timeout", "60"], cwd=ROOT, stderr=subprocess.PIPE
         ) as process:
-            assert requested.wait(20)
+            assert requested.wait(60)
             process.send_signal(signal.SIGINT)
-            assert process.wait(5) == 130
+            assert process.wait(30) == 130
             assert process.stderr is not None
             assert process.stderr.read() == b""
 

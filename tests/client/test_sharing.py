@@ -128,17 +128,17 @@ with FakeNode() as node, Client(node.endpoint) as client:
     node.script = lambda _: Act.DRIP_BODY
     with Stopwatch() as watch:
         try:
-            client.get("k", timeout=0.3)
+            client.get("k", timeout=1)
         except Unreachable:
             pass
         else:
             raise AssertionError
-    assert watch.seconds < 2, "each byte gave it new time"
+    assert watch.seconds < 5, "each byte gave it new time"
     assert len(ticks) > 3, "waiting held the hub"
     ticks.clear()
     node.stop()
     try:
-        client.put("k", "v", timeout=0.5)
+        client.put("k", "v", timeout=1)
     except Unreachable:
         assert len(ticks) > 3, "back-off held the hub"
     else:

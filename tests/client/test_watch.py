@@ -4,16 +4,25 @@ from __future__ import annotations
 
 import random
 import threading
-import time
 from dataclasses import replace
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
 from anchor.client import Change, Client, ClientError, Compacted, Entry, Refused, Unreachable
+from anchor.client.clock import clock
 from anchor.client.core import watch_resume
-from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, json_reply, problem
+from tests.client.fakes import (
+    Act,
+    FakeNode,
+    ReceivedRequest,
+    RecordedSleep,
+    Reply,
+    json_reply,
+    problem,
+)
 from tests.client.replies import NUMBERS, line, put, watch_reply
+from tests.waiting import eventually
 
 
 class History:
@@ -79,7 +88,12 @@ def test_revision_advances_only_after_its_last_change() -> None:
         assert watch.revision == 1
         revisions = [(next(watch).more, watch.revision) for _ in range(2)]
         assert revisions == [(True, 4), (False, 5)]
-        threading.Timer(0.1, watch.close).start()
+
+        def close_once_resumed() -> None:
+            eventually("the watch has resumed", lambda: len(node.seen) == 2)
+            watch.close()
+
+        threading.Thread(target=close_once_resumed).start()
         assert list(watch) == []  # revision 6 is incomplete
     assert [seen.target for seen in node.seen] == [
         "/watch?prefix=%C3%A9%2F&previous=true",
@@ -210,7 +224,9 @@ def test_on_quiet_gets_progress_revisions_in_order_with_the_changes() -> None:
     assert events == [3, b"k", 7, b"k"]
 
 
-def test_begin_anew_waits_out_an_outage_and_does_not_reopen_a_closed_watch() -> None:
+def test_begin_anew_waits_out_an_outage_and_does_not_reopen_a_closed_watch(
+    virtual_sleep: RecordedSleep,
+) -> None:
     lost: list[float] = []
     compacted_reply = json_reply(
         {"code": "compacted", "detail": "gone", "oldest_revision": 70}, 410
@@ -225,7 +241,7 @@ def test_begin_anew_waits_out_an_outage_and_does_not_reopen_a_closed_watch() -> 
             return compacted_reply
         if len(node.seen) == 1:
             return watch_reply(put(4, "k"))
-        has_recovered = lost and time.monotonic() > lost[0] + 0.8  # after several failed calls
+        has_recovered = lost and clock() > lost[0] + 20  # after several failed calls
         return (
             watch_reply(line(70), 70)
             if has_recovered
@@ -234,13 +250,12 @@ def test_begin_anew_waits_out_an_outage_and_does_not_reopen_a_closed_watch() -> 
 
     with (
         FakeNode(respond) as node,
-        Client(node.endpoint, timeout=0.4) as client,
-        client.watch("k", on_lost=lambda _: lost.append(time.monotonic())) as watch,
+        Client(node.endpoint, timeout=10, sleep=virtual_sleep) as client,
+        client.watch("k", on_lost=lambda _: lost.append(clock())) as watch,
     ):
         assert next(watch).revision == 4
         with pytest.raises(Compacted):
             next(watch)
-        lost.clear()  # on a busy machine, earlier responses may have timed out
         watch.begin_anew()
         assert (watch.revision, len(lost)) == (70, 1)
         assert next(watch).revision == 71
@@ -249,15 +264,22 @@ def test_begin_anew_waits_out_an_outage_and_does_not_reopen_a_closed_watch() -> 
         assert list(watch) == []
 
 
-def test_on_lost_is_called_once_per_outage(closed_endpoint: str) -> None:
+def test_on_lost_is_called_once_per_outage(
+    closed_endpoint: str, virtual_sleep: RecordedSleep
+) -> None:
     lost: list[ClientError] = []
     with FakeNode([watch_reply(put(4, "k"))]) as node:
-        client = Client([node.endpoint, closed_endpoint], timeout=0.4)
+        client = Client([node.endpoint, closed_endpoint], timeout=10, sleep=virtual_sleep)
         watch = client.watch("k", on_lost=lost.append)
         assert next(watch).revision == 4
         node.stop()
         del node.cluster.addresses[node.node_id]
-    threading.Timer(1.0, watch.close).start()
+
+    def close_after_further_failures() -> None:
+        eventually("several calls have failed", lambda: sum(virtual_sleep.seconds) > 40)
+        watch.close()
+
+    threading.Thread(target=close_after_further_failures).start()
     assert list(watch) == []
     assert [type(error) for error in lost] == [Unreachable]
 

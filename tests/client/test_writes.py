@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import Client, CommitUnknown, NoLeader, PreconditionFailed, Refused, Unreachable
+from anchor.client.clock import clock
 from anchor.client.core import retry
 from tests.client.fake_cluster import json_reply
 from tests.client.fakes import Act, FakeCluster, FakeNode, ReceivedRequest, Reply, problem
@@ -237,7 +238,7 @@ def test_unknown_outcome_retries_endpoints_that_rejected_the_write_before(
         assert cluster.applied == 1
 
 
-def test_unknown_outcome_is_retried_until_the_very_deadline(short_sleep: RecordedSleep) -> None:
+def test_unknown_outcome_is_retried_until_the_very_deadline(machine: SuspendableMachine) -> None:
     """An interrupted attempt can no longer make the outcome less certain."""
 
     def script(seen: ReceivedRequest) -> Reply | Act:
@@ -245,14 +246,14 @@ def test_unknown_outcome_is_retried_until_the_very_deadline(short_sleep: Recorde
             return Act.SERVE
         if len(node.seen) > 1:
             return UNKNOWN
-        time.sleep(0.2)
+        machine.sleep(3)
         return NO_LEADER
 
-    with FakeNode(script) as node, Client(node.endpoint, sleep=short_sleep, timeout=1.5) as client:
-        started_at = time.monotonic()
+    with FakeNode(script) as node, Client(node.endpoint, sleep=machine.sleep, timeout=20) as client:
+        started_at = clock()
         with pytest.raises(CommitUnknown):
             client.put("k", b"v")
-        assert time.monotonic() - started_at >= 1.5
+        assert clock() - started_at >= 20
 
 
 def test_rejected_write_does_not_consume_its_sequence_number() -> None:
@@ -289,9 +290,12 @@ def test_slow_no_leader_response_is_not_retried_into_an_unknown_outcome() -> Non
 
 
 def test_write_without_effect_keeps_its_session_and_sequence_number(
-    short_sleep: RecordedSleep,
+    virtual_sleep: RecordedSleep,
 ) -> None:
-    with FakeNode(NO_LEADER) as node, Client(node.endpoint, sleep=short_sleep, timeout=1) as client:
+    with (
+        FakeNode(NO_LEADER) as node,
+        Client(node.endpoint, sleep=virtual_sleep, timeout=20) as client,
+    ):
         for _ in range(2):
             with pytest.raises(NoLeader):
                 client.put("k", b"v")
@@ -476,16 +480,16 @@ def test_each_write_without_sessions_has_its_own_idempotency_key() -> None:
 
 
 def test_write_is_not_retried_once_its_idempotency_key_may_have_expired(
-    short_sleep: RecordedSleep, monkeypatch: pytest.MonkeyPatch
+    virtual_sleep: RecordedSleep, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(retry, "KEY_RETRY_SECONDS", 0.2)
+    monkeypatch.setattr(retry, "KEY_RETRY_SECONDS", 10)
     with (
         FakeNode(UNKNOWN) as node,
-        Client(node.endpoint, sleep=short_sleep, sessions=False, timeout=30) as client,
+        Client(node.endpoint, sleep=virtual_sleep, sessions=False, timeout=300) as client,
     ):
-        with Stopwatch() as watch, pytest.raises(CommitUnknown):
+        with pytest.raises(CommitUnknown):
             client.put("k", b"v")
-        assert watch.seconds < 5
+        assert sum(virtual_sleep.seconds) <= 10 + retry.MAX_BACKOFF_SECONDS
         assert len(node.seen) > 1
 
 
