@@ -212,14 +212,6 @@ def shut_down_writing(sock: socket.socket) -> None:
             raise
 
 
-def is_running(pid: int) -> bool:
-    """Return whether a process exists and is not a zombie."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except FileNotFoundError:
-        return False
-
-
 def _start_node() -> ApiStore:
     from tests.api.served_store import ServedStore  # noqa: PLC0415 - in the worker, after the fork
     from tests.api.users import with_test_users  # noqa: PLC0415

@@ -33,7 +33,10 @@ def volume(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(directory_lock, "WATCH_SECONDS", 0.5)
 
 
-def test_directory_in_use_on_another_host_is_locked_until_a_clean_stop(tmp_path: Path) -> None:
+def test_directory_in_use_on_another_host_is_locked_until_a_clean_stop(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(directory_lock, "WATCH_SECONDS", 60)  # The first heartbeat ends the wait.
     with closing(DataDirectory.open(tmp_path, "n1")) as first:
         with pytest.raises(LockedError, match=r"is in use by a node on .* a volume of its own"):
             DataDirectory.open(tmp_path, "n1")

@@ -16,6 +16,7 @@ import pytest
 
 from anchor.raft.messages import AppendEntriesResponse
 from anchor.transport import CallTimeout, JoinRequest, TransportOptions
+from tests.ports import free_ports
 from tests.stopwatch import Stopwatch
 from tests.transport.harness import OPTIONS, FakeNode, Network, append, running_network
 
@@ -30,13 +31,13 @@ class Remote:
 
     def __init__(self, net: Network) -> None:
         self._others = [f"{m.id}={m.address.rpartition(':')[2]}" for m in net.members.values()]
-        self.port = 0
+        self.port = free_ports(1)[0]  # An ephemeral port could be taken during a restart.
         self.start()
         net.add_remote("r", self.port)
         net.share_members()
 
     def start(self) -> None:
-        """Start the process, on the previous port if there was one."""
+        """Start the process and wait until it listens."""
         command = [sys.executable, "-m", "tests.transport.remote", "r", str(self.port)]
         self.process = subprocess.Popen(
             [*command, *self._others],
@@ -50,7 +51,6 @@ class Remote:
         if not port_line:
             self.stop()
             pytest.fail("the remote member did not start")
-        self.port = int(port_line)
 
     def signal(self, signal_number: signal.Signals) -> None:
         """Send a signal to the process."""

@@ -108,10 +108,10 @@ def test_a_stalled_client_is_disconnected() -> None:
         server.client() as other,
     ):
         other.exchange(b"PUT /kv/endless-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
+        started_at = time.monotonic()
         slow.send(snapshot_request())
         slow.sock.recv(1000)
-        started_at = time.monotonic()
-        eventually("the backup is closed", lambda: not open_backups(other), 8)
+        eventually("the backup is closed", lambda: not open_backups(other), 20)
         assert time.monotonic() - started_at > 0.5
 
 

@@ -86,7 +86,8 @@ def test_raw_and_json_responses_share_an_etag_and_vary_by_accept() -> None:
 
 
 def test_idle_connections_are_closed_early_near_the_connection_limit() -> None:
-    with serving(max_connections=8, crowded_idle_timeout=0.2) as server:
+    # All connections must still be open when the ninth arrives.
+    with serving(max_connections=8, crowded_idle_timeout=2) as server:
         idle = [server.client() for _ in range(8)]
         assert {client.exchange(get("none")).status for client in idle} == {404}
         assert server.exchange(get("none")).status == 503

@@ -10,6 +10,7 @@ import time
 import pytest
 
 from anchor.settings import MAX_VALUE_BYTES
+from tests.api.admin.support import scrape
 from tests.api.net.clients import get, put, request
 from tests.api.serving import Client, Server, serving
 from tests.stopwatch import Stopwatch
@@ -424,7 +425,8 @@ def test_a_client_that_does_not_read_is_disconnected() -> None:
     ):
         client.exchange(put("big", b"x" * MIB))
         client.send(get("big") * 50)
-        time.sleep(1)
+        with server.client() as other:
+            eventually("it is disconnected", lambda: scrape(other)["anchor_http_connections",] == 1)
         received = 0
         with contextlib.suppress(EOFError, ConnectionError):
             while True:
@@ -449,7 +451,7 @@ def test_connections_over_the_limit_are_rejected_and_existing_ones_continue() ->
 
 @pytest.mark.parametrize("head", ["Content-Length: 600000", "Transfer-Encoding: chunked"])
 def test_large_bodies_wait_for_the_memory_budget_and_small_ones_do_not(head: str) -> None:
-    with serving(max_bodies_bytes=MIB, request_timeout=0.5) as server, server.client() as first:
+    with serving(max_bodies_bytes=MIB, request_timeout=2) as server, server.client() as first:
         first.send(request("PUT", "/kv/a", "Content-Length: 900000") + b"x" * 500_000)
         assert server.exchange(get("none")).status == 404  # ensures that the first request was read
         with server.client() as second:

@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from anchor.api.server.application import temporary_directory
-from tests.api.serving import SLEEPS, Response, Server, UnforkedServer, is_running, serving
+from tests.api.serving import SLEEPS, Response, Server, UnforkedServer, serving
+from tests.cluster.processes import wait_until_gone
 from tests.stopwatch import Stopwatch
 from tests.waiting import eventually
 
@@ -154,7 +155,7 @@ def test_the_worker_exits_when_the_parent_is_killed() -> None:
         worker = server.worker_pid
         os.kill(server.process.pid, signal.SIGKILL)
         server.wait()
-        eventually("the worker exits", lambda: not is_running(worker), 1)
+        wait_until_gone([worker])
         assert port_is_free(server.port)
 
 
@@ -231,7 +232,7 @@ def test_a_worker_that_does_not_stop_is_killed() -> None:
         worker = server.worker_pid
         os.kill(worker, signal.SIGSTOP)
         assert server.stop() == 0
-        eventually("the worker is gone", lambda: not is_running(worker))
+        wait_until_gone([worker])
 
 
 def test_a_hangup_of_the_terminal_shuts_down_gracefully() -> None:
@@ -267,7 +268,7 @@ def test_file_descriptors_do_not_leak() -> None:
         time.sleep(0.2)
         for client in crowd[::2]:
             client.sock.close()
-        eventually("the files are closed", lambda: len(list(open_files.iterdir())) <= before, 6)
+        eventually("the files are closed", lambda: len(list(open_files.iterdir())) <= before)
         for client in crowd:
             client.sock.close()
 

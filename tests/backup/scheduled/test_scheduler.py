@@ -208,7 +208,7 @@ def test_hung_directory_is_listed_once_and_used_when_it_responds(
     failures = harness.backups.failures
     harness.run_until(lambda: failures.failed_at["folder"] > 0)
     first = failures.failed_at["folder"]
-    harness.run_until(lambda: failures.failed_at["folder"] > first)
+    harness.run_until(lambda: bool(calls) and failures.failed_at["folder"] > first)
     assert harness.messages == [
         f"cannot use the backup directory {harness.directory}: it does not respond"
     ]

@@ -182,8 +182,7 @@ def test_failed_command_leaves_a_marker_until_it_succeeds(
 @pytest.mark.system
 def test_command_timeout_kills_its_children_too(task: Task) -> None:
     """Its output is complete only because no child still holds the pipe."""
-    child = "import time; print('waits', flush=True); time.sleep(1000)"
-    command = python(f"import subprocess, sys; subprocess.run([sys.executable, '-c', {child!r}])")
+    command = ("sh", "-c", "(echo waits; sleep 1000) & wait")  # Python could take 2 s to start.
     (failed,) = run_and_collect(task, state="", command=command, command_timeout_seconds=2)
-    assert failed["reason"] == f"{sys.executable} took longer than 2 s"
+    assert failed["reason"] == "sh took longer than 2 s"
     assert failed["output"] == "waits"

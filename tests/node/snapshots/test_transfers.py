@@ -5,6 +5,7 @@ Every failure on either side must leave the old state or the new one.
 
 from __future__ import annotations
 
+import threading
 import time
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, cast
@@ -221,8 +222,9 @@ class Follower:
 
 
 def test_member_receives_the_state_and_the_log_is_retained_until_it_catches_up(
-    leader: Leader, follower: Follower
+    leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(sending, "CATCH_UP_TIMEOUT_SECONDS", 600)
     leader.transport.on_message = follower.install
     assert leader.send() == [("node2", True)]
     assert follower.applied_index == 30
@@ -468,14 +470,17 @@ def test_slow_links_do_not_delay_other_transfers(
 def test_concurrent_chunk_reads_are_limited(
     leader: Leader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    reading = max_reading = 0
+    reading: list[None] = []
+    counts: list[int] = []
+    pair = threading.Barrier(2)
 
     def read(_source: object, _file: int, _offset: int, size_bytes: int) -> bytes:
-        nonlocal reading, max_reading
-        reading += 1
-        max_reading = max(max_reading, reading)
-        time.sleep(0.005)  # in a native thread
-        reading -= 1
+        reading.append(None)
+        pair.wait(60)  # in a native thread
+        time.sleep(0.005)  # A third read would begin now.
+        counts.append(len(reading))
+        pair.wait(60)
+        reading.pop()
         return bytes(size_bytes)
 
     monkeypatch.setattr(sending.OutgoingSnapshot, "_read", read)
@@ -484,7 +489,7 @@ def test_concurrent_chunk_reads_are_limited(
         sources = [sending.OutgoingSnapshot(held.snapshot, limiter, lambda: None) for _ in range(6)]
     readers = [gevent.spawn(source.read, SnapshotPosition(), 10) for source in sources]
     gevent.joinall(readers, raise_error=True)
-    assert max_reading == 2
+    assert max(counts) == 2
 
 
 def test_transfer_stops_without_a_report_when_leadership_is_lost(
