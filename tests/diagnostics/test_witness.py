@@ -10,7 +10,7 @@ from anchor.tui.model.status import parse_status
 from tests.cli.processes import run
 from tests.diagnostics.doctor.fixing import apply, wait_for
 from tests.waiting import eventually
-from tests.witness.pair import SHORT_TIMEOUTS, running_pair
+from tests.witness.pair import running_pair
 
 
 def wait_for_summary(node, text):
@@ -39,7 +39,7 @@ def subcommand(name, node):
 
 @pytest.mark.system
 def test_all_reports_follow_a_pair_through_its_failures(tmp_path):
-    with running_pair(tmp_path, *SHORT_TIMEOUTS) as pair:
+    with running_pair(tmp_path) as pair:  # With short timeouts, a busy machine degrades the pair.
         survivor, stale = pair.leader_first()
         assert wait_for_summary(stale, "and the witness are up")["fault_tolerance"] == 1
         wait_for(stale, "spare_members", "pass", "1 more voter may fail")

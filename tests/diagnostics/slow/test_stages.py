@@ -64,6 +64,11 @@ def log_of(node):
     return node.log_path.read_text()
 
 
+def gauge(node, name):
+    metrics = send(node, "GET", "/metrics").decode()
+    return float(metrics.partition(f"\nanchor_{name} ")[2].split()[0])
+
+
 def followers(cluster):
     leader = cluster.leader()
     return [node for node in cluster.nodes if node is not leader]
@@ -181,10 +186,14 @@ def paused(nodes):
         yield
 
 
-def while_paused(nodes, action, *arguments):
+def while_paused(nodes, read, node):
     with ThreadPoolExecutor(1) as pool:
         with paused(nodes):
-            result = pool.submit(action, *arguments)
+            result = pool.submit(read, node)
+            eventually(
+                "the reader has connected",
+                lambda: result.done() or gauge(node, "http_connections") > 1,
+            )
             time.sleep(3 * DELAY_MS / 1000)  # the fault; the request has no event to wait for
         result.result()
 
@@ -223,7 +232,8 @@ def test_a_write_behind_another_round_is_blamed_on_queueing(cluster, api, operat
             first = pool.submit(send, leader, "PUT", "/kv/first", b"")
             wait_until_logged(leader, index)
             second = pool.submit(write, leader)
-            time.sleep(3 * DELAY_MS / 1000)
+            eventually("both wait", lambda: gauge(leader, "server_proposals_pending") == 2)
+            time.sleep(DELAY_MS / 1000)
         first.result(), second.result()
 
 
