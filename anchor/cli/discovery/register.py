@@ -98,7 +98,7 @@ class _Supervisor:
         self._command: Run | None = None
         self._started = threading.Event()
         self._left = threading.Event()
-        self._was_registered = self._is_registered = False
+        self._was_registered = self._is_reported = False
 
     def has_key(self) -> bool:
         return self._registration is not None and self._registration.is_registered
@@ -186,14 +186,15 @@ class _Supervisor:
         """Print a line when the registration has begun, or has recovered from an error."""
         if (registration := self._registration) is not None:
             self._was_registered |= registration.is_registered
-            is_registered = registration.is_registered and registration.error is None
-            if is_registered and not self._is_registered:
+            if not registration.is_registered or registration.error is not None:
+                self._is_reported = False
+            elif not self._is_reported:
+                self._is_reported = True
                 place = f"{registration.instance.address} as {registration.key}"
                 print_line(f"{self._subject}: registered {place}", INFO)
-            self._is_registered = is_registered
 
     def _report_error(self, error: Exception) -> None:
-        self._is_registered = False
+        self._is_reported = False
         reason = describe_error(error) if isinstance(error, ClientError) else repr(error)
         print_error(f"{self._subject}: {reason}; trying again")
 
@@ -231,6 +232,7 @@ class _Supervisor:
             health.record(is_success=not reason)
             if health.is_healthy and not was_healthy:
                 reasons.clear()
+                self._is_reported = False  # ``_report`` may have missed a short absence of the key.
                 registration.set_healthy(True)
             elif reason and not health.is_healthy and reason not in reasons:
                 reasons.add(reason)

@@ -174,12 +174,19 @@ def test_the_key_follows_a_check_command_that_leaks_nothing(web):
     healthy.unlink()
     web.wait_for_removal("unhealthy: the check command exited with 1")
     resources()
-    for _ in range(2):  # Between two signals, it notices that the key is gone.
-        process.send_signal(signal.SIGUSR1)
-        assert next_line(process) == "SIGUSR1"
     healthy.touch()
     log.wait_for("registered", 2)
     assert len(log.errors.splitlines()) == 4, log.errors
+
+
+def test_the_recovery_from_a_single_failed_check_is_reported(web):
+    options = "--check=! rm failure", "--check-interval=10ms", "--check-timeout=1m"
+    _, log = web.start(*options, "--rise=1", "--fall=1", command=())
+    log.wait_for("registered")
+    for failures in range(1, 6):
+        (web.directory / "failure").touch()
+        log.wait_for("unhealthy", failures)
+        eventually("it reports the recovery", lambda: "registered" in log.errors.splitlines()[-1])
 
 
 def test_a_restarted_instance_without_a_command_takes_over_its_key(web):
