@@ -30,7 +30,11 @@ LEADER_KILL = f"{RESTART}|etcdserver: no leader|etcdserver: request timed out"
 RESTORE = "watch chan error: .*required revision has been compacted"
 
 # The apiserver has fixed timeouts of a few seconds, which starved processes exceed on any store.
-_TIMEOUT = re.compile("context deadline exceeded|request timed out|Too large resource version")
+# A starved apiserver also misses the node's time limit for a connection's first request.
+_TIMEOUT = re.compile(
+    "context deadline exceeded|request timed out|Too large resource version"
+    "|failed to write client preface"
+)
 _OVERLOAD_PER_CORE = 4  # runnable processes
 
 
