@@ -115,6 +115,8 @@ def test_calls_on_one_connection_run_concurrently(channel: grpc.Channel) -> None
 def test_deadline_ends_the_call_but_not_its_handler(
     server: FakeGrpcServer, channel: grpc.Channel
 ) -> None:
+    get(channel, "k")  # A call that expires while the channel connects is never sent.
+    server.log.clear()
     with pytest.raises(grpc.RpcError) as caught:
         get(channel, "sleep-0.6", timeout=0.2)
     assert caught.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
@@ -181,7 +183,8 @@ def test_unread_watches_do_not_block_other_calls_on_the_connection(
 
 def test_closed_connection_ends_its_streams(server: FakeGrpcServer) -> None:
     with connected(server) as channel:
-        assert next(open_watch(channel)).created
+        stream = open_watch(channel)  # Without a reference, grpcio would cancel it at once.
+        assert next(stream).created
         server.log.clear()
     assert server.wait_for_log(KILLED)
 
