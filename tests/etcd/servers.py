@@ -12,7 +12,13 @@ import grpc
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.methods import METHODS
-from tests.cluster.processes import ServerCluster, ServerProcess, placements, running_cluster
+from tests.cluster.processes import (
+    RESPONSE_SECONDS,
+    ServerCluster,
+    ServerProcess,
+    placements,
+    running_cluster,
+)
 from tests.debian import require_packages
 
 if TYPE_CHECKING:
@@ -22,6 +28,8 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
 STATUS_SECONDS = 1.0  # a member that has not joined yet accepts connections but does not respond
+# For etcdctl with --user. By default, connecting and checking the password may take only 2 s.
+LOGIN_TIMEOUT = "--dial-timeout=60s"
 _PATHS = {call.request_type: path for path, call in METHODS.items() if not call.is_streaming}
 
 
@@ -130,7 +138,7 @@ class Stubs:
                 _PATHS[kind], kind.SerializeToString, response_type.FromString
             )
         try:
-            response: Message = self._calls[kind](request, timeout=10, wait_for_ready=True)
+            response: Message = self._calls[kind](request, RESPONSE_SECONDS, wait_for_ready=True)
         except grpc.RpcError as error:
             raise EtcdError(Code(error.code().value[0]), error.details() or "") from None
         return response

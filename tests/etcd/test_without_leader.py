@@ -10,6 +10,7 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from tests.cluster.processes import running_cluster
 from tests.etcd.servers import Stubs
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -21,7 +22,8 @@ def test_only_serializable_reads_work_without_a_leader(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 2, "--request-timeout", "1s") as cluster:
         first, other = cluster.nodes
         with Stubs(f"127.0.0.1:{first.http_port}") as stubs:
-            stubs.call(pb.PutRequest(key=b"a", value=b"here"))
+            # With a quorum too, a busy machine can exceed the short request timeout.
+            eventually("it is written", lambda: first.request("PUT", "/kv/a", b"here")[0] == 200)
             other.kill()
             stale, fresh = (
                 pb.RequestOp(request_range=pb.RangeRequest(key=b"a", serializable=flag))

@@ -164,7 +164,7 @@ def test_lock_passes_between_a_killed_etcdctl_and_the_python_client(both: tuple[
                 client.lock("nightly", wait=0).acquire()
             first.kill()
             os.kill(command, signal.SIGKILL)
-        with client.lock("nightly") as held, running_etcdctl(both[1], *lock) as second:
+        with client.lock("nightly") as held, running_etcdctl(both[1], "lock", "nightly") as second:
             eventually("it waits", lambda: len(client.keys("nightly/").entries) == 2)
             assert not held.lost
             held.release()

@@ -20,7 +20,7 @@ from google.protobuf.json_format import ParseDict
 from anchor.etcd.etcd_pb2 import AuthUserGetResponse
 from anchor.etcd.methods import AUTH_METHODS
 from tests.etcd.compatibility.json_calls import Fields, b, post
-from tests.etcd.servers import program, running_anchor, running_etcd
+from tests.etcd.servers import LOGIN_TIMEOUT, program, running_anchor, running_etcd
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -209,7 +209,7 @@ def test_unusual_names_work_on_every_api(servers: list[Server], name: str) -> No
         lease = server.call("lease/grant", {"TTL": 60}, name)[1]["ID"]
         assert server.call("lease/revoke", {"ID": lease}, name)[0] == 200
         login = f"--user={name}", f"--password={PASSWORD}", "--command-timeout=60s"
-        etcdctl = program("etcdctl"), f"--endpoints={server.address}", "--dial-timeout=60s", *login
+        etcdctl = program("etcdctl"), f"--endpoints={server.address}", LOGIN_TIMEOUT, *login
         assert subprocess.check_output([*etcdctl, "get", "app/a"]) == b"app/a\nv\n"
     anchor = servers[1]
     with closing(HTTPConnection(anchor.address, timeout=60)) as connection:

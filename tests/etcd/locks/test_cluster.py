@@ -73,6 +73,17 @@ def test_waiter_fails_as_soon_as_its_lease_is_revoked(client, name, method):
         waiting.result()
 
 
+def attach_short_lease(client, key):
+    """Return False if the lease expired before the key was attached to it."""
+    try:
+        client.call("put", key=key, lease=client.lease(1))
+    except EtcdError as error:
+        if error.code is not Code.NOT_FOUND:
+            raise
+        return False
+    return True
+
+
 def test_expiry_ends_a_waiter_and_releases_a_holder(other, name):
     held = other.call("lock", name=name)
     expiring = other.start("lock", name=name, lease=other.lease(1))
@@ -80,7 +91,7 @@ def test_expiry_ends_a_waiter_and_releases_a_holder(other, name):
         expiring.result()
     lease = other.lease()
     waiting = enqueue(other, name, lease=lease)
-    other.call("put", key=held.key, lease=other.lease(1))
+    eventually("the holder has a short lease", lambda: attach_short_lease(other, held.key))
     assert waiting.result().key == b"%b/%x" % (name, lease)
 
 

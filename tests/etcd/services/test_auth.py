@@ -34,7 +34,7 @@ from tests.api.auth.secured_app import AFTER_AUTH_ENABLE, IN_BOTH_MODES, Secured
 from tests.api.serving import serving
 from tests.api.stores import NodeStore, running_store
 from tests.api.users import as_plain_node
-from tests.etcd.servers import program
+from tests.etcd.servers import LOGIN_TIMEOUT, program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -53,7 +53,7 @@ class Etcd:
 
     def __init__(self, store: NodeStore, policy=None) -> None:
         self.api = SecuredApp(store, policy)
-        self.service = etcd_service(self.api.authorized_store, Limits(request_timeout=1.0))
+        self.service = etcd_service(self.api.authorized_store, Limits(request_timeout=60.0))
 
     def call(self, user: str, name: str, request: object) -> object:
         """Call a method with this token."""
@@ -423,7 +423,12 @@ def test_etcdctl_administers_users() -> None:
     with serving({"TEST_USERS": "ann", "TEST_ADMIN": "root"}) as server:
 
         def etcdctl(user: str, *words: str) -> tuple[int, str]:
-            command = [path, f"--endpoints=127.0.0.1:{server.port}", f"--user={user}"]
+            command = [
+                path,
+                f"--endpoints=127.0.0.1:{server.port}",
+                f"--user={user}",
+                LOGIN_TIMEOUT,
+            ]
             done = subprocess.run(
                 [*command, *words], capture_output=True, text=True, timeout=60, check=False
             )
@@ -445,7 +450,7 @@ def test_etcdctl_administers_users() -> None:
 def test_watch_is_cancelled_without_read_permission(etcd: Etcd) -> None:
     """At creation or on revocation; other watches of the stream continue."""
     etcd.api.authorizer.authorize(b"reader", "")
-    watch = WatchService(ServiceContext(etcd.api.authorized_store, 1.0))
+    watch = WatchService(ServiceContext(etcd.api.authorized_store, 60.0))
     requests: Queue[pb.WatchRequest] = Queue()
     result: Queue[Any] = Queue()
     stream = spawn_with_context(watch.watch, iter(requests.get, None), result.put)
@@ -499,7 +504,6 @@ def test_a_change_of_access_checks_only_the_watches_of_affected_callers(etcd: Et
 
 
 def test_a_flood_of_logins_does_not_queue_ahead_of_another_user(etcd: Etcd, monkeypatch) -> None:
-    service = etcd_service(etcd.api.authorized_store, Limits(request_timeout=60.0))
     checked: list[str] = []
     monkeypatch.setattr(
         "anchor.etcd.services.auth.verify_password", lambda password, _: checked.append(password)
@@ -507,7 +511,7 @@ def test_a_flood_of_logins_does_not_queue_ahead_of_another_user(etcd: Etcd, monk
 
     def log_in(name: str) -> None:
         with pytest.raises(EtcdError, match="authentication failed"):
-            service.authenticate(pb.AuthenticateRequest(name=name, password=name))
+            etcd.log_in(name, name)
 
     logins = [gevent.spawn(log_in, name) for name in ["leaky"] * 40 + ["ann"]]
     gevent.joinall(logins, raise_error=True)

@@ -21,7 +21,7 @@ from tests.cli.importers.samples import run_workload
 from tests.cli.processes import run
 from tests.cluster.harness.secure import make_secure
 from tests.cluster.processes import Cluster
-from tests.etcd.servers import Stubs, program, running_etcd
+from tests.etcd.servers import LOGIN_TIMEOUT, Stubs, program, running_etcd
 from tests.etcd.snapshot.databases import keys_of, restored_state, ttls_of
 from tests.security.pki import create_pki
 
@@ -83,7 +83,7 @@ def source(request, tmp_path_factory):
 
         def etcdctl(*arguments):
             command = [program("etcdctl", request.param), "--endpoints", etcd.address, *arguments]
-            subprocess.run(command, capture_output=True, check=True)
+            subprocess.run([*command, LOGIN_TIMEOUT], capture_output=True, check=True)
 
         run_workload(etcd, random.Random(1), keys=1000)
         for lease in (HELD, NEGATIVE, EMPTY, REVOKED):
@@ -190,7 +190,7 @@ def test_users_keep_their_passwords_and_permissions(source, tmp_path):
         def etcdctl(user, line):
             command = [program("etcdctl"), f"--cacert={certificates / 'ca.crt'}", f"--user={user}"]
             command += [f"--endpoints=https://127.0.0.1:{cluster.nodes[0].http_port}"]
-            command += ["--dial-timeout=60s", "--command-timeout=60s", *line.split()]
+            command += [LOGIN_TIMEOUT, "--command-timeout=60s", *line.split()]
             result = subprocess.run(command, capture_output=True, text=True, check=False)
             return result.stderr if result.returncode else result.stdout
 

@@ -14,7 +14,7 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.node.reads.downloads import MAX_BACKUPS
 from tests.cluster.harness.secure import make_secure, new_token, request_as, running_secure_cluster
 from tests.cluster.processes import Cluster, command
-from tests.etcd.servers import program, running_etcd
+from tests.etcd.servers import LOGIN_TIMEOUT, program, running_etcd
 from tests.security.pki import create_pki
 from tests.waiting import eventually
 
@@ -45,7 +45,7 @@ def call(node, certificates, method, request):
 
 
 def etcdctl(node, certificates, *arguments):
-    flags = ["--cacert", certificates / "ca.crt", "--user", f"admin:{node.token}"]
+    flags = ["--cacert", certificates / "ca.crt", "--user", f"admin:{node.token}", LOGIN_TIMEOUT]
     flags += ["--endpoints", f"https://127.0.0.1:{node.http_port}", "--command-timeout=5m"]
     return run(program("etcdctl"), *flags, *arguments)
 
@@ -108,7 +108,7 @@ def test_etcd_serves_the_same_keys_revisions_leases_and_users(saved, tmp_path):
     with restore_with_etcd(saved.file, tmp_path / "etcd") as etcd:
 
         def ctl(*arguments):
-            return run(program("etcdctl"), "--endpoints", etcd.address, *arguments)
+            return run(program("etcdctl"), "--endpoints", etcd.address, LOGIN_TIMEOUT, *arguments)
 
         *keys, worker = all_keys(etcd)
         assert 500 < etcd.call(pb.LeaseTimeToLiveRequest(ID=worker.lease)).grantedTTL <= 605
