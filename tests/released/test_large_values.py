@@ -1,5 +1,6 @@
 """Large values, whose frames and stored form differ between the releases and this version."""
 
+import os
 import shutil
 from contextlib import closing
 from random import Random
@@ -13,7 +14,14 @@ from tests.cluster.backups.support import await_archived
 from tests.cluster.processes import running_cluster
 from tests.cluster.storage.erasing import SECRET, compact, write
 from tests.released.members import FLAGS, compact_log, protocols, replace
-from tests.released.running import restart, run_snapshot, run_subcommand, single_node, start
+from tests.released.running import (
+    kill_and_wait,
+    restart,
+    run_snapshot,
+    run_subcommand,
+    single_node,
+    start,
+)
 from tests.released.versions import RELEASED, SINCE_PROTOCOL_5
 from tests.storage.builders import opened
 from tests.storage.raw_files import files_with
@@ -38,7 +46,9 @@ def assert_serves(node, values, query=""):
 
 
 def blob_files(node):
-    return list(node.directory.rglob("*.blob"))
+    # Unlike ``rglob``, ``os.walk`` tolerates that a running node removes a directory.
+    names = (name for _, _, files in os.walk(node.directory) for name in files)
+    return [name for name in names if name.endswith(".blob")]
 
 
 def assert_has_no_unused_body(node):
@@ -111,7 +121,7 @@ def test_large_values_of_both_formats_survive_backups_and_recovery(tmp_path, rel
         assert_serves(node, old, f"?revision={revision}")
         await_archived(node)
         run_snapshot(None, "save", tmp_path / "backup", f"--endpoints=127.0.0.1:{node.http_port}")
-        node.kill()
+        kill_and_wait(node)
         members = f"--members={node.node_id}=127.0.0.1:{node.port}"
         done = run_subcommand(None, "recover", "--dir", node.directory, members, "--yes")
         assert done.returncode == 0, done.stderr.decode()
