@@ -22,7 +22,7 @@ from tests.soak.faults.lanes import Lane
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 from tests.soak.workloads.asyncio_client import AsyncioConnection, AsyncioWatcher
 from tests.soak.workloads.clients import Client, Style
-from tests.soak.workloads.connection import Certainty, HttpConnection
+from tests.soak.workloads.connection import Certainty, HttpConnection, Reply
 from tests.soak.workloads.keys import Keys
 from tests.soak.workloads.requests import Request
 from tests.soak.workloads.services import SERVICES, Service, check_early_expiry, check_late_expiry
@@ -266,9 +266,9 @@ class Round:
         read, entries = [], {}
         for key in keys:
             began = time.monotonic()
-            reply = connection.request("GET", f"/kv/{key}", b"", {"Accept": "application/json"})
-            assert reply.certainty is Certainty.DECIDED, (
-                f"{host.node_id} failed to read {key}: {reply}"
+            description = f"{host.node_id} reads {key}"
+            reply = eventually(
+                description, partial(try_read, connection, key), HANG_TIMEOUT_SECONDS
             )
             value = None
             if reply.status == 200:
@@ -284,6 +284,17 @@ class Round:
             read.append(operation._replace(revision=reply.revision))
         connection.close()
         return read, entries
+
+
+def try_read(connection: HttpConnection, key: str) -> Reply | None:
+    """Read a key. Return None if a busy machine has made the node exceed its short timeouts."""
+    reply = connection.request("GET", f"/kv/{key}", b"", {"Accept": "application/json"})
+    if reply.code in {"no_leader", "timeout"}:
+        return None
+    assert reply.certainty is Certainty.DECIDED, (
+        f"{connection.node.node_id} failed to read {key}: {reply}"
+    )
+    return reply
 
 
 def check_host(host: Host) -> list[str]:

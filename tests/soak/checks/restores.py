@@ -73,13 +73,14 @@ class RestoreCheck:
         found = (self._compare(revision, state) for revision, state in self.states)
         return [*filter(None, found)] if self.states else ["no state was sampled"]
 
-    def _client(self) -> Client:
-        return Client([f"{host.host}:{host.http_port}" for host in self._hosts.all], timeout=5)
+    def _client(self, timeout: float = HANG_TIMEOUT_SECONDS) -> Client:
+        endpoints = [f"{host.host}:{host.http_port}" for host in self._hosts.all]
+        return Client(endpoints, timeout=timeout)
 
     def _sample(self) -> None:
         slot = self._rng.randint(0, self._samples)  # reservoir sampling
         if slot < self._points:
-            with self._client() as client:
+            with self._client(timeout=5) as client:
                 revision = client.keys(limit=1).revision - self._rng.randrange(MAX_REVISIONS_BACK)
                 revision = max(revision, self._first_revision)
                 state = {

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from functools import partial
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast
 
 from tests.api.serving import serving
+from tests.cluster.processes import RESPONSE_SECONDS
 from tests.linearizability import Kind, Outcome
 from tests.linearizability.checker import check
 from tests.linearizability.revisions import check_revisions
@@ -41,7 +41,8 @@ def test_asyncio_client_history_is_linearizable() -> None:
                 keys,
                 Style.PLAIN,
                 ("lease",),
-                partial(AsyncioConnection, nodes),
+                # The client's own timeouts are short, in order to provoke unknown outcomes.
+                lambda node, _timeout: AsyncioConnection(nodes, node, RESPONSE_SECONDS),
             )
             for number in range(2)
         ]
