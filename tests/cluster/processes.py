@@ -17,7 +17,7 @@ import subprocess
 import sys
 import uuid
 from abc import ABC, abstractmethod
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
@@ -48,6 +48,15 @@ def children_of(process_id: int) -> list[int]:
     """Return the IDs of a process's children (Linux)."""
     text = Path(f"/proc/{process_id}/task/{process_id}/children").read_text()
     return [int(child) for child in text.split()]
+
+
+def descendants_of(process_id: int) -> list[int]:
+    """Return the IDs of a process's children, their children and so on (Linux)."""
+    with suppress(OSError):  # it has exited
+        return [
+            each for child in children_of(process_id) for each in (child, *descendants_of(child))
+        ]
+    return []
 
 
 def is_running(process_id: int) -> bool:
@@ -218,12 +227,19 @@ class NodeProcess(ServerProcess):
             arguments += ["--peers", ",".join(self._peers)]
         return [*command(self.sources), *arguments, *self._flags]
 
+    def kill_and_wait(self) -> None:
+        """Kill the node, and wait until none of its processes can change a file any more.
+
+        After ``kill``, the main process still finishes its system calls, and its helpers clean up.
+        """
+        assert self.process is not None
+        descendants = descendants_of(self.process.pid)
+        self.kill()
+        wait_until_gone(descendants)
+
     def lose_disk(self) -> None:
         """Kill the node and delete its data directory. A restart creates a new incarnation."""
-        children = self._children()
-        self.kill()
-        # The child process exits too, but only after a sync in progress has finished.
-        wait_until_gone(children)
+        self.kill_and_wait()
         shutil.rmtree(self.directory)
 
     def pause(self) -> None:

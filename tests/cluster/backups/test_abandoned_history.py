@@ -90,7 +90,7 @@ def test_a_recovery_with_several_members_abandons_its_identifiers(tmp_path):
 
         def keep(_revision):
             for node in cluster.nodes:
-                node.kill()
+                node.kill_and_wait()
             ignored = shutil.ignore_patterns("ballast")
             copies = [
                 shutil.copytree(node.directory, tmp_path / f"{node.node_id}-kept", ignore=ignored)

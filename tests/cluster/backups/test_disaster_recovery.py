@@ -11,6 +11,7 @@ import subprocess
 import textwrap
 from typing import TYPE_CHECKING
 
+from tests.cluster.harness.manual_setup import with_ports_of
 from tests.cluster.processes import ROOT, Cluster, command, running_cluster
 from tests.waiting import eventually
 
@@ -47,18 +48,12 @@ class Operator:
     def run_step(self, step: str) -> str:
         """Run all commands of a step and return their output."""
         output = ""
-        for line in map(self._with_our_ports, runbook()[step]):
+        for line in (with_ports_of(self._cluster, each) for each in runbook()[step]):
             if line.startswith("./anchor.pyz --id"):
                 self._start_node(line)
             else:
                 output += self._run_on_terminal(line)
         return output
-
-    def _with_our_ports(self, line: str) -> str:
-        for number, node in enumerate(self._cluster.nodes, 1):
-            line = line.replace(f"700{number}", str(node.port))
-            line = line.replace(f"800{number}", str(node.http_port))
-        return line
 
     def _start_node(self, line: str) -> None:
         """Start a node in the background."""
@@ -115,7 +110,8 @@ def test_runbook_recovers_a_cluster_that_lost_two_of_three_disks(tmp_path: Path)
         cluster.wait_until_caught_up()
         before = cluster.nodes[0].status()
         assert before is not None
-        cluster.kill_all()
+        for node in cluster.nodes:
+            node.kill_and_wait()
         for node in cluster.nodes[1:]:
             shutil.rmtree(node.directory)
 
@@ -169,7 +165,8 @@ def test_runbook_works_with_a_compacted_log_and_old_members_are_rejected(tmp_pat
             assert put(cluster, number % 3, f"k{number}", f"v{number}")
         cluster.wait_until_caught_up()
         eventually("the log is compacted", lambda: has_compacted(cluster, 0))
-        cluster.kill_all()
+        for node in cluster.nodes:
+            node.kill_and_wait()
         shutil.rmtree(cluster.nodes[1].directory)
         operator = Operator(cluster, tmp_path)
         for step in ("look", "recover", "start"):
@@ -213,7 +210,8 @@ def test_recovery_with_several_survivors_keeps_their_data(tmp_path: Path) -> Non
         cluster.wait_until_caught_up()
         before = cluster.nodes[1].status()
         assert before is not None
-        cluster.kill_all()
+        for node in cluster.nodes:
+            node.kill_and_wait()
         for node in cluster.nodes[2:]:
             shutil.rmtree(node.directory)
         members = ",".join(f"{node.node_id}={node.address}" for node in cluster.nodes[:2])

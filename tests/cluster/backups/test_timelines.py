@@ -32,13 +32,12 @@ def test_rolled_back_and_lost_disks_leave_every_history_restorable(tmp_path, moc
         (node,) = cluster.nodes
         put(node, b"common")
         cluster_id = node.status()["cluster_id"]
-        node.kill()
+        node.kill_and_wait()
         copy = shutil.copytree(node.directory, tmp_path / "copy")
         node.start()
         cluster.wait_until_healthy()
         put(node, b"abandoned")
-        node.kill()
-        shutil.rmtree(node.directory)
+        node.lose_disk()
         copy.rename(node.directory)
         node.start()
         cluster.wait_until_healthy()

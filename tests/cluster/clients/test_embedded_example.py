@@ -7,7 +7,7 @@ import json
 from contextlib import ExitStack, closing
 
 from tests.cluster.harness.programs import Program
-from tests.cluster.processes import children_of, is_running
+from tests.cluster.processes import descendants_of, is_running
 from tests.ports import free_ports
 from tests.waiting import READY_SECONDS, eventually
 
@@ -33,10 +33,6 @@ def state_with_report(port, notes):
     return eventually(f"the leader has counted {notes} notes", poll, poll_seconds=0.2)
 
 
-def descendants(pid):
-    return [each for child in children_of(pid) for each in (child, *descendants(child))]
-
-
 def test_another_copy_leads_after_the_leading_copy_is_killed(tmp_path):
     ports = list(map(str, free_ports(6)))
     flags = "--web-ports", *ports[:3], "--peer-ports", *ports[3:], f"--data={tmp_path}", "--ttl=3"
@@ -48,7 +44,7 @@ def test_another_copy_leads_after_the_leading_copy_is_killed(tmp_path):
         }
         eventually("a note is saved", lambda: request(web["copy1"], "PUT", "/first", "milk"))
         killed = state_with_report(web["copy2"], 1)["leader"]
-        processes = descendants(copies[killed]._process.pid)
+        processes = descendants_of(copies[killed]._process.pid)
         assert processes
         copies[killed].kill()
         eventually("its member has stopped", lambda: not any(map(is_running, processes)))

@@ -256,7 +256,7 @@ def test_node_restarts_on_a_disk_that_filled_up_meanwhile(tmp_path: Path) -> Non
     """It uses the space of its ballast file, and accepts writes once more is free."""
     with single_node_on_small_disk(tmp_path) as node:
         eventually("the ballast exists", lambda: has_ballast(node))
-        node.kill()
+        node.kill_and_wait()
         filler = fill(node)
         node.start()
         assert status_of(node)["disk"]["full"]
@@ -271,7 +271,7 @@ def test_node_waiting_for_space_starts_before_it_can_accept_writes(
 ) -> None:
     """It then serves reads and deletes, which free more space."""
     with single_node_on_small_disk(tmp_path) as node:
-        node.kill()
+        node.kill_and_wait()
         (node.directory / BALLAST_FILE).unlink(missing_ok=True)
         filler = fill(node)
         node.start()
