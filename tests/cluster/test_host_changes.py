@@ -191,7 +191,8 @@ def test_all_processes_survive_the_ignored_signals_and_stop_together(tmp_path: P
         assert put(node)[0] == 200
         assert all(map(is_running, everyone))
         for process_id in everyone:
-            os.kill(process_id, signal.SIGHUP)
+            with contextlib.suppress(ProcessLookupError):  # The first signal ends them all.
+                os.kill(process_id, signal.SIGHUP)
         assert node.process.wait(60) == 0
         wait_until_gone(everyone)
         assert "shutdown requested" in node.log_path.read_text()

@@ -81,8 +81,10 @@ def timing(monkeypatch, request):
     if "real_timing" not in request.fixturenames:
         monkeypatch.setattr(keeper, "MAX_ROUND_SECONDS", 0.03)
         monkeypatch.setattr(keeper, "RETRY_SECONDS", 0.03)
-        monkeypatch.setattr(keeper, "WAIT_SECONDS", READY_SECONDS)
         monkeypatch.setattr(keeper, "MAX_ATTEMPT_SECONDS", READY_SECONDS)
+    monkeypatch.setattr(keeper, "WAIT_SECONDS", READY_SECONDS)
+    monkeypatch.setattr(aio_discovery, "WAIT_SECONDS", READY_SECONDS)
+    monkeypatch.setattr(blocking.close_registrations, "__defaults__", (READY_SECONDS,))
     yield
     eventually(
         "the threads end",
@@ -92,7 +94,7 @@ def timing(monkeypatch, request):
 
 @pytest.fixture
 def real_timing():
-    """Turn the fixture ``timing`` off."""
+    """Make the fixture ``timing`` leave the rounds as they are."""
 
 
 @pytest.fixture
@@ -244,9 +246,7 @@ def test_every_removal_has_a_message(node, admin, web):
         assert history(admin, one.key)[-1] == "a new release"
 
 
-def test_closing_the_client_closes_its_registrations(node, admin, web, monkeypatch):
-    monkeypatch.setattr(blocking.close_registrations, "__defaults__", (READY_SECONDS,))
-    monkeypatch.setattr(aio_discovery, "WAIT_SECONDS", READY_SECONDS)
+def test_closing_the_client_closes_its_registrations(node, admin, web):
     with Client(node.url) as other, other.register(web, C, ttl=LONG) as unrelated:
         with Client(node.url) as client:
             both = client.register(web, A, ttl=LONG), client.register(web, B, ttl=LONG + 1)
@@ -278,6 +278,8 @@ def test_a_successor_takes_over_without_a_fight(node, admin, web, await_rounds, 
 def test_the_expiry_of_a_predecessor_leaves_the_key(node, admin, relay, web):
     with Client(relay.endpoint) as first, Client(node.url) as second:
         old, witness = first.register(web, A, ttl=1), first.register(web, B, ttl=1)
+        for each in (old, witness):  # An attempt has only a second.
+            each.wait_registered(READY_SECONDS)
         relay.switch_to(None)
         with second.register(web, A, ttl=LONG) as new:
             revision = admin.entry(new.key).mod_revision
@@ -560,6 +562,8 @@ if kind == "gevent":
     from gevent import monkey
     monkey.patch_all()
 from anchor.client import Client, aio
+from anchor.client.discovery import aio as aio_discovery, blocking
+aio_discovery.WAIT_SECONDS, blocking.close_registrations.__defaults__ = 240, (240,)
 
 async def main():
     client = aio.Client(url)

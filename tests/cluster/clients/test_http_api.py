@@ -129,14 +129,16 @@ def test_joining_is_idempotent(cluster: Cluster) -> None:
 
 def test_unreachable_node_cannot_join(cluster: Cluster) -> None:
     """The leader dials it first, so the configuration does not change."""
-    before = cluster.nodes[0].status()
+    leader = cluster.leader()
+
+    def configuration() -> tuple[int, list[str]]:
+        document = json.loads(leader.request("GET", "/members")[2])
+        return document["configuration_index"], [each["id"] for each in document["members"]]
+
+    before = configuration()
     response = post(cluster, "/join", id="node9", addr="127.0.0.1:1")
     assert error_of(response) == (422, "unreachable")
-    after = cluster.nodes[0].status()
-    assert before is not None
-    assert after is not None
-    assert [peer["id"] for peer in after["peers"]] == [peer["id"] for peer in before["peers"]]
-    assert after["commit_index"] == before["commit_index"]
+    assert configuration() == before
 
 
 def test_id_in_use_cannot_join_from_another_address(cluster: Cluster) -> None:

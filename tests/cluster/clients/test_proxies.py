@@ -197,10 +197,10 @@ def test_an_outage_of_a_proxy_is_transient_and_other_endpoints_are_tried(proxy, 
         client.put("k", "1")
         proxy.failure = 429, *HTML
         with pytest.raises(Refused, match="a proxy responded with status 429") as error:
-            client.get("k", timeout=0.2)
+            client.get("k", timeout=1)
         assert is_transient(error.value)
         with pytest.raises(CommitUnknown, match="a proxy responded"):
-            client.put("k", "2", timeout=0.3)
+            client.put("k", "2", timeout=1)
     proxy.failure, proxy.rejected = (503, {"Retry-After": "50"}, b""), []
     with Client([proxy.url, node.url]) as client:
         assert client.get("k") == b"1"
@@ -269,7 +269,11 @@ def test_a_holder_outlasts_six_seconds_of_429_that_begin_with_its_renewal(proxy,
 @pytest.mark.blocking
 def test_cron_and_watch_continue_after_an_outage_beyond_their_timeout(proxy, direct):
     target = f"--endpoints={proxy.url}", "--timeout=1s"
-    lines = ("watch", "w", *target), ("cron", "c", "@every 100ms", *target, "--", "echo", "ran")
+    since = direct.put("w", "first").revision - 1
+    lines = (
+        ("watch", "w", f"--since={since}", *target),
+        ("cron", "c", "@every 100ms", *target, "--", "echo", "ran"),
+    )
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "env": environment()}
     with ExitStack() as stack:
         watch, cron = (
@@ -277,7 +281,7 @@ def test_cron_and_watch_continue_after_an_outage_beyond_their_timeout(proxy, dir
         )
         stack.callback(watch.kill), stack.callback(cron.kill)
         read_until(cron.stdout, b"ran")
-        eventually("the watch is open", lambda: proxy.node.status()["watchers"])
+        read_until(watch.stdout, b"first")
         proxy.failure = 429, *HTML
         proxy.cut_streams()
         direct.put("w", "missed")

@@ -5,6 +5,8 @@ import subprocess
 
 from tests.etcd.servers import program
 
+# A login, which hashes the password, must fit into the dial timeout. Its default is 2 s.
+ETCDCTL_TIMEOUTS = "--dial-timeout=30s", "--command-timeout=30s"
 RECIPE = (
     "user add root:pw",
     "user grant-role root root",
@@ -16,7 +18,7 @@ RECIPE = (
 
 
 def etcdctl(node, line):
-    command = [program("etcdctl"), f"--endpoints={node.url}", *line.split()]
+    command = [program("etcdctl"), f"--endpoints={node.url}", *ETCDCTL_TIMEOUTS, *line.split()]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     return done.stdout if done.returncode == 0 else f"failed: {done.stderr}"
 

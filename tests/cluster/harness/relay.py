@@ -79,7 +79,10 @@ class _Handler(socketserver.BaseRequestHandler):
                     continue
             elif source is client:
                 is_watch = data.startswith(b"GET /watch")
-            elif is_watch and not data.startswith(b"HTTP/"):
+            elif is_watch:
+                if data.startswith(b"HTTP/"):  # The first events may arrive together with the head.
+                    head, end, data = data.partition(b"\r\n\r\n")
+                    self._send(sink, head + end)
                 allowed = 0 if is_withheld else min(len(data), relay.watch_bytes)
                 is_withheld, data = allowed < len(data), data[:allowed]
                 relay.watch_bytes -= allowed

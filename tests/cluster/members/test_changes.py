@@ -180,7 +180,8 @@ def test_nodes_with_the_same_flags_bootstrap_one_cluster(
         cluster_ids = {status["cluster_id"] for node in cluster.nodes if (status := node.status())}
         assert len(cluster_ids) == 1
         text = "".join(node.log_path.read_text() for node in cluster.nodes)
-        assert text.count("bootstrapped cluster") == 1
+        # The initiator may have been killed after the bootstrap and before it logged that.
+        assert text.count("bootstrapped cluster") in ({0, 1} if killed == 0 else {1})
         assert victim.request("PUT", "/kv/k", b"v")[0] == 200
     except BaseException:
         print(cluster.logs())

@@ -5,14 +5,14 @@ from __future__ import annotations
 import json
 import threading
 import time
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
 from typing import TYPE_CHECKING
 
 from prometheus_client.parser import text_string_to_metric_families
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.processes import running_cluster
+from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
 from tests.etcd.servers import Stubs
 from tests.waiting import eventually
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import Cluster, NodeProcess
 
-FLAGS = ("--snapshot-entries", "50", "--snapshot-bytes", "256KiB", "--request-timeout", "1s")
+FLAGS = ("--snapshot-entries", "50", "--snapshot-bytes", "256KiB")
 LARGE = bytes(1 << 20)
 LARGE_VALUES = 18  # together they exceed the leader's log cache
 
@@ -166,13 +166,15 @@ def serve_clients(tracker: MetricTracker, leader: NodeProcess) -> None:
     eventually(
         "the watch is closed", lambda: tracker.scrape(leader)["anchor_http_connections"] == 1
     )
-    last = json.loads(leader.request("GET", "/events")[2])["next"]
-    listener = threading.Thread(target=leader.request, args=("GET", f"/events?wait=1&since={last}"))
-    with tracker.rising(
-        leader, "anchor_http_event_listeners", "anchor_http_connections", "process_open_fds"
+    with (
+        ExitStack() as listeners,
+        tracker.rising(
+            leader, "anchor_http_event_listeners", "anchor_http_connections", "process_open_fds"
+        ),
     ):
-        listener.start()
-    listener.join()
+        for _ in range(10):  # more than the descriptors that the node closes meanwhile
+            listener = listeners.enter_context(closing(leader.connection(RESPONSE_SECONDS)))
+            listener.request("GET", "/events", headers={"Accept": "text/event-stream"})
 
 
 def serve_etcd_clients(tracker: MetricTracker, leader: NodeProcess) -> None:

@@ -19,6 +19,7 @@ import pytest
 from anchor.client import Client
 from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.backups.support import run_cli
+from tests.cluster.harness.passwords import ETCDCTL_TIMEOUTS
 from tests.cluster.harness.secure import compact_log, new_token, request_as, running_secure_cluster
 from tests.cluster.processes import NodeProcess
 from tests.etcd.servers import program
@@ -182,6 +183,7 @@ def test_etcdctl_lock_belongs_to_its_user(
         program("etcdctl"),
         f"--cacert={certificates / 'ca.crt'}",
         f"--endpoints={endpoint}",
+        *ETCDCTL_TIMEOUTS,
     )
 
     @contextmanager
@@ -213,6 +215,7 @@ def test_etcdctl_lock_belongs_to_its_user(
             assert waiting.stdout.readline().startswith("app/etcdctl/")
 
 
+@pytest.mark.usefixtures("patient_discovery")
 def test_client_continues_after_switching_to_another_users_token(
     cluster: Cluster, certificates: Path, pair: UserPair, tmp_path: Path
 ) -> None:
