@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from anchor.client import Client, Unreachable
+from anchor.client.clock import clock
 from tests.client.fakes import (
     Act,
     FakeCluster,
@@ -30,7 +31,7 @@ NO_LEADER = problem(503, "no_leader", retryable=True)
 
 @pytest.fixture(autouse=True)
 def _patient_discovery(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Discovery is best-effort, so a busy machine could make the client skip it for a minute."""
+    """Discovery is best-effort, so a busy machine could make the client postpone it."""
     if request.function is not test_hanging_discovery_does_not_fail_the_call:
         monkeypatch.setattr("anchor.client.core.retry.DISCOVERY_TIMEOUT_SECONDS", 60.0)
 
@@ -207,6 +208,29 @@ def test_hanging_discovery_does_not_fail_the_call() -> None:
             client.put("k", b"2")
         assert watch.seconds < 5
         assert client.get("k") == b"2"
+
+
+def test_failed_discovery_is_repeated_soon_and_then_less_often() -> None:
+    def script(seen: ReceivedRequest) -> Reply | Act:
+        return problem(503, "overloaded", retryable=True) if seen.target == "/status" else Act.SERVE
+
+    cluster = FakeCluster()
+    with (
+        FakeNode(script, cluster=cluster) as node,
+        FakeNode(cluster=cluster, node_id="n2") as other,
+        Client(node.endpoint) as client,
+    ):
+        endpoints = client._operations._caller._endpoints
+
+        def discoveries_after(seconds: float) -> int:
+            endpoints.discovered_at = clock() - seconds
+            client.get("k")
+            return [seen.target for seen in node.all_seen].count("/status")
+
+        assert [*map(discoveries_after, (60, 0, 5, 5, 10))] == [1, 1, 2, 2, 3]
+        node.script = lambda _: Act.SERVE
+        assert [*map(discoveries_after, (15, 30))] == [4, 4]
+        assert endpoints.all() == [node.endpoint, other.endpoint]
 
 
 def test_identity_check_counts_against_the_call_timeout(

@@ -21,7 +21,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture
 def patient_discovery(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let a client wait for the member list, which it would not request again for a minute.
+    """Let a client wait for the member list, which it would not request again for seconds.
 
     This also delays its failover from a paused node, but not from a killed one.
     """

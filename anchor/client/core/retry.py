@@ -177,6 +177,7 @@ class RetryingCaller:
         self._sleep = sleep
         self._discovers_members = discovers_members
         self._discovery_request = STATUS
+        self._failed_discoveries = 0  # in a row
         self._responded_at: dict[str, float] = {}
         self._leaderless_at: dict[str, float] = {}  # when it last reported that it has no leader
         self._paused: dict[str, tuple[float, ClientError]] = {}  # until when, and why
@@ -376,8 +377,12 @@ class RetryingCaller:
                 raise
 
     async def refresh_members(self, endpoint: str, budget: TimeBudget) -> None:
-        """Refresh the member list from an endpoint, at most once a minute."""
-        await self._discover(endpoint, DISCOVERY_INTERVAL_SECONDS, budget)
+        """Refresh the member list from an endpoint once a minute, and sooner after a failure.
+
+        A client with one endpoint cannot fail over until it has the list.
+        """
+        retry_seconds = REDISCOVERY_SECONDS * self._failed_discoveries or math.inf
+        await self._discover(endpoint, min(retry_seconds, DISCOVERY_INTERVAL_SECONDS), budget)
 
     async def _discover(self, endpoint: str, min_interval: float, budget: TimeBudget) -> None:
         """Refresh the member list from an endpoint, unless that was done recently."""
@@ -387,8 +392,12 @@ class RetryingCaller:
         self._endpoints.discovered_at = now
         try:
             await self._fetch_members(endpoint, min(budget.remaining, DISCOVERY_TIMEOUT_SECONDS))
-        except (NotSent, ConnectionBroken, TryAgain, ClientError):
-            return  # discovery is best-effort
+        except (NotSent, ConnectionBroken, TryAgain):
+            self._failed_discoveries += 1
+            return
+        except ClientError:
+            pass  # A rejection would only be repeated.
+        self._failed_discoveries = 0
 
 
 async def _send_key_in_path(

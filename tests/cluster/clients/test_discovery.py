@@ -408,8 +408,10 @@ def test_the_loss_of_the_leader_costs_no_registration(cluster, web, fault):
     leader = cluster.leader()
     follower = next(each for each in cluster.nodes if each is not leader)
     with Client(leader.url) as client, Client(follower.url, timeout=READY_SECONDS) as reader:
-        one = client.register(web, A)  # It has to discover the other members.
+        one = client.register(web, A)
         one.wait_registered(READY_SECONDS)
+        known = client._operations._caller._endpoints
+        eventually("it has discovered the other members", lambda: len(known.all()) == 3)
         with fault(leader):
             time.sleep(15)  # more than the TTL and a new leader's grace period
             assert one.is_registered
