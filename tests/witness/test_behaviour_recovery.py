@@ -102,12 +102,11 @@ def test_a_survivor_that_was_rolled_back_stops_and_leaves_the_decision_to_recove
     with running_pair(tmp_path, *SHORT_TIMEOUTS) as pair:
         stale = pair.nodes[0]
         survivor = pair.degrade(stale)
-        survivor.kill()
+        survivor.kill_and_wait()
         copy = shutil.copytree(survivor.directory, tmp_path / "copy")
         survivor.start()
         survivor.write("lost")
-        survivor.kill()
-        shutil.rmtree(survivor.directory)
+        survivor.lose_disk()
         copy.rename(survivor.directory)
         stale.start()
 
