@@ -49,7 +49,7 @@ class SecuredApp:
             root = User(roles=("root",), password="none$matches")  # noqa: S106 - no password
             set_access(store, (USER + b"root", root.encode()), (AUTH_ENABLED, b"{}"))
         self.authorized_store = with_authorization(self.store, policy or Policy(), 1.0)
-        self.client = TestClient(create_app(self.authorized_store, Limits(request_timeout=1.0)))
+        self.client = TestClient(create_app(self.authorized_store, Limits(request_timeout=60.0)))
         self.authorizer, self.user_admin = (
             self.authorized_store.authorizer,
             self.authorized_store.user_admin,

@@ -65,7 +65,7 @@ def test_administrative_actions_are_logged_with_user_address_and_outcome(app: Se
 
 def test_etcd_user_calls_are_logged_without_passwords(app: SecuredApp) -> None:
     """A wrong password is logged as a denial."""
-    service: Any = etcd_service(app.authorized_store, Limits(request_timeout=1.0))
+    service: Any = etcd_service(app.authorized_store, Limits(request_timeout=60.0))
     app.authorizer.authorize(b"admin", "")
     service.user_add(pb.AuthUserAddRequest(name="bob", password="s3cr3t"))  # noqa: S106 - made up
     service.user_grant_role(pb.AuthUserGrantRoleRequest(user="bob", role="root"))

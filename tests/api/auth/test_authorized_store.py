@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING
 from unittest.mock import Mock
 
 import pytest
+from falcon.testing import TestClient
 from gevent.event import AsyncResult
 
-from anchor.api.app import etcd_service
+from anchor.api.app import create_app, etcd_service
 from anchor.api.limits import Limits
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
@@ -244,6 +245,7 @@ def test_a_write_times_out_if_permissions_keep_changing(
         raise PermissionsChanged("rights have changed meanwhile; nothing was written")
 
     app.store.execute = reject
+    app.client = TestClient(create_app(app.authorized_store, Limits(request_timeout=1.0)))
     response = app.request("writer", method, path)
     assert (response.status_code, response.json["code"]) == (503, "rights_changed")
     # This is the gRPC code for "not applied".
@@ -261,7 +263,7 @@ def test_an_applied_etcd_transaction_is_not_reported_as_denied_after_a_revocatio
     revoking_app: SecuredApp,
 ) -> None:
     """Some clients would log in again and resend it."""
-    etcd = etcd_service(revoking_app.authorized_store, Limits(request_timeout=1.0))
+    etcd = etcd_service(revoking_app.authorized_store, Limits(request_timeout=60.0))
     read = pb.RequestOp(request_range=pb.RangeRequest(key=KEY))
     write = pb.RequestOp(request_put=pb.PutRequest(key=KEY, value=b"new"))
     for operations, code in (

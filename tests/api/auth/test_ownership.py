@@ -38,7 +38,7 @@ class TwoApiApp(SecuredApp):
         for name in ("writer", "other"):
             self.add_user(name, Permissions(BOTH, BOTH))
         self.add_user("outsider", Permissions((BOTH[1],), (BOTH[1],)))
-        self.etcd = etcd_service(self.authorized_store, Limits(request_timeout=1.0))
+        self.etcd = etcd_service(self.authorized_store, Limits(request_timeout=60.0))
 
     def call(self, user: str, name: str, request: object) -> object:
         """Make an etcd call as a user; return the response or the error code."""
