@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.cluster.harness.secure import make_secure
-from tests.cluster.processes import NodeProcess, bootstrap_single_node, command, wait_until_gone
+from tests.cluster.processes import NodeProcess, bootstrap_single_node, command
 from tests.ports import free_ports
 from tests.released.versions import RELEASED, ROOT
 from tests.waiting import eventually
@@ -84,13 +84,6 @@ def start(node: NodeProcess, sources: Path | None, protocol: int) -> None:
         return (status.get("role"), status.get("protocol_version")) == ("leader", protocol)
 
     eventually("the node leads with the expected protocol", is_leading)
-
-
-def kill_and_wait(node: NodeProcess) -> None:
-    """Kill a node, and wait until its main process has let go of the data directory too."""
-    children = node._children()
-    node.kill()
-    wait_until_gone(children)
 
 
 def restart(node: NodeProcess, sources: Path | None) -> None:

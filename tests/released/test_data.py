@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.ports import free_ports
 from tests.released.dataset import read_dataset, store_sample_data
-from tests.released.running import kill_and_wait, run_script, run_snapshot
+from tests.released.running import run_script, run_snapshot
 from tests.waiting import eventually
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ def test_data_directories_and_a_backup_of_a_release_open_with_identical_contents
         stored = read_dataset(node, retries)
         run_snapshot(sources, "save", backup, "--endpoints", f"127.0.0.1:{node.http_port}")
         for node in cluster.nodes:
-            kill_and_wait(node)
+            node.kill_and_wait()
         check_directories(cluster, sources)
         for node in cluster.nodes:
             node.sources = None

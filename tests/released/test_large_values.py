@@ -14,14 +14,7 @@ from tests.cluster.backups.support import await_archived
 from tests.cluster.processes import running_cluster
 from tests.cluster.storage.erasing import SECRET, compact, write
 from tests.released.members import FLAGS, compact_log, protocols, replace
-from tests.released.running import (
-    kill_and_wait,
-    restart,
-    run_snapshot,
-    run_subcommand,
-    single_node,
-    start,
-)
+from tests.released.running import restart, run_snapshot, run_subcommand, single_node, start
 from tests.released.versions import RELEASED, SINCE_PROTOCOL_5
 from tests.storage.builders import opened
 from tests.storage.raw_files import files_with
@@ -121,7 +114,7 @@ def test_large_values_of_both_formats_survive_backups_and_recovery(tmp_path, rel
         assert_serves(node, old, f"?revision={revision}")
         await_archived(node)
         run_snapshot(None, "save", tmp_path / "backup", f"--endpoints=127.0.0.1:{node.http_port}")
-        kill_and_wait(node)
+        node.kill_and_wait()
         members = f"--members={node.node_id}=127.0.0.1:{node.port}"
         done = run_subcommand(None, "recover", "--dir", node.directory, members, "--yes")
         assert done.returncode == 0, done.stderr.decode()
