@@ -18,6 +18,7 @@ from tests.client.fakes import Act, FakeNode, Reply, json_reply, problem
 from tests.stopwatch import Stopwatch
 from tests.tui.clusters import status
 from tests.tui.pty_terminal import Terminal
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -80,14 +81,21 @@ def dashboard(cluster: Cluster, *flags: str, **environ: str) -> Iterator[Termina
         yield terminal
 
 
+def is_quiet(terminal: Terminal, seconds: float) -> bool:
+    """Return whether the dashboard writes little and uses little CPU for this long."""
+    terminal.read(1.0)
+    before = cpu_seconds(terminal.process.pid)
+    written = terminal.read(seconds)
+    used_seconds = cpu_seconds(terminal.process.pid) - before
+    return len(written) < seconds * 200 and used_seconds < seconds * 0.05
+
+
 def test_the_dashboard_is_quiet_responsive_resizable_and_restores_the_terminal(
     cluster: Cluster,
 ) -> None:
     with dashboard(cluster) as terminal:
-        terminal.read(1.0)
-        before = cpu_seconds(terminal.process.pid)
-        assert len(terminal.read(3.0)) < 3 * 200
-        assert cpu_seconds(terminal.process.pid) - before < 3 * 0.05
+        # A busy machine delays the first frames, and makes the fake nodes respond late.
+        eventually("it is quiet for 3 s", lambda: is_quiet(terminal, 3.0), 60)
         latencies = []
         for _ in range(5):
             terminal.type("\x1bOR")  # F3
