@@ -98,7 +98,7 @@ class _Supervisor:
         self._command: Run | None = None
         self._started = threading.Event()
         self._left = threading.Event()
-        self._was_registered = self._is_reported = False
+        self._was_registered = self._is_reported = self._is_unhealthy = False
 
     def has_key(self) -> bool:
         return self._registration is not None and self._registration.is_registered
@@ -186,7 +186,7 @@ class _Supervisor:
         """Print a line when the registration has begun, or has recovered from an error."""
         if (registration := self._registration) is not None:
             self._was_registered |= registration.is_registered
-            if not registration.is_registered or registration.error is not None:
+            if self._is_unhealthy or not registration.is_registered or registration.error:
                 self._is_reported = False
             elif not self._is_reported:
                 self._is_reported = True
@@ -232,10 +232,12 @@ class _Supervisor:
             health.record(is_success=not reason)
             if health.is_healthy and not was_healthy:
                 reasons.clear()
-                self._is_reported = False  # ``_report`` may have missed a short absence of the key.
+                self._is_unhealthy = False
                 registration.set_healthy(True)
             elif reason and not health.is_healthy and reason not in reasons:
                 reasons.add(reason)
+                self._is_unhealthy = True
+                self._is_reported = False  # ``_report`` may miss a short absence of the key.
                 registration.set_healthy(False, f"unhealthy: {reason}")
                 state = "unhealthy" if health.has_passed else "not healthy yet"
                 print_line(f"{self._subject}: {state}: {reason}{output}", WARNING)

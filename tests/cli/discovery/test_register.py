@@ -21,6 +21,7 @@ from tests.api.serving import serving
 from tests.cli.delivery.syncing import Sync
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cli.processes import COMMAND, environment, read_until, run
+from tests.cluster.harness.programs import paused
 from tests.cluster.processes import children_of, is_running, running_cluster
 from tests.security.pki import create_pki
 from tests.waiting import eventually
@@ -185,8 +186,25 @@ def test_the_recovery_from_a_single_failed_check_is_reported(web):
     log.wait_for("registered")
     for failures in range(1, 6):
         (web.directory / "failure").touch()
-        log.wait_for("unhealthy", failures)
+        log.wait_for("unhealthy: ", failures)
         eventually("it reports the recovery", lambda: "registered" in log.errors.splitlines()[-1])
+
+
+def test_an_unhealthy_instance_is_not_reported_while_its_removal_is_pending(web, node):
+    os.mkfifo(web.directory / "results")
+    options = '--check=read -r code < results; exit "$code"', "--check-timeout=1m", "--ttl=1h"
+    process, log = web.start(*options, "--check-interval=10ms", "--rise=1", "--fall=1")
+    with (web.directory / "results").open("r+b", buffering=0) as results:
+        results.write(b"0\n")
+        log.wait_for("registered")
+        with paused(node):
+            results.write(b"1\n0\n1\n")
+            log.wait_for("unhealthy: ", 2)
+            for _ in range(2):  # Between two signals, it reports its state.
+                process.send_signal(signal.SIGUSR1)
+                assert next_line(process) == "SIGUSR1"
+        web.wait_for_removal("unhealthy: ")
+        assert "registered" not in log.errors.rpartition("unhealthy: ")[2]
 
 
 def test_a_restarted_instance_without_a_command_takes_over_its_key(web):
