@@ -173,7 +173,9 @@ class Rollout:
             self._attempts.close()
 
     def _advance(
-        self, prefixes: Sequence[bytes], apply: Callable[[Input, Change], None] | None
+        self,
+        prefixes: Sequence[bytes],
+        apply: Callable[[Input, Change, list[Attempt]], None] | None,
     ) -> bool:
         """Act on the newest keys. Return False if that needs ``apply``, and there is none."""
         attempts = read_attempts(self._client, self._root)
@@ -199,10 +201,9 @@ class Rollout:
             self._presence.update(WAITING if apply is None else APPLYING, keys)
             if apply is None:
                 return False
-            apply(*wanted)
+            apply(*wanted, failures)
         if failure is not None:
             self._hold(failure, keys)
-        self._check_failures(failures, keys, None)  # The new content may have outdated some.
         return True
 
     def _change_for(self, keys: Input) -> Change | None:
@@ -268,7 +269,7 @@ class Rollout:
                 return past
         return None
 
-    def _start(self, keys: Input, change: Change) -> None:
+    def _start(self, keys: Input, change: Change, _failures: list[Attempt]) -> None:
         with self._applying:
             if self._turn.is_canceled:
                 return
@@ -279,7 +280,7 @@ class Rollout:
                 raise
             self._set_current(keys)
 
-    def _attempt(self, keys: Input, change: Change) -> None:
+    def _attempt(self, keys: Input, change: Change, failures: list[Attempt]) -> None:
         good, digests = self._good, keys.digests
         changed = [each for each in digests if not good or good.digests[each] != digests[each]]
         attempt = Attempt(
@@ -303,7 +304,13 @@ class Rollout:
                     self._record_outcome()  # first, because it stops the parallel hosts
                 finally:
                     self._revert(failure, keys)
-            self._set_current(keys)
+            try:
+                # The new content may have outdated failures. They go before this host is current,
+                # or they would stop an undo that follows ``rollout --wait`` at once.
+                if not self._stopped:
+                    self._check_failures(failures, keys, None)
+            finally:
+                self._set_current(keys)
             self._record_outcome()
 
     def _record_outcome(self) -> None:

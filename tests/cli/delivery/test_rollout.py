@@ -9,7 +9,7 @@ from itertools import count
 
 import pytest
 
-from anchor.cli.delivery.fleet import read_attempts, read_hosts
+from anchor.cli.delivery.fleet import HOSTS, read_attempts, read_hosts
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.client import Client
@@ -245,7 +245,9 @@ def test_the_failure_of_a_removed_host_does_not_stop_a_later_undo(fleet):
     fleet.put("two")
     eventually("the change", lambda: fleet.reached("two"))
     assert fleet.wait() == 0
-    eventually("the failure is deleted", lambda: not read_attempts(fleet.client, fleet.root))
+    (status,) = fleet.client.items(fleet.root + HOSTS)
+    attempts = read_attempts(fleet.client, fleet.root, status.mod_revision)
+    assert not any(each.error for each in attempts), "the host was current before the deletion"
     fleet.put("one")
     assert (fleet.wait(), fleet.values()) == (0, ["one"])
 
