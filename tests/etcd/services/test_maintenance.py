@@ -8,7 +8,6 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from anchor.node.diskspace.reclaim import SpaceReclaimer
-from tests.waiting import run_until
 
 
 @pytest.mark.system
@@ -45,7 +44,8 @@ def test_hash_differs_if_one_byte_differs_on_disk(node, service):
     service.put(pb.PutRequest(key=b"damaged", value=b"a"))
     before = service.hash_kv(pb.HashKVRequest())
     state = node._deps.directory.state
-    record = run_until(lambda: state.get(b"kdamaged"))  # the node flushes when it is idle
+    node.replica.machine.flush()
+    record = state.get(b"kdamaged")
     state.write({b"kdamaged": record[:-1] + b"b"})
     after = service.hash_kv(pb.HashKVRequest())
     assert after.hash_revision == before.hash_revision
