@@ -154,8 +154,10 @@ def test_the_worker_exits_when_the_parent_is_killed() -> None:
         client.exchange(GET)
         worker = server.worker_pid
         os.kill(server.process.pid, signal.SIGKILL)
-        server.wait()
-        wait_until_gone([worker])
+        server.process.wait()  # ``server.wait`` would also wait for the worker to close its pipes
+        with Stopwatch() as watch:
+            wait_until_gone([worker])
+        assert watch.seconds < 1
         assert port_is_free(server.port)
 
 
@@ -268,7 +270,9 @@ def test_file_descriptors_do_not_leak() -> None:
         time.sleep(0.2)
         for client in crowd[::2]:
             client.sock.close()
-        eventually("the files are closed", lambda: len(list(open_files.iterdir())) <= before)
+        with Stopwatch() as watch:
+            eventually("the files are closed", lambda: len(list(open_files.iterdir())) <= before)
+        assert watch.seconds < 6
         for client in crowd:
             client.sock.close()
 
