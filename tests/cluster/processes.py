@@ -354,10 +354,14 @@ class ServerCluster(ABC, Generic[Server]):
         )
 
     def kill_all(self) -> None:
-        """Kill all running nodes."""
+        """Kill all running nodes, and then wait until none of their processes is left."""
+        descendants = []
         for node in self.nodes:
             if node.process is not None:
+                if not node.has_exited:  # or another process may have its ID
+                    descendants += descendants_of(node.process.pid)
                 node.kill()
+        wait_until_gone(descendants)
 
 
 def placements(

@@ -28,8 +28,7 @@ def test_data_directories_and_a_backup_of_a_release_open_with_identical_contents
         node = cluster.nodes[1]
         stored = read_dataset(node, retries)
         run_snapshot(sources, "save", backup, "--endpoints", f"127.0.0.1:{node.http_port}")
-        for node in cluster.nodes:
-            node.kill_and_wait()
+        cluster.kill_all()
         check_directories(cluster, sources)
         for node in cluster.nodes:
             node.sources = None

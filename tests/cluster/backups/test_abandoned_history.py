@@ -89,8 +89,7 @@ def test_a_recovery_with_several_members_abandons_its_identifiers(tmp_path):
     with running_cluster(tmp_path, 2) as cluster:
 
         def keep(_revision):
-            for node in cluster.nodes:
-                node.kill_and_wait()
+            cluster.kill_all()
             ignored = shutil.ignore_patterns("ballast")
             copies = [
                 shutil.copytree(node.directory, tmp_path / f"{node.node_id}-kept", ignore=ignored)

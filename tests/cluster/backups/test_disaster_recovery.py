@@ -110,8 +110,7 @@ def test_runbook_recovers_a_cluster_that_lost_two_of_three_disks(tmp_path: Path)
         cluster.wait_until_caught_up()
         before = cluster.nodes[0].status()
         assert before is not None
-        for node in cluster.nodes:
-            node.kill_and_wait()
+        cluster.kill_all()
         for node in cluster.nodes[1:]:
             shutil.rmtree(node.directory)
 
@@ -165,8 +164,7 @@ def test_runbook_works_with_a_compacted_log_and_old_members_are_rejected(tmp_pat
             assert put(cluster, number % 3, f"k{number}", f"v{number}")
         cluster.wait_until_caught_up()
         eventually("the log is compacted", lambda: has_compacted(cluster, 0))
-        for node in cluster.nodes:
-            node.kill_and_wait()
+        cluster.kill_all()
         shutil.rmtree(cluster.nodes[1].directory)
         operator = Operator(cluster, tmp_path)
         for step in ("look", "recover", "start"):
@@ -210,8 +208,7 @@ def test_recovery_with_several_survivors_keeps_their_data(tmp_path: Path) -> Non
         cluster.wait_until_caught_up()
         before = cluster.nodes[1].status()
         assert before is not None
-        for node in cluster.nodes:
-            node.kill_and_wait()
+        cluster.kill_all()
         for node in cluster.nodes[2:]:
             shutil.rmtree(node.directory)
         members = ",".join(f"{node.node_id}={node.address}" for node in cluster.nodes[:2])
