@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 from anchor.node.witness.stores.directory import DirectoryBackend
 from tests.cluster.harness.network import Network
-from tests.cluster.harness.writers import Writers
+from tests.cluster.harness.writers import Writers, missing_keys
 from tests.cluster.processes import Cluster, NodeProcess
 from tests.cluster.shims import compile_shim
 from tests.ports import free_ports
@@ -81,16 +81,7 @@ class Host(NodeProcess):
     def lacks(self, keys):
         """Return the keys that linearizable reads do not find."""
         self.write("probe")
-        return [key for key in keys if self._read(key) != (200, key.encode())]
-
-    def _read(self, key):
-        """Return the status and body of a read. An election or a timeout says nothing about it."""
-
-        def attempt():
-            status, _, body = self.request("GET", f"/kv/{key}")
-            return status not in {503, 504} and (status, body)
-
-        return eventually(f"{self.node_id} serves a read of {key}", attempt)
+        return missing_keys(self, keys)
 
 
 class Pair(Cluster):

@@ -7,10 +7,12 @@ import itertools
 import json
 import threading
 import time
+from contextlib import closing
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol, Self
 
 from tests.cluster.processes import RESPONSE_SECONDS
+from tests.waiting import eventually
 
 if TYPE_CHECKING:
     import ssl
@@ -167,15 +169,20 @@ class Writers:
 
 
 def missing_keys(node: NodeProcess, keys: list[str]) -> list[str]:
-    """Return the keys that a linearizable read through this node does not find."""
+    """Return the keys that a linearizable read through this node does not find.
+
+    A read that fails because of an election or a timeout proves nothing, so it is repeated.
+    """
     connection = http.client.HTTPConnection(node.host, node.http_port, timeout=RESPONSE_SECONDS)
-    lost = []
-    try:
-        for key in keys:
-            connection.request("GET", f"/kv/{key}")
-            response = connection.getresponse()
-            if response.read() != key.encode() or response.status != 200:
-                lost.append(key)
-    finally:
-        connection.close()
-    return lost
+
+    def try_read(key: str) -> tuple[int, bytes] | None:
+        connection.request("GET", f"/kv/{key}")
+        response = connection.getresponse()
+        body = response.read()
+        return None if response.status in {503, 504} else (response.status, body)
+
+    def read(key: str) -> tuple[int, bytes]:
+        return eventually(f"{node.node_id} serves a read of {key}", lambda: try_read(key))
+
+    with closing(connection):
+        return [key for key in keys if read(key) != (200, key.encode())]
