@@ -155,11 +155,9 @@ class Rollout:
             self._set_current(keys)
             return
         prefixes = list(keys.prefixes)
-        if self._starts_without_turn and not self._target.has_content:
-            self._advance(prefixes, self._start)
-        elif not self._advance(prefixes, None):
+        if not self._advance(prefixes, has_turn=False):
             with self._turn.taken():
-                self._advance(prefixes, self._attempt)
+                self._advance(prefixes, has_turn=True)
 
     def cancel(self) -> None:
         """Begin no other change. Any thread may call this."""
@@ -172,12 +170,10 @@ class Rollout:
         if self._attempts is not None:
             self._attempts.close()
 
-    def _advance(
-        self,
-        prefixes: Sequence[bytes],
-        apply: Callable[[Input, Change, list[Attempt]], None] | None,
-    ) -> bool:
-        """Act on the newest keys. Return False if that needs ``apply``, and there is none."""
+    def _advance(self, prefixes: Sequence[bytes], *, has_turn: bool) -> bool:
+        """Act on the newest keys. Return False if the host must get a turn first."""
+        is_starting = not has_turn and self._starts_without_turn and not self._target.has_content
+        may_apply = has_turn or is_starting
         attempts = read_attempts(self._client, self._root)
         # An attempt with this host's name is from a process that has died.
         failures = [each for each in attempts if each.error or each.host == self._presence.host]
@@ -190,18 +186,21 @@ class Rollout:
             return True
         if failure is None:
             wanted: tuple[Input, Change] | None = keys, change
-            if apply == self._start and any(self._stops(each, keys, change) for each in attempts):
+            if is_starting and any(self._stops(each, keys, change) for each in attempts):
                 wanted = self._last_good(attempts, prefixes) or wanted
                 self._wake()  # to queue for the change
-        elif apply is None and failure.host == self._presence.host and not self._is_reverted:
+        elif not may_apply and failure.host == self._presence.host and not self._is_reverted:
             return False
         else:
             wanted = None if self._target.has_content else self._last_good(failures, prefixes)
         if wanted is not None:
-            self._presence.update(WAITING if apply is None else APPLYING, keys)
-            if apply is None:
+            self._presence.update(APPLYING if may_apply else WAITING, keys)
+            if is_starting:
+                self._start(*wanted)
+            elif has_turn:
+                self._attempt(*wanted, failures)
+            else:
                 return False
-            apply(*wanted, failures)
         if failure is not None:
             self._hold(failure, keys)
         return True
@@ -269,7 +268,7 @@ class Rollout:
                 return past
         return None
 
-    def _start(self, keys: Input, change: Change, _failures: list[Attempt]) -> None:
+    def _start(self, keys: Input, change: Change) -> None:
         with self._applying:
             if self._turn.is_canceled:
                 return
