@@ -60,6 +60,15 @@ def small_cache(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
         monkeypatch.setattr("anchor.storage.state.database._MAX_BYTES", 64 << 20)
 
 
+@pytest.fixture
+def long_discovery_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a client wait for the member list, which a busy machine could make it postpone.
+
+    This also delays its failover from a paused node, but not from a killed one.
+    """
+    monkeypatch.setattr("anchor.client.core.retry.DISCOVERY_TIMEOUT_SECONDS", 60.0)
+
+
 @pytest.fixture(scope="module", autouse=True)
 def _own_configuration() -> Generator[None]:
     """Keep a module's variables and default certificates from the clients of later modules.

@@ -9,6 +9,7 @@ import pytest
 
 from anchor.client import Client, Unreachable
 from anchor.client.clock import clock
+from anchor.client.core.retry import DISCOVERY_TIMEOUT_SECONDS
 from tests.client.fakes import (
     Act,
     FakeCluster,
@@ -28,12 +29,7 @@ if TYPE_CHECKING:
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
 
-
-@pytest.fixture(autouse=True)
-def _patient_discovery(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Discovery is best-effort, so a busy machine could make the client postpone it."""
-    if request.function is not test_hanging_discovery_does_not_fail_the_call:
-        monkeypatch.setattr("anchor.client.core.retry.DISCOVERY_TIMEOUT_SECONDS", 60.0)
+pytestmark = pytest.mark.usefixtures("long_discovery_timeout")
 
 
 def test_client_fails_over_to_discovered_members() -> None:
@@ -197,7 +193,11 @@ def test_discovery_runs_once_a_minute_and_not_for_short_lived_clients() -> None:
         assert [seen.target for seen in node.all_seen] == ["/kv/k"]
 
 
-def test_hanging_discovery_does_not_fail_the_call() -> None:
+def test_hanging_discovery_does_not_fail_the_call(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With the default timeout, which this module imports before the fixture replaces it."""
+    monkeypatch.setattr(
+        "anchor.client.core.retry.DISCOVERY_TIMEOUT_SECONDS", DISCOVERY_TIMEOUT_SECONDS
+    )
 
     def script(seen: ReceivedRequest) -> Reply | Act:
         return Act.HANG if seen.target == "/status" else Act.SERVE

@@ -17,12 +17,3 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Three nodes, shared by a module's tests. Each test must leave the cluster healthy."""
     with running_cluster(tmp_path_factory.mktemp("cluster"), 3) as running:
         yield running
-
-
-@pytest.fixture
-def patient_discovery(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let a client wait for the member list, which it would not request again for seconds.
-
-    This also delays its failover from a paused node, but not from a killed one.
-    """
-    monkeypatch.setattr("anchor.client.core.retry.DISCOVERY_TIMEOUT_SECONDS", 10.0)

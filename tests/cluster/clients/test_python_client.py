@@ -64,7 +64,7 @@ def test_keys_conditions_and_indexes(cluster: Cluster) -> None:
             assert client.entry(b"\xffk") is None
 
 
-@pytest.mark.usefixtures("patient_discovery")
+@pytest.mark.usefixtures("long_discovery_timeout")
 def test_client_discovers_other_nodes_and_fails_over(cluster: Cluster) -> None:
     node = cluster.nodes[0]
     with Client(f"127.0.0.1:{node.http_port}") as client:
@@ -256,7 +256,7 @@ def test_example_feeds_pydantic_settings(cluster: Cluster, monkeypatch) -> None:
         program.wait_for_line('{"workers":1,"features":["a"]')
 
 
-@pytest.mark.usefixtures("patient_discovery")
+@pytest.mark.usefixtures("long_discovery_timeout")
 def test_config_survives_failover_and_is_stale_without_a_quorum(cluster: Cluster) -> None:
     leader = cluster.leader()
     follower = next(node for node in cluster.nodes if node is not leader)

@@ -3,10 +3,10 @@
 import json
 import subprocess
 
-from tests.etcd.servers import program
+from tests.etcd.servers import LOGIN_TIMEOUT, program
+from tests.waiting import READY_SECONDS
 
-# A login, which hashes the password, must fit into the dial timeout. Its default is 2 s.
-ETCDCTL_TIMEOUTS = "--dial-timeout=30s", "--command-timeout=30s"
+ETCDCTL_TIMEOUTS = LOGIN_TIMEOUT, "--command-timeout=30s"
 RECIPE = (
     "user add root:pw",
     "user grant-role root root",
@@ -19,7 +19,9 @@ RECIPE = (
 
 def etcdctl(node, line):
     command = [program("etcdctl"), f"--endpoints={node.url}", *ETCDCTL_TIMEOUTS, *line.split()]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run(
+        command, capture_output=True, text=True, timeout=READY_SECONDS, check=False
+    )
     return done.stdout if done.returncode == 0 else f"failed: {done.stderr}"
 
 

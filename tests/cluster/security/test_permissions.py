@@ -93,7 +93,7 @@ def test_admin_token_can_be_reset_with_access_to_one_node(
         eventually("the token is accepted", lambda: request_as(node, token, "GET", "/users") == 200)  # noqa: B023
 
 
-@pytest.mark.usefixtures("patient_discovery")
+@pytest.mark.usefixtures("long_discovery_timeout")
 def test_authenticated_client_discovers_members_and_fails_over(
     cluster: Cluster, certificates: Path
 ) -> None:

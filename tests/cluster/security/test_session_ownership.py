@@ -215,7 +215,7 @@ def test_etcdctl_lock_belongs_to_its_user(
             assert waiting.stdout.readline().startswith("app/etcdctl/")
 
 
-@pytest.mark.usefixtures("patient_discovery")
+@pytest.mark.usefixtures("long_discovery_timeout")
 def test_client_continues_after_switching_to_another_users_token(
     cluster: Cluster, certificates: Path, pair: UserPair, tmp_path: Path
 ) -> None:
