@@ -131,7 +131,8 @@ def _last_index_of_segment(name: str) -> int | None:
 #
 # A wrong clock can date a backup in the future. Such a backup is older than the next one to be
 # made, whatever its name says, so it is deleted first. It does not count as the newest backup, not
-# even after its date has come: a series of them would otherwise suspend the schedule.
+# even after its date has come: a series of them would otherwise suspend the schedule. Among the
+# backups that have a log index, that decides the order of deletion, and the date only breaks ties.
 #
 # File access here blocks without a timeout.
 
@@ -191,6 +192,9 @@ class BackupListing:
         At most ``MAX_DELETIONS`` backups are returned.
         """
         by_age = sorted(self.files, key=lambda file: file.name not in self.misdated)
+        indexes = {file: file.position.index for file in by_age if file.position}
+        by_index = iter(sorted(indexes, key=indexes.__getitem__))
+        by_age = [next(by_index) if file.position else file for file in by_age]
         files = by_age[: max(0, len(self.files) + 1 - keep)][:MAX_DELETIONS]
         markers = [marker_name(file.name) for file in files if file.command_pending]
         records = [recipients_name(file.name, file.recipients) for file in files if file.recipients]

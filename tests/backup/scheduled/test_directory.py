@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.backup.locations.backups import backup_name
+from anchor.backup.locations.backups import Position, backup_name
 from anchor.backup.scheduled.retention import BackupListing, list_backups, marker_name
 
 if TYPE_CHECKING:
@@ -96,6 +96,20 @@ def test_unusable_directory_raises(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(NotADirectoryError):
         list_as(tmp_path / "file")
+
+
+@pytest.mark.parametrize("hours", [(10, 0, 1), (0, 10, 1), (2, 1, 0)], ids=str)
+def test_log_indexes_decide_which_backup_is_the_oldest(tmp_path: Path, hours: tuple[int]) -> None:
+    """A later backup may be the only one that closes a gap."""
+    names = [
+        backup_name(CLUSTER_ID, "node1", NOON + timedelta(hours=each), Position(index, 1, 1))
+        for index, each in enumerate(hours, start=9)
+    ]
+    for name in names:
+        (tmp_path / name).touch()
+    ordinary = put(tmp_path, hours=-1)
+    listing = list_as(tmp_path).with_misdated(BackupListing(), NOW)
+    assert {*listing.expired_names(2)} == {ordinary, *names[:2]}
 
 
 def test_future_dated_backups_are_deleted_first_and_never_become_the_newest(
