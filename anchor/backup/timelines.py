@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 MARKER_SECONDS = 10.0  # between two writes of a running cluster's marker
 
 _PREFIX, _SUFFIX = "timelines/", ".json"
+_OPTIONAL_FIELDS = {"others": "", "recipients": "", "recipients_index": 0, "state_hash": ""}
 
 
 def timeline_id(cluster_id: str, number: int) -> str:
@@ -73,6 +74,7 @@ class Marker(NamedTuple):
     # An entry of this history: see anchor.backup.continuous.timeline.
     log_index: int = 0
     fingerprint: str = ""
+    state_hash: str = ""  # release 0.4.0 omits it
     # The cluster had a quorum at ``quiet_ms``, and nothing had changed after ``quiet_index``.
     quiet_index: int = 0
     quiet_ms: int = 0
@@ -100,7 +102,7 @@ class Marker(NamedTuple):
     def decode(cls, content: bytes) -> Marker | None:
         """Return the marker, or None if it is damaged. Unknown fields are ignored."""
         try:
-            fields = {"others": "", "recipients": "", "recipients_index": 0} | json.loads(content)
+            fields = _OPTIONAL_FIELDS | json.loads(content)
             values = [fields[name] for name in cls._fields]
         except (KeyError, RecursionError, TypeError, ValueError):
             return None

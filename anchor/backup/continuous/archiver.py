@@ -142,8 +142,9 @@ class Archiver:
             return "the earlier backups to return to the location, or for 'backup confirm'"
         if not self.timeline.id:
             return "a quorum, because the archive has entries that this node lacks"
-        is_complete = self._incomplete_since is None and not self.timeline.is_doubtful
-        return None if is_complete else "a full backup"
+        doubt = "another node to confirm the archive's history, or for its turn to record a gap"
+        backup = None if self._incomplete_since is None else "a full backup"
+        return doubt if self.timeline.is_doubtful else backup
 
     def held_index(self) -> int:
         """Return the last entry that the log may drop."""
@@ -165,15 +166,22 @@ class Archiver:
     def prepare_backup(self, index: int) -> str:
         """Return the timeline of a full backup up to this entry. Raises BackupError.
 
-        The marker then shows whose history the backup is from.
+        The marker then shows whose history the backup is from. The result is "" if a gap follows
+        the entry, because the segments before the gap may be from another history.
         """
+        timeline = self.timeline
         with self._busy:
             try:
                 self._learn(must_survey=True)
-                marker = self.timeline.marker
-                is_ready = self.timeline.is_verified and self.head != NO_HEAD
-                if is_ready and ((marker and marker.log_index >= index) or self._write_marker()):
-                    return self.timeline.id
+                if timeline.is_verified and timeline.is_doubtful:
+                    self._start_over()
+                is_ready = timeline.is_verified and not timeline.is_doubtful
+                if (
+                    is_ready
+                    and self.head != NO_HEAD
+                    and (timeline.covers(index) or self._write_marker())
+                ):
+                    return timeline.id if index >= timeline.survey.gap_index else ""
             except WorkerError as error:
                 raise BackupError("backup", str(error)) from None
         raise BackupError(

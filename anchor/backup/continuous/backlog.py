@@ -86,10 +86,13 @@ class Backlog:
         del self._marks[: max(0, self._count_until(head.log_index) - 1)]
 
     def contradicts(self, head: Head) -> bool:
-        """Return whether the head belongs to a history that a recovery has since replaced.
+        """Return whether this node's history has another revision at the head.
 
-        A recovery reuses log indexes, but makes the revision jump ahead.
+        A recovery or a rollback reuses log indexes, and a recovery makes the revision jump ahead.
         """
+        later = self._marks[self._count_until(head.log_index - 1) :]
+        if later and later[0].revision < head.revision:
+            return True
         return head.is_exact and self._revision_until(head.log_index) > head.revision
 
     def entry_age_seconds(self, head: Head) -> float:

@@ -31,7 +31,7 @@ from anchor.system.yielding import Yielder
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.backup.continuous.backlog import Backlog
+    from anchor.backup.continuous.backlog import Backlog, Mark
     from anchor.backup.continuous.uploader import Uploader
     from anchor.backup.scheduled.location_memory import LocationMemory
     from anchor.backup.segments import SegmentName
@@ -104,10 +104,11 @@ class Timeline:
         return bool(self.marker and not self.marker.parent and self._directory.identity.succeeds)
 
     def report(self) -> dict[str, object]:
-        """Return what ``follow_uploader`` on another node needs."""
-        is_usable = self.is_verified and not (self.survey.needs_backup or self.is_doubtful)
-        is_usable &= self.survey.restorable == self.head
-        return {"timeline": self.id, "head": self.head} if is_usable else {}
+        """Return what another node needs to follow this one, or to join its timeline."""
+        if not self.is_verified or self.is_doubtful:
+            return {}
+        is_usable = not self.survey.needs_backup and self.survey.restorable == self.head
+        return {"timeline": self.id, "head": self.head} if is_usable else {"awaits_backup": self.id}
 
     # ----------------------------------------------------------------- without listings
 
@@ -153,12 +154,14 @@ class Timeline:
                 if self._is_in_question(survey):
                     self._update_doubt(survey, verdict)
                 self._accept(survey, is_verified=verdict is not Verdict.AHEAD)
-                if survey.last_timeline <= self._last_number or not self.is_verified:
+                # A survey sees another timeline only once that has a backup.
+                may_be_outdated = survey.last_timeline > self._last_number or self.is_doubtful
+                if not (may_be_outdated and self.is_verified):
                     return
                 own = self.id
         number = self._uploader.last_timeline(cluster_id)
         newest = timeline_id(cluster_id, number)
-        if (survey := self._survey(newest, 0)) is None:
+        if (own and number <= self._last_number) or (survey := self._survey(newest, 0)) is None:
             return
         verdict = self._compare_newer(newest, survey) if own else self._compare(survey)
         if own and verdict is not Verdict.SAME:  # a copy of this cluster runs beside it
@@ -180,7 +183,10 @@ class Timeline:
         is_outdated = survey.last_timeline > number_of(self.id)
         has_grown = survey.head.log_index > self.head.log_index
         has_new_gap = survey.gap_index > self.survey.gap_index
-        return self._doubtful_index > 0 or has_new_gap or (is_outdated and has_grown)
+        is_closed = self.survey.needs_backup and not survey.needs_backup
+        is_closed_by_other = is_closed and not (self.owns_marker and survey.marker == self.marker)
+        is_suspect = has_new_gap or is_closed_by_other or (is_outdated and has_grown)
+        return self._doubtful_index > 0 or is_suspect
 
     def _update_doubt(self, survey: Survey, verdict: Verdict) -> None:
         """Doubt the newest objects, unless the comparison or a peer confirms them."""
@@ -188,9 +194,11 @@ class Timeline:
         self._doubtful_index = 0 if is_own else max(survey.head, survey.last_start).log_index
 
     def leave_if_doubtful(self) -> None:
-        """Move to a new timeline before a gap is recorded in one that may be a clone's."""
-        if self.is_doubtful and self._last_number > 1:
-            self._replace(self.id, self._last_number + 1)
+        """Move to a new timeline before a gap is recorded in one that another history has left."""
+        if self.is_doubtful:
+            number = self._uploader.last_timeline(self._directory.identity.cluster_id)
+            if (number := max(number, self._last_number)) > 1:
+                self._replace(self.id, number + 1)
 
     def _replace(self, replaced: str, number: int) -> None:
         self._switch(timeline_id(self._directory.identity.cluster_id, number), number)
@@ -208,8 +216,11 @@ class Timeline:
             return self._compare(survey)
         node_id = survey.marker.node_id
         is_own = node_id == self._peers.own_id
-        used = self.id if is_own else self._peers.report_of(node_id).get("timeline")
+        report = {"timeline": self.id} if is_own else self._peers.report_of(node_id)
+        used = report.get("timeline")
         verdict = self._compare(survey) if used in {None, timeline} else Verdict.OTHER
+        if verdict is Verdict.UNKNOWN and timeline in {used, report.get("awaits_backup")}:
+            return Verdict.SAME
         if verdict is Verdict.SAME and used is None:
             verdict = Verdict.UNKNOWN if self._has_joined_unconfirmed else verdict
             self._has_joined_unconfirmed = True
@@ -255,6 +266,14 @@ class Timeline:
 
     # ----------------------------------------------------------------- writing the marker
 
+    def covers(self, index: int) -> bool:
+        """Return whether a full backup up to this entry needs no new marker.
+
+        The node that closes a gap must own the marker, or it could take its backup for a clone's.
+        """
+        is_recent = self.marker is not None and self.marker.log_index >= index
+        return is_recent and (self.owns_marker or not self.survey.needs_backup)
+
     def write_marker(self, **fields: Any) -> bool:  # noqa: ANN401 - those of ``Marker``
         """Write the marker for the last applied entry; False if another node was faster."""
         mark, now_ms = self._backlog.mark(), math.floor(time.time() * 1000)
@@ -273,9 +292,11 @@ class Timeline:
             parent=marker.parent or self.replaced or self._directory.identity.succeeds,
             **fields,
         )
-        if mark.log_index > marker.log_index:
+        if mark.log_index > marker.log_index and not self.is_doubtful:
             own = fingerprint(self._directory.log, mark.log_index)
-            marker = marker._replace(log_index=mark.log_index, fingerprint=own)
+            marker = marker._replace(
+                log_index=mark.log_index, fingerprint=own, state_hash=_state_hash(mark)
+            )
         self.is_verified = False  # in case the write fails, but takes effect
         if not self._uploader.write_marker(self.id, marker, is_first=self.marker is None):
             return False
@@ -302,7 +323,11 @@ class Timeline:
 #   A node writes it before anything whose name proves too little: a gap record, a full backup, or a
 #   segment that ends with an election's entry or a membership change.
 #
-# The state's digest would not do, because a node that has restarted knows only the newest.
+# A fingerprint also confirms the objects before it. A node that could not compare those therefore
+# writes its own only after its gap record, which makes restores start from a later backup.
+#
+# A node that has restarted knows only the state's newest digest. That serves where the marker's
+# entry is still the last, as in an idle cluster, even if the log is empty after a snapshot.
 
 FINGERPRINT_ENTRIES = 16  # at most; the log keeps this many entries before the head
 
@@ -323,10 +348,9 @@ def compare(survey: Survey, log: LogStorage, backlog: Backlog) -> Verdict:
     segment_index = segment.last_index if segment else 0
     if max(marker_index, segment_index, survey.last_start.log_index) > backlog.mark().log_index:
         return Verdict.AHEAD
-    by_marker = _compare_marker(marker, log) if marker else Verdict.SAME
+    by_marker = _compare_marker(marker, log, backlog.mark()) if marker else Verdict.SAME
     by_segment = _compare_segment(segment, log) if segment else Verdict.SAME
     is_contradicted = any(map(backlog.contradicts, (survey.head, survey.last_start)))
-    is_contradicted |= survey.last_start.revision > backlog.mark().revision
     if is_contradicted or Verdict.OTHER in {by_marker, by_segment}:
         return Verdict.OTHER
     return by_marker if marker_index >= segment_index else by_segment
@@ -348,11 +372,18 @@ def is_dated(log: LogStorage, index: int) -> bool:
     return any(map(time_of, _backwards(log, index, index)))
 
 
-def _compare_marker(marker: Marker, log: LogStorage) -> Verdict:
+def _state_hash(mark: Mark) -> str:
+    """The marker is not encrypted, and two digests would let a reader test guesses of an entry."""
+    return sha256(b"marker" + mark.digest).hexdigest()[:32]
+
+
+def _compare_marker(marker: Marker, log: LogStorage, last: Mark) -> Verdict:
     own = fingerprint(log, marker.log_index)
-    if not own or not marker.fingerprint:
-        return Verdict.UNKNOWN
-    return Verdict.SAME if own == marker.fingerprint else Verdict.OTHER
+    if own and marker.fingerprint:
+        return Verdict.SAME if own == marker.fingerprint else Verdict.OTHER
+    if marker.state_hash and marker.log_index == last.log_index:
+        return Verdict.SAME if marker.state_hash == _state_hash(last) else Verdict.OTHER
+    return Verdict.UNKNOWN
 
 
 def _compare_segment(name: SegmentName, log: LogStorage) -> Verdict:

@@ -262,7 +262,7 @@ class BackupScheduler:
         if new := self._listing.misdated - earlier.misdated:
             warning = (
                 f"found backups that are dated in the future ({len(new)}, up to {max(new)}); they "
-                "count as the oldest and are deleted first. Check the clocks of all nodes"
+                "do not count as the newest and may be deleted first. Check the clocks of all nodes"
             )
             self._host.events.emit("snapshot", warning, logging.WARNING)
         others = listing.other_clusters - {short_id(self._host.directory.identity.succeeds)}
@@ -289,7 +289,7 @@ class BackupScheduler:
             time_ms = math.ceil(time.time() * 1000) if is_base else 0
             index = held.snapshot.metadata.last_included_index
             if is_base and self.archive and self.archive.prepare_backup(index) != timeline:
-                return  # the listing, and so the backups to delete, are another timeline's
+                return  # the snapshot or the listing is outdated, so the next check starts again
             encrypted = bool(options.recipients)
             task = Task(
                 str(options.location),

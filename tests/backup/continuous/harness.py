@@ -122,7 +122,7 @@ class Member:
             snapshot_bytes=THRESHOLDS.size_bytes,
             transport=SimpleNamespace(connected=self.cluster.is_connected),
         )
-        clock = self.cluster.clock
+        clock, self._required_index = self.cluster.clock, 0
         self.failures = BackupFailures(self.events, options.description)
         self.memory = LocationMemory(self.directory, options.address, self.failures, clock)
         backups = SimpleNamespace(
@@ -137,8 +137,16 @@ class Member:
         return self.is_connected and not self.is_slow
 
     def _require_backup(self, index):
-        if index and self.takes_backups and not self.storage.failing:
+        self._required_index = index
+
+    def step(self):
+        """Do the work of the archiver, and take the backup that it requires."""
+        while self.archiver.step():
+            pass
+        if self._required_index and self.takes_backups and not self.storage.failing:
+            self.archiver.prepare_backup(self.machine.applied_index)
             self.take_backup()
+            self._required_index = 0
 
     def take_backup(self):
         position = Position(self.machine.applied_index, self.machine.revision, 1)
@@ -227,8 +235,7 @@ class Cluster(ExitStack):
                 if member.is_running:
                     member.archiver.poll()
                     lag_seconds = max(lag_seconds, member.archiver.lag_seconds)
-                    while member.archiver.step():
-                        pass
+                    member.step()
         return lag_seconds
 
     def archived(self, storage=None):

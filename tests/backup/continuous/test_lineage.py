@@ -1,7 +1,6 @@
 """Which history a restore uses after clones, rollbacks and wrong clocks, and when it asks."""
 
 import json
-import random
 import re
 from datetime import datetime
 
@@ -14,15 +13,8 @@ from anchor.backup.replay.history import read_log
 from anchor.backup.timelines import Marker, list_extents
 from tests.backup.continuous.histories import ago, copy_of, put, replace, value_at
 from tests.backup.continuous.model.run import Run, own_timeline
-from tests.backup.continuous.model.world import World
 
 SKEWS_SECONDS = [-86_400, -30, 0, 3600]
-
-
-@pytest.fixture
-def world(tmp_path):
-    with (world := World(tmp_path, random.Random(1))).patched():
-        yield world
 
 
 def offered(world, target=LATEST, **options):

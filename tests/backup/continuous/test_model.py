@@ -59,5 +59,10 @@ def test_a_cluster_does_not_keep_joining_the_timelines_of_an_idle_copy(tmp_path,
     assert run_seed(seed, tmp_path)["clone"]
 
 
+@pytest.mark.parametrize("seed", [56736087, 8604473, 8102090])
+def test_seeds_with_a_wrong_clock_that_once_found_a_fault(tmp_path, seed):
+    assert run_seed(seed, tmp_path)["wrong_clock"]
+
+
 def test_a_peer_ends_the_doubt_about_the_timeline_after_a_rollback(tmp_path):
     assert run_seed(8103572, tmp_path, "clone")["roll_back"]

@@ -1,6 +1,5 @@
 """Histories that reuse log indexes, locations that are replaced, and what listings cost."""
 
-import random
 from types import SimpleNamespace
 
 import pytest
@@ -14,15 +13,8 @@ from anchor.raft import EntryKind
 from tests.backup.continuous import harness
 from tests.backup.continuous.histories import ago, copy_of, put, replace, value_at
 from tests.backup.continuous.model.run import Run, own_timeline
-from tests.backup.continuous.model.world import World
 
 DAY_SECONDS = 86_400
-
-
-@pytest.fixture
-def world(tmp_path):
-    with (world := World(tmp_path, random.Random(1))).patched():
-        yield world
 
 
 def status_of(cluster):
