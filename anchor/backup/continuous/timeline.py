@@ -80,6 +80,7 @@ class Timeline:
         self._is_marker_live = False  # whether this node has seen the marker change
         self._listed_index = 0  # a survey checks the uploads after this entry
         self._doubtful_index = 0  # entries up to this one could not be compared
+        self._is_gap_unconfirmed = False  # if so, the backup that closes it may be a clone's
         self._last_number = 0  # of the timelines that were compared
         self._has_joined_unconfirmed = False  # see ``_compare_newer``
 
@@ -154,8 +155,9 @@ class Timeline:
                 if self._is_in_question(survey):
                     self._update_doubt(survey, verdict)
                 self._accept(survey, is_verified=verdict is not Verdict.AHEAD)
-                # A survey sees another timeline only once that has a backup.
-                may_be_outdated = survey.last_timeline > self._last_number or self.is_doubtful
+                # A survey sees a newer timeline only once it has a backup. A gap must not wait.
+                needs_gap = self.head.log_index < self.dropped_index
+                may_be_outdated = survey.last_timeline > self._last_number or needs_gap
                 if not (may_be_outdated and self.is_verified):
                     return
                 own = self.id
@@ -183,14 +185,14 @@ class Timeline:
         is_outdated = survey.last_timeline > number_of(self.id)
         has_grown = survey.head.log_index > self.head.log_index
         has_new_gap = survey.gap_index > self.survey.gap_index
-        is_closed = self.survey.needs_backup and not survey.needs_backup
-        is_closed_by_other = is_closed and not (self.owns_marker and survey.marker == self.marker)
+        is_closed_by_other = self._is_gap_unconfirmed and not survey.needs_backup
         is_suspect = has_new_gap or is_closed_by_other or (is_outdated and has_grown)
         return self._doubtful_index > 0 or is_suspect
 
     def _update_doubt(self, survey: Survey, verdict: Verdict) -> None:
         """Doubt the newest objects, unless the comparison or a peer confirms them."""
         is_own = verdict is Verdict.SAME or self._may_continue(survey)
+        self._is_gap_unconfirmed = verdict is not Verdict.SAME and survey.needs_backup
         self._doubtful_index = 0 if is_own else max(survey.head, survey.last_start).log_index
 
     def leave_if_doubtful(self) -> None:
@@ -219,7 +221,7 @@ class Timeline:
         report = {"timeline": self.id} if is_own else self._peers.report_of(node_id)
         used = report.get("timeline")
         verdict = self._compare(survey) if used in {None, timeline} else Verdict.OTHER
-        if verdict is Verdict.UNKNOWN and timeline in {used, report.get("awaits_backup")}:
+        if verdict in {Verdict.SAME, Verdict.UNKNOWN} and _timeline_in(report) == timeline:
             return Verdict.SAME
         if verdict is Verdict.SAME and used is None:
             verdict = Verdict.UNKNOWN if self._has_joined_unconfirmed else verdict
@@ -234,12 +236,13 @@ class Timeline:
         is_unused = survey.needs_backup and survey.head.log_index == survey.gap_index
         if survey.marker is None or is_unused:
             return True
-        return self._peers.report_of(survey.marker.node_id).get("timeline") == self.id
+        return _timeline_in(self._peers.report_of(survey.marker.node_id)) == self.id
 
     def _switch(self, timeline: str, last_number: int) -> None:
         self.id, self.replaced, self._last_number = timeline, "", last_number
         self.marker, self._doubtful_index = None, 0
         self.owns_marker = self.has_uploaded = self._is_marker_live = False
+        self._is_gap_unconfirmed = False
 
     def _survey(self, timeline: str, known_index: int) -> Survey | None:
         """Return a survey, or None if the location may not be the one that had the archive."""
@@ -267,12 +270,9 @@ class Timeline:
     # ----------------------------------------------------------------- writing the marker
 
     def covers(self, index: int) -> bool:
-        """Return whether a full backup up to this entry needs no new marker.
-
-        The node that closes a gap must own the marker, or it could take its backup for a clone's.
-        """
+        """Return whether a full backup up to this entry needs no new marker."""
         is_recent = self.marker is not None and self.marker.log_index >= index
-        return is_recent and (self.owns_marker or not self.survey.needs_backup)
+        return is_recent and not self._is_gap_unconfirmed
 
     def write_marker(self, **fields: Any) -> bool:  # noqa: ANN401 - those of ``Marker``
         """Write the marker for the last applied entry; False if another node was faster."""
@@ -302,12 +302,18 @@ class Timeline:
             return False
         self.marker, self.marker_seen_at = marker, self._clock()
         self.is_verified = self.owns_marker = True
+        self._is_gap_unconfirmed = False
         return True
 
     def start_at(self, head: Head) -> None:
         """Record that this node has written a gap record that ends here."""
         self.survey, self.replaced = Survey(head, head.log_index), ""
         self._listed_index, self._doubtful_index = head.log_index, 0
+
+
+def _timeline_in(report: dict[str, Any]) -> str | None:
+    """Return the timeline that a peer has verified. Release 0.4.0 knows only the first field."""
+    return report.get("timeline") or report.get("awaits_backup")
 
 
 # --------------------------------------------------------------------- continuity

@@ -167,3 +167,36 @@ def test_snapshot_from_before_the_gap_is_not_put_among_the_doubtful_segments(wor
     drop_log(node)
     archiver = node.process.archiver
     assert [archiver.prepare_backup(each) for each in (index, index + 1)] == ["", cluster.id]
+
+
+def outlast_the_log(cluster):
+    """Let the location fail until no node has the entries that it lacks."""
+    for node in cluster.nodes:
+        node.mount.failure_rate = 4.0
+    for _ in range(40):
+        put(cluster, b"unarchived", seconds=1)
+    for node in cluster.nodes:
+        node.compact()
+        node.mount.failure_rate = 0.0
+
+
+def test_node_records_no_gap_while_a_peer_takes_the_first_backup_of_a_newer_timeline(world):
+    put(cluster := rolled_back(world, 3), b"second timeline", seconds=30)
+    outlast_the_log(cluster)
+    cluster.nodes[0].process = Process(cluster.nodes[0])
+    with patch.object(Process, "take_backup"):
+        world.sleep(20)
+    put(cluster, b"last", seconds=60)
+    assert value_at(world) == b"last"
+
+
+def test_backup_that_closes_a_confirmed_gap_causes_no_doubt(world):
+    cluster = rolled_back(world, 3)
+    with patch.object(Process, "take_backup"):
+        world.sleep(10)
+    assert cluster.nodes[0].process.take_backup()
+    outlast_the_log(cluster)
+    cluster.nodes[0].process = None
+    put(cluster, b"last", seconds=120)
+    assert {node.process.archiver.status()["timeline"] for node in cluster.current} == {2}
+    assert value_at(world) == b"last"
