@@ -367,6 +367,8 @@ class Run:
 
     def lose_segment(self, cluster):
         """Delete the newest segment. The nodes still have its entries, and upload them again."""
+        self.heal(cluster)
+        cluster.execute(Write(b"key0", b""))  # archives the entries that a snapshot has replaced
         self.settle(cluster)
         location, timeline = (
             open_location(self.world.path),
