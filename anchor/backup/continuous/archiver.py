@@ -140,7 +140,7 @@ class Archiver:
             return "a response from the location"
         if self._backups.location_memory.is_paused:
             return "the earlier backups to return to the location, or for 'backup confirm'"
-        if not self.timeline.id:
+        if not self.timeline.id or self.timeline.is_ahead:
             return "a quorum, because the archive has entries that this node lacks"
         doubt = "another node to confirm the archive's history, or for its turn to record a gap"
         backup = None if self._incomplete_since is None else "a full backup"

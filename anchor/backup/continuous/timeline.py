@@ -72,6 +72,7 @@ class Timeline:
         self.survey = Survey()
         self.surveyed_at = -math.inf
         self.is_verified = False  # whether all that the timeline has is from this node's history
+        self.is_ahead = False  # whether it has later entries, which only a quorum can confirm
         self.replaced = ""  # the timeline that this one replaces, until this one has been started
         self.marker: Marker | None = None
         self.marker_seen_at = -math.inf  # when the marker was last found to be new
@@ -263,7 +264,7 @@ class Timeline:
 
     def _accept(self, survey: Survey, *, is_verified: bool) -> None:
         self.has_uploaded &= survey.head == self.head
-        self.survey, self.is_verified = survey, is_verified
+        self.survey, self.is_verified, self.is_ahead = survey, is_verified, not is_verified
         self._listed_index = survey.head.log_index
         self._see(survey.marker)
 

@@ -44,6 +44,7 @@ CLONES = {
     "it advances a doubtful timeline": (980282019, "clone wrong_clock"),
     "it records a gap": (7000528, "clone wrong_clock"),
     "it advances the timeline while a node is isolated": (8103021, "clone wrong_clock"),
+    "it is ahead of an isolated node": (61001202, "clone wrong_clock"),
     "its backup is the only object that a node can see": (8203471, "clone wrong_clock"),
 }
 
