@@ -175,12 +175,9 @@ class Archiver:
                 self._learn(must_survey=True)
                 if timeline.is_verified and timeline.is_doubtful:
                     self._start_over()
-                is_ready = timeline.is_verified and not timeline.is_doubtful
-                if (
-                    is_ready
-                    and self.head != NO_HEAD
-                    and (timeline.covers(index) or self._write_marker())
-                ):
+                is_own = timeline.is_verified and not timeline.is_doubtful
+                is_ready = is_own and self.head != NO_HEAD
+                if is_ready and (timeline.covers(index) or self._write_marker()):
                     return timeline.id if index >= timeline.survey.gap_index else ""
             except WorkerError as error:
                 raise BackupError("backup", str(error)) from None
