@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from unittest import mock
 from urllib.parse import unquote_to_bytes
 
+from anchor import bench
 from anchor.api import etcd_gateway
 from anchor.api.admin import events
 from anchor.api.app import create_app
@@ -68,6 +69,7 @@ EXTRA_REQUESTS: list[tuple[str, str, str, str | bytes]] = [
     ("GET", "/watch?prefix=a&since=2&previous=true", "Accept: text/event-stream", b""),
     ("POST", "/members", "", b'{"members": [{"id": "a", "addr": "h:1"}], "force": true}'),
     ("POST", "/sessions", "", b'{"ttl_seconds": 60, "name": "x"}'),
+    ("POST", "/bench", "", b"{}"),
     ("POST", "/users/new", "", b'{"grant": {"read": ["a/"], "write": ["b"], "state": true}}'),
     ("POST", "/users/new/tokens", "", b'{"read": ["a/"], "administer": true}'),
     ("POST", "/v3/kv/txn", "", ETCD_TRANSACTION),
@@ -188,6 +190,9 @@ def open_target(_recorded: Path | None = None) -> Iterator[Target]:
         mock.patch.object(events, "MAX_WAIT_SECONDS", 0.001),
         mock.patch.object(events, "KEEP_ALIVE_SECONDS", 0.0001),
         mock.patch.object(etcd_gateway, "_FIRST_RESPONSE_SECONDS", 0.001),
+        # A load test's threads are greenlets only in a node. Here it ends before any request.
+        mock.patch.object(bench, "_spawn", lambda run: run()),
+        mock.patch.object(bench.Benchmark, "_run_phase"),
         closing(AppClient(collector)) as client,
     ):
         yield Target(client.fuzz, _seeds(), head_bytes=1)
