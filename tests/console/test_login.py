@@ -32,6 +32,7 @@ def test_a_password_logs_in_after_auth_enable(tabs, tmp_path):
         expect(page.get_by_role("alert")).to_contain_text("password is wrong")
         log_in(page, "pw")
         expect(navigation(page)).to_contain_text(["Keys"])
+        expect(page.locator(".view-cluster")).to_contain_text(node.node_id)  # before the node stops
 
 
 def test_the_token_stays_in_the_tab_until_the_user_logs_out(tabs, secure_cluster):
