@@ -277,11 +277,11 @@ class SnapshotStore:
     def pinned_bytes(self, state: Path) -> int:
         """Return the size of the tables that only unheld snapshots link, and not ``state``.
 
-        Non-blocking: a few µs per table.
+        Snapshots that are being deleted count too. Non-blocking: a few µs per table.
         """
         sizes = {
             inode: size_bytes
-            for path in self._paths()
+            for path in self.directories()
             if not self._holds[path]
             for inode, size_bytes in _tables(path / STATE)
         }

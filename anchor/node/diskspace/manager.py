@@ -59,6 +59,7 @@ class DiskSpaceManager:
         )
         self._compactor = StateCompactor(deps.directory, self.space, snapshots, machine)
         self.space.dead_blob_bytes = self._compactor.dead_blob_bytes
+        self.space.is_compacting = lambda: self._compactor.is_running
         if deps.quota_bytes:
             self.space.correct_estimate = GrowthTracker(
                 deps.directory, machine, self._compactor.uncompacted_bytes

@@ -71,6 +71,7 @@ class DiskSpaceMonitor:
         # Takes the sizes of the data and of the history; see ``quota.py``.
         self.correct_estimate: Callable[[int, int], int] = lambda data_bytes, _: data_bytes
         self.dead_blob_bytes: Callable[[], int] = lambda: 0  # what a compaction would free
+        self.is_compacting: Callable[[], bool] = lambda: False  # whether the node runs one
         self.free_bytes = self.reserve_bytes = self.used_bytes = 0
         self.directory_bytes: int | None = None  # set by ``manager.py``
         self.inodes = Inodes()
@@ -261,7 +262,7 @@ class DiskSpaceMonitor:
         ):
             self._cleanup_since = None
             return FreeSpace.PLENTY
-        if self.level is FreeSpace.PLENTY and self._cleanup_may_suffice(required_bytes):
+        if self.level is FreeSpace.PLENTY and self._cleanup_may_suffice():
             return FreeSpace.PLENTY
         if self.free_bytes >= self._required_bytes(FreeSpace.LOW):
             return FreeSpace.LOW
@@ -272,8 +273,8 @@ class DiskSpaceMonitor:
             return FreeSpace.VOTES_ONLY
         return FreeSpace.NONE
 
-    def _cleanup_may_suffice(self, required_bytes: int) -> bool:
-        """Return whether pending cleanup can still free ``required_bytes`` in time."""
+    def _cleanup_may_suffice(self) -> bool:
+        """Return whether pending cleanup can still restore the reserve in time."""
         if self._cleanup_since is None:
             self._cleanup_since = self._clock()
         directory = self._directory
@@ -282,10 +283,20 @@ class DiskSpaceMonitor:
             or self.free_bytes < directory.disk.reserve_bytes()
         ):
             return False
-        pending_bytes = directory.compaction_bytes() + directory.reclaimable_bytes()
-        missing_bytes = required_bytes - self.free_bytes - pending_bytes
-        self.needs_compaction = missing_bytes > 0 and self.dead_blob_bytes() >= missing_bytes
-        return missing_bytes <= 0 or self.needs_compaction
+        if self.is_compacting():  # A relocation adds live data before it frees any.
+            return True
+        # Other threads turn dead values into obsolete files, and those into free space, which also
+        # lowers the reserve. Measuring in the same order misses none of these bytes.
+        dead_bytes = self.dead_blob_bytes()
+        pending_bytes = directory.reclaimable_bytes() + directory.compaction_bytes()
+        self.free_bytes = max(self.free_bytes, directory.disk.free_bytes())
+        self.reserve_bytes = directory.reserve_bytes()
+        missing_bytes = self.reserve_bytes - self.free_bytes
+        if missing_bytes > pending_bytes + dead_bytes:
+            return False
+        # Some of the pending bytes stay, so writes do not wait for them alone if more are dead.
+        self.needs_compaction = missing_bytes > 0 and max(missing_bytes, dead_bytes) > pending_bytes
+        return True
 
     def _required_bytes(self, level: FreeSpace) -> int:
         """Return the free bytes required for a level; returning to it takes an eighth more."""

@@ -221,7 +221,7 @@ class StateCompactor:
         self._snapshots = snapshots
         self._machine = machine
         self._clock = clock
-        self._is_running = False
+        self.is_running = False
         self._due_at = float("-inf")
         self._compacted_index = -1
         self._last_misfit = -1, 0  # applied index and spare bytes when the live data did not fit
@@ -235,7 +235,7 @@ class StateCompactor:
         """
         return (
             (self._space.rejects_writes or self._space.needs_compaction)
-            and not self._is_running
+            and not self.is_running
             and self._clock() >= self._due_at
             and self._compacted_index != applied_index
             and (self._can_compact_slices() or self._can_compact_all(applied_index))
@@ -263,7 +263,7 @@ class StateCompactor:
 
         Blocks this greenlet, maybe for minutes.
         """
-        self._is_running, started_at = True, self._clock()
+        self.is_running, started_at = True, self._clock()
         try:
             self._machine.flush()  # otherwise RocksDB may never see the last deletions
             is_purging = bool(self._machine.revocations)  # It deletes more without a new entry.
@@ -271,7 +271,7 @@ class StateCompactor:
             if is_compacted and self._relocate(NO_GARBAGE) and not is_purging:
                 self._compacted_index = applied_index
         finally:
-            self._is_running, ended_at = False, self._clock()
+            self.is_running, ended_at = False, self._clock()
             # Compact up to half of the time, not a tenth: clients are waiting to write again.
             self._due_at = ended_at + min(
                 max(PAUSE_SECONDS, ended_at - started_at), MAX_REST_SECONDS
@@ -292,7 +292,7 @@ class StateCompactor:
 
         Less is enough if it exceeds ``spare_bytes`` below the quota, which needs an exact size.
         """
-        if self._is_running or self._machine.revocations or self._clock() < self._history_check_at:
+        if self.is_running or self._machine.revocations or self._clock() < self._history_check_at:
             return False
         self._history_check_at = self._clock() + PAUSE_SECONDS
         threshold_bytes = min(
@@ -303,7 +303,7 @@ class StateCompactor:
     def compact_history_range(self) -> None:
         """Compact the key ranges of the removed history and its bodies. Blocks this greenlet."""
         self._machine.flush()
-        self._is_running = True
+        self.is_running = True
         removed_bytes, (start, end) = self._machine.trimmed_history()
         try:
             state = self._directory.state
@@ -312,24 +312,24 @@ class StateCompactor:
                 self._snapshots.run_exclusive(partial(state.compact, start, end))
                 self._run_unless_replaced(state, state.compact_references)
         finally:
-            self._is_running, self._reclaimed_bytes = False, removed_bytes
+            self.is_running, self._reclaimed_bytes = False, removed_bytes
 
     def compact_state(self, garbage: GarbagePolicy) -> bool:
         """Compact the whole state in slices; return whether it completed. Blocks this greenlet."""
-        if self._is_running or not self._can_compact_slices():
+        if self.is_running or not self._can_compact_slices():
             return False
-        self._is_running = True
+        self.is_running = True
         try:
             self._machine.flush()
             return self._compact_slices() and self._relocate(garbage)
         finally:
-            self._is_running = False
+            self.is_running = False
 
     def compact_now(self, *, rewrite: bool = False) -> bool:
         """Compact the whole state after any running compaction; return whether it completed."""
-        while self._is_running:
+        while self.is_running:
             gevent.sleep(_POLL_SECONDS)
-        self._is_running = True
+        self.is_running = True
         try:
             self._machine.flush()
             is_compacted = self._compact_slices(rewrite=rewrite) or self._compact_all(
@@ -337,7 +337,7 @@ class StateCompactor:
             )
             return is_compacted and self._relocate(NO_GARBAGE)
         finally:
-            self._is_running = False
+            self.is_running = False
 
     def _compact_all(self, applied_index: int, *, rewrite: bool = False) -> bool:
         """Compact the whole state at once if no slice fits but the live data does; True if done."""

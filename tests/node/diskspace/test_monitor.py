@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from itertools import count
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast
 
@@ -38,6 +39,7 @@ class FakeDisk:
         self.ballast_left = self.ballast_bytes = 16 * MIB
         self.minimum_bytes, self.flush_reserve_bytes = MIB, 16 * MIB
         self.compacting = self.reclaimable = 0
+        self.reserve = 32 * MIB
         self.now = 0.0
         self.refills = 0
         self.quota_exceeded = False
@@ -78,7 +80,7 @@ class FakeDisk:
         directory = SimpleNamespace(
             disk=self,
             state=state,
-            reserve_bytes=lambda: 32 * MIB,
+            reserve_bytes=lambda: self.reserve,
             compaction_bytes=lambda: self.compacting,
             reclaimable_bytes=lambda: self.reclaimable,
             warnings=self.warnings,
@@ -171,7 +173,7 @@ def test_disk_is_full_if_cleanup_times_out_or_cannot_free_enough() -> None:
 
 @pytest.mark.parametrize(
     ("reclaimable_mib", "dead_mib", "needs_compaction", "is_full"),
-    [(3, 4, True, False), (7, 4, False, False), (3, 3, False, True)],
+    [(3, 4, True, False), (7, 4, False, False), (7, 8, True, False), (3, 3, False, True)],
 )
 def test_writes_wait_for_a_compaction_if_dead_values_take_the_missing_space(
     reclaimable_mib: int, dead_mib: int, *, needs_compaction: bool, is_full: bool
@@ -186,6 +188,49 @@ def test_writes_wait_for_a_compaction_if_dead_values_take_the_missing_space(
     disk.free = 100 * MIB
     disk.poll(space)
     assert not space.needs_compaction
+
+
+def test_disk_is_not_full_by_the_reserve_of_tables_that_were_just_freed():
+    disk = FakeDisk()
+    space = disk.monitor()
+    disk.poll(space)
+    disk.free, disk.reserve = 30 * MIB, 28 * MIB
+    space.poll()  # before the next regular measurement
+    assert not space.is_full
+    space.poll()
+    assert not space.needs_cleanup
+
+
+@pytest.mark.parametrize("period", [1, 2, 3])
+@pytest.mark.parametrize("start", range(8))
+def test_disk_is_not_full_when_space_is_freed_between_two_measurements(start, period):
+    """Dead values become obsolete files and then free space, while the monitor measures them."""
+    disk = FakeDisk()
+    stages = ["dead", "obsolete", "free"]
+    calls = count(-start)
+
+    def size_at(stage):
+        return 7 * MIB * (stages[min(2, max(0, next(calls)) // period)] == stage)
+
+    disk.free_bytes = lambda: 25 * MIB + size_at("free")
+    space = disk.monitor()
+    space.dead_blob_bytes = lambda: size_at("dead")
+    space._directory.compaction_bytes = lambda: size_at("obsolete")
+    disk.poll(space)
+    assert not space.is_full
+
+
+def test_writes_wait_for_a_running_compaction_until_the_timeout():
+    """A relocation takes free space and raises the reserve before it frees the dead values."""
+    disk = FakeDisk()
+    space = disk.monitor()
+    space.is_compacting = lambda: True
+    disk.free = 25 * MIB
+    disk.poll(space)
+    assert (space.needs_cleanup, space.is_full) == (True, False)
+    disk.now += CLEANUP_TIMEOUT_SECONDS
+    disk.poll(space)
+    assert space.is_full
 
 
 def test_deletions_are_accepted_while_a_flush_fits() -> None:

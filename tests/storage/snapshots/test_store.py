@@ -98,7 +98,9 @@ def test_pinned_bytes_counts_replaced_tables_of_unheld_snapshots_once(tmp_path: 
         assert len(store.set_aside(newest.metadata)) == 0
         assert [stored.metadata for stored in store.all()] == [later.metadata, newest.metadata]
         store.release(newest)
-        for path in store.set_aside(later.metadata):
+        removed = store.set_aside(later.metadata)
+        assert store.pinned_bytes(state.path) == replaced_bytes  # The space is not free yet.
+        for path in removed:
             shutil.rmtree(path)
         assert store.pinned_bytes(state.path) == 0
 
