@@ -438,12 +438,12 @@ class Cluster(ServerCluster[NodeProcess]):
         return max(leaders, key=lambda pair: pair[0])[1] if leaders else None
 
     def wait_until_caught_up(self, seconds: float = READY_SECONDS) -> None:
-        """Wait until all nodes have the same applied index and digest."""
+        """Wait until all nodes have applied entries, and have the same applied index and digest."""
         eventually("all nodes have caught up", self._is_caught_up, seconds)
 
     def _is_caught_up(self) -> bool:
         statuses = [node.status() for node in self.nodes]
-        if any(status is None for status in statuses):
+        if not all(status and status["applied_index"] for status in statuses):
             return False
         return len({(s["applied_index"], s["digest"]) for s in statuses if s}) == 1
 

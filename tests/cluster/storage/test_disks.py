@@ -333,6 +333,7 @@ def test_failed_fsync_stops_the_node_with_one_log_line(tmp_path: Path, fsync_fau
             node.start()
         victim.start(LD_PRELOAD=str(fsync_faults), FSYNC_FAULT=str(fault))
         cluster.wait_until_healthy()
+        cluster.wait_until_caught_up()  # Applying the first entry syncs a file of the state.
         before = len(victim.log_path.read_text().splitlines())
         fault.write_text("fail")
         eventually("the node exits", lambda: put(others[0]) and victim.has_exited)

@@ -36,6 +36,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         for node in nodes.nodes:
             node.start(LD_PRELOAD=str(shim), FSYNC_FAULT=str(fault_file(node)))
         nodes.wait_until_healthy()
+        nodes.wait_until_caught_up()  # Applying the first entry syncs a file of the state.
         yield nodes
     finally:
         nodes.kill_all()
