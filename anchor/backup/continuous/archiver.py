@@ -189,7 +189,7 @@ class Archiver:
         """Date the newly applied entries. Non-blocking; call it a few times a second."""
         if self.is_enabled:
             self._backlog.mark()
-            is_waiting = self._can_continue and self._change_age_seconds > SLOW_SECONDS
+            is_waiting = not self.timeline.needs_gap and self._change_age_seconds > SLOW_SECONDS
             if is_waiting and not self.failure and self.timeline.is_verified:
                 self._fail("the uploads do not keep up with the writes")
 
@@ -231,10 +231,6 @@ class Archiver:
     def _can_archive(self) -> bool:
         """Whether the state has protocol 5. Earlier entries cannot be replayed exactly."""
         return self._host.machine.has_protocol_5 and not self._host.raft.is_removed
-
-    @property
-    def _can_continue(self) -> bool:
-        return self.head.log_index >= self.timeline.dropped_index
 
     @property
     def _change_age_seconds(self) -> float:
@@ -315,7 +311,7 @@ class Archiver:
             self._retry_seconds = 0.0
         else:
             self._resume_at = self._clock() + STEP_SECONDS
-        has_caught_up = self._can_continue and self._change_age_seconds < TARGET_SECONDS
+        has_caught_up = not self.timeline.needs_gap and self._change_age_seconds < TARGET_SECONDS
         if self.failure and has_caught_up and not self._retry_seconds:
             self._recover()
         return has_written
@@ -361,7 +357,7 @@ class Archiver:
 
     def _write(self) -> bool:
         """Write what it is this node's turn to write; return whether there was anything."""
-        if not self._can_continue:
+        if self.timeline.needs_gap:
             return not self._finishing.is_set() and self._start_over()
         # Only a write can show that a failure is over, so a failing node does not await its turn.
         is_urgent = self._retry_seconds > 0 or self._finishing.is_set()

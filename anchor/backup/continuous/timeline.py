@@ -96,6 +96,11 @@ class Timeline:
         return max(self._backlog.dropped_index, self._doubtful_index + 1)
 
     @property
+    def needs_gap(self) -> bool:
+        """Whether this node cannot continue from the head."""
+        return self.head.log_index < self.dropped_index
+
+    @property
     def is_doubtful(self) -> bool:
         """Whether this node could not tell if the head is from its history."""
         return self._doubtful_index > 0 and self.head.log_index <= self._doubtful_index
@@ -157,8 +162,7 @@ class Timeline:
                     self._update_doubt(survey, verdict)
                 self._accept(survey, is_verified=verdict is not Verdict.AHEAD)
                 # A survey sees a newer timeline only once it has a backup. A gap must not wait.
-                needs_gap = self.head.log_index < self.dropped_index
-                may_be_outdated = survey.last_timeline > self._last_number or needs_gap
+                may_be_outdated = survey.last_timeline > self._last_number or self.needs_gap
                 if not (may_be_outdated and self.is_verified):
                     return
                 own = self.id
