@@ -32,7 +32,7 @@ def test_a_password_logs_in_after_auth_enable(tabs, tmp_path):
         expect(page.get_by_role("alert")).to_contain_text("password is wrong")
         log_in(page, "pw")
         expect(navigation(page)).to_contain_text(["Keys"])
-        expect(page.locator(".view-cluster")).to_contain_text(node.node_id)  # before the node stops
+        page.close()  # It may still load a view, which fails once the node stops.
 
 
 def test_the_token_stays_in_the_tab_until_the_user_logs_out(tabs, secure_cluster):
@@ -100,3 +100,4 @@ def test_a_login_is_optional_in_permissive_mode(tabs, tmp_path, monkeypatch):
         expect(navigation(page).last).to_have_text("Access")
         page.get_by_role("button", name="Log out").click()
         expect(page.get_by_text("Anonymous")).to_be_visible()
+        page.close()
