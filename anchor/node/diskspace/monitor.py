@@ -9,8 +9,9 @@ ends automatically when space is freed. A lack of inodes has the same effects.
 
 Space may be low only because the node's own *cleanup* is pending: snapshots still link tables that
 a compaction has replaced, the log has not been truncated yet, or blob files hold dead values.
-Writes that add data then wait, which throttles clients to what the machine can sustain. If the
-cleanup does not free enough space within ``CLEANUP_TIMEOUT_SECONDS``, the disk counts as full.
+Writes that add data then wait, as they do while the node compacts its state. That throttles clients
+to what the machine can sustain. If the cleanup does not free enough space within
+``CLEANUP_TIMEOUT_SECONDS``, the disk counts as full.
 
 The quota applies to RocksDB's estimate of the live data: tables, memtables and buffered changes,
 minus overwritten and deleted values and the history. Over the quota, writes are rejected and
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
 MEASURE_SECONDS = 0.5  # interval between queries of RocksDB's size estimates
 BALLAST_RETRY_SECONDS = 10.0  # after failing to refill the ballast, e.g. under a user quota
 CLEANUP_TIMEOUT_SECONDS = 10.0  # how long pending cleanup can keep a disk from counting as full
+COMPACTION_DELAY_SECONDS = 1.0  # how long writes wait for other cleanup before a compaction
 WAITING_SHARE = 0.8  # the part of a write's timeout that it may spend waiting for cleanup
 QUOTA_RESUME_SHARE = 0.95  # fraction of the quota at which writes resume (hysteresis)
 
@@ -71,7 +73,7 @@ class DiskSpaceMonitor:
         # Takes the sizes of the data and of the history; see ``quota.py``.
         self.correct_estimate: Callable[[int, int], int] = lambda data_bytes, _: data_bytes
         self.dead_blob_bytes: Callable[[], int] = lambda: 0  # what a compaction would free
-        self.is_compacting: Callable[[], bool] = lambda: False  # whether the node runs one
+        self.is_compacting: Callable[[], bool] = lambda: False  # see ``StateCompactor``
         self.free_bytes = self.reserve_bytes = self.used_bytes = 0
         self.directory_bytes: int | None = None  # set by ``manager.py``
         self.inodes = Inodes()
@@ -274,28 +276,32 @@ class DiskSpaceMonitor:
         return FreeSpace.NONE
 
     def _cleanup_may_suffice(self) -> bool:
-        """Return whether pending cleanup can still restore the reserve in time."""
+        """Return whether pending cleanup can still restore the reserve in time.
+
+        Updates ``free_bytes``, ``reserve_bytes`` and ``needs_compaction``.
+        """
         if self._cleanup_since is None:
             self._cleanup_since = self._clock()
         directory = self._directory
-        if (
-            self._clock() >= self._cleanup_since + CLEANUP_TIMEOUT_SECONDS
-            or self.free_bytes < directory.disk.reserve_bytes()
-        ):
+        seconds = self._clock() - self._cleanup_since
+        if seconds >= CLEANUP_TIMEOUT_SECONDS or self.free_bytes < directory.disk.reserve_bytes():
             return False
         if self.is_compacting():  # A relocation adds live data before it frees any.
             return True
         # Other threads turn dead values into obsolete files, and those into free space, which also
-        # lowers the reserve. Measuring in the same order misses none of these bytes.
-        dead_bytes = self.dead_blob_bytes()
-        pending_bytes = directory.reclaimable_bytes() + directory.compaction_bytes()
+        # lowers the reserve. Measuring in the same order misses none of these bytes. A file is
+        # reclaimable before it is obsolete if it is the log's, and afterwards if it is the state's.
+        dead_bytes, obsolete_bytes = self.dead_blob_bytes(), directory.compaction_bytes()
+        pending_bytes = directory.reclaimable_bytes()
+        pending_bytes += max(obsolete_bytes, directory.compaction_bytes())
         self.free_bytes = max(self.free_bytes, directory.disk.free_bytes())
         self.reserve_bytes = directory.reserve_bytes()
         missing_bytes = self.reserve_bytes - self.free_bytes
         if missing_bytes > pending_bytes + dead_bytes:
             return False
-        # Some of the pending bytes stay, so writes do not wait for them alone if more are dead.
-        self.needs_compaction = missing_bytes > 0 and max(missing_bytes, dead_bytes) > pending_bytes
+        # The log keeps its newest entries, so not all pending bytes are freed.
+        is_stalled = seconds >= COMPACTION_DELAY_SECONDS and 0 < missing_bytes <= dead_bytes
+        self.needs_compaction = missing_bytes > pending_bytes or is_stalled
         return True
 
     def _required_bytes(self, level: FreeSpace) -> int:

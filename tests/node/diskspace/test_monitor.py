@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect
 from collections import deque
-from itertools import count
+from itertools import combinations_with_replacement, count
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast
 
@@ -14,6 +15,7 @@ from anchor.fsm import encode_delete, encode_put
 from anchor.node.diskspace.monitor import (
     BALLAST_RETRY_SECONDS,
     CLEANUP_TIMEOUT_SECONDS,
+    COMPACTION_DELAY_SECONDS,
     MEASURE_SECONDS,
     DiskSpaceMonitor,
 )
@@ -173,7 +175,7 @@ def test_disk_is_full_if_cleanup_times_out_or_cannot_free_enough() -> None:
 
 @pytest.mark.parametrize(
     ("reclaimable_mib", "dead_mib", "needs_compaction", "is_full"),
-    [(3, 4, True, False), (7, 4, False, False), (7, 8, True, False), (3, 3, False, True)],
+    [(3, 4, True, False), (7, 4, False, False), (3, 3, False, True)],
 )
 def test_writes_wait_for_a_compaction_if_dead_values_take_the_missing_space(
     reclaimable_mib: int, dead_mib: int, *, needs_compaction: bool, is_full: bool
@@ -190,6 +192,18 @@ def test_writes_wait_for_a_compaction_if_dead_values_take_the_missing_space(
     assert not space.needs_compaction
 
 
+def test_dead_values_are_freed_if_the_log_keeps_its_space():
+    disk = FakeDisk()
+    space = disk.monitor()
+    space.dead_blob_bytes = lambda: 6 * MIB
+    disk.free, disk.reclaimable = 29 * MIB, 7 * MIB
+    disk.poll(space)
+    assert (space.needs_cleanup, space.needs_compaction) == (True, False)
+    disk.now += COMPACTION_DELAY_SECONDS
+    disk.poll(space)
+    assert (space.needs_cleanup, space.needs_compaction) == (True, True)
+
+
 def test_disk_is_not_full_by_the_reserve_of_tables_that_were_just_freed():
     disk = FakeDisk()
     space = disk.monitor()
@@ -201,23 +215,30 @@ def test_disk_is_not_full_by_the_reserve_of_tables_that_were_just_freed():
     assert not space.needs_cleanup
 
 
-@pytest.mark.parametrize("period", [1, 2, 3])
-@pytest.mark.parametrize("start", range(8))
-def test_disk_is_not_full_when_space_is_freed_between_two_measurements(start, period):
-    """Dead values become obsolete files and then free space, while the monitor measures them."""
-    disk = FakeDisk()
-    stages = ["dead", "obsolete", "free"]
-    calls = count(-start)
+def is_full_while_freeing(stages, moves):
+    """Poll while 7 MiB enter their next stage before each measurement whose number is a move."""
+    disk, calls = FakeDisk(), count()
 
     def size_at(stage):
-        return 7 * MIB * (stages[min(2, max(0, next(calls)) // period)] == stage)
+        return 7 * MIB * (stages[bisect(moves, next(calls))] == stage)
 
     disk.free_bytes = lambda: 25 * MIB + size_at("free")
     space = disk.monitor()
     space.dead_blob_bytes = lambda: size_at("dead")
     space._directory.compaction_bytes = lambda: size_at("obsolete")
+    space._directory.reclaimable_bytes = lambda: size_at("reclaimable")
     disk.poll(space)
-    assert not space.is_full
+    return space.is_full
+
+
+@pytest.mark.parametrize(
+    "stages",
+    [("dead", "obsolete", "reclaimable", "free"), ("reclaimable", "obsolete", "free")],
+    ids=["state", "log"],
+)
+def test_disk_is_not_full_when_space_is_freed_between_two_measurements(stages):
+    for moves in combinations_with_replacement(range(9), len(stages) - 1):
+        assert not is_full_while_freeing(stages, moves), moves
 
 
 def test_writes_wait_for_a_running_compaction_until_the_timeout():
