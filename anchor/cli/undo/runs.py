@@ -179,8 +179,8 @@ class _Signals:
         finally:
             self.is_deferring = False
             self._cancel_timer()
-        if self._received:
-            raise KeyboardInterrupt
+            if self._received:  # also if the batch has failed meanwhile
+                raise KeyboardInterrupt
 
     def _handle(self, number: int, _frame: object) -> None:
         is_first, self._received = not self._received, number

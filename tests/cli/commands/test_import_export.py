@@ -156,6 +156,26 @@ def test_interrupted_import_reports_its_progress(tmp_path: Path) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.parametrize("failure", [Act.CLOSE, bad_line(2)], ids=["lost", "rejected"])
+def test_interrupt_sets_the_exit_code_although_the_batch_fails(tmp_path, failure):
+    file = tmp_path / "lines"
+    file.write_bytes(LINES)
+
+    def respond(seen):
+        if seen.target.startswith("/revision"):
+            return Reply(200, b'{"revision": 6}')
+        importing.send_signal(signal.SIGINT)
+        return failure
+
+    with FakeNode(respond) as node:
+        command = [*COMMAND, "import", str(file), "--endpoints", node.endpoint]
+        with subprocess.Popen(command, stderr=subprocess.PIPE, env=environment()) as importing:
+            _, message = importing.communicate()
+    assert "possibly some of the next 10;" in message.decode()
+    assert importing.returncode == 130
+
+
+@pytest.mark.system
 def test_export_file_appears_only_when_complete(tmp_path: Path) -> None:
     file = tmp_path / "lines"
     with FakeNode(Reply(200, LINES)) as node:
