@@ -26,6 +26,7 @@ from anchor.node.watch import fan_out
 from anchor.replica.errors import NoLeader, Stopping
 from tests.etcd.watch.client import ended_by, events_of, open_watch_stream
 from tests.etcd.watch.memory_node import MemoryNode, running_memory_node
+from tests.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -437,7 +438,7 @@ def test_slow_client_blocks_no_other_and_misses_nothing(
         assert revisions_seen == list(range(first, first + 50))
         node.put(b"a")
         assert slow.read_events(1)[0][0] == first + 50
-        assert node.watches.count == 2
+        run_until(lambda: node.watches.count == 2)  # The stream may yield before it subscribes.
 
 
 def test_slow_client_with_many_watches_uses_little_memory(
