@@ -350,7 +350,7 @@ def test_a_host_without_access_to_the_rollout_says_so_and_waits_for_it(tmp_path)
 
 
 @pytest.mark.parametrize(
-    "size", [5, pytest.param(50, marks=[pytest.mark.extended, pytest.mark.long])]
+    "size", [5, pytest.param(50, marks=[pytest.mark.extended, pytest.mark.exclusive])]
 )
 def test_hosts_take_turns_while_the_leader_is_killed(tmp_path, size):
     (tmp_path / "cluster").mkdir()
