@@ -93,10 +93,14 @@ class Progress:
         return self.free_space > FreeSpace.VOTES_ONLY
 
     def become_probe(self, epoch: int) -> None:
-        """Enter the PROBE state and discard the in-flight window."""
+        """Enter the PROBE state and discard the in-flight window.
+
+        A probe that is under way keeps its position. A new leader's match index is 0 until the
+        follower responds, and probing from there would resend the whole log or a snapshot.
+        """
         if self.state is ProgressState.SNAPSHOT:
             self.next_index = max(self.match_index, self.snapshot_index) + 1
-        else:
+        elif self.state is ProgressState.REPLICATE:
             self.next_index = self.match_index + 1
         self.state = ProgressState.PROBE
         self._start_epoch(epoch)

@@ -367,6 +367,21 @@ def test_a_disconnect_restarts_replication_with_a_probe() -> None:
     assert cluster["n2"].commands == [b"x"]
 
 
+def test_a_member_that_was_down_during_the_election_gets_only_the_entries_it_lacks() -> None:
+    """The new leader has no match index for it, and every attempt to connect fails."""
+    cluster = stable_cluster()
+    last_index = cluster.commit(b"a", b"b")
+    cluster.crash("n1")
+    leader = cluster.elect("n2")
+    leader.disconnected("n1")
+    cluster.commit(b"c")
+    cluster.restart("n1")
+    cluster.run(2 * cluster.options.heartbeat_ticks)
+    assert cluster["n1"].state == leader.state
+    appends = [each for each in sent(cluster, AppendEntries, recipient="n1") if each.sender == "n2"]
+    assert min(each.prev_log_index for each in appends) == last_index
+
+
 def test_a_commit_notification_waits_for_entries_held_back_by_flow_control() -> None:
     """It is sent once, together with those entries."""
     cluster = stable_cluster(options=replace(OPTIONS, max_inflight_appends=1))

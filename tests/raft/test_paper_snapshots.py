@@ -57,6 +57,43 @@ def test_a_follower_within_the_retained_tail_gets_entries() -> None:
     assert cluster["n3"].state == cluster["n1"].state
 
 
+@pytest.mark.parametrize("missed", [0, 3])
+def test_a_member_that_was_down_during_the_election_gets_a_snapshot_only_if_it_needs_one(
+    missed: int,
+) -> None:
+    """It needs one if it has missed entries that the new leader has compacted."""
+    cluster = Cluster(3, options=replace(OPTIONS, max_log_cache_bytes=0))
+    cluster.elect("n1")
+    cluster.commit(*[b"%d" % i for i in range(5)])
+    cluster.crash("n3")
+    for _ in range(missed):
+        cluster.commit(b"missed")
+    cluster.run(4)
+    cluster["n2"].compact(tail=1)
+    cluster["n1"].transfer_leadership("n2")
+    cluster.deliver()
+    cluster["n2"].disconnected("n3")
+    cluster.restart("n3")
+    cluster.run(8)
+    assert cluster["n2"].is_leader
+    assert cluster["n3"].state == cluster["n2"].state
+    assert len(sent(cluster, InstallSnapshot)) == (1 if missed else 0)
+
+
+def test_a_disconnect_after_a_snapshot_transfer_does_not_repeat_it() -> None:
+    """The leader has not received the acknowledgement yet, so it probes behind the snapshot."""
+    cluster = cluster_with_lagging_follower()
+    cluster["n3"].auto_persist = False
+    cluster.run(6)
+    cluster.report_transfer("n1", "n3", success=True)
+    cluster.network.take_sent()
+    cluster["n1"].disconnected("n3")
+    cluster["n3"].persist()
+    cluster.run(8)
+    assert cluster["n1"].raft.progress["n3"].match_index == 7
+    assert not sent(cluster, InstallSnapshot)
+
+
 def test_appends_are_paused_during_a_snapshot_transfer() -> None:
     """§7: only heartbeats are sent, which prevent an election."""
     cluster = cluster_with_lagging_follower()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 from typing import TYPE_CHECKING
 
 import pytest
@@ -34,6 +35,22 @@ def test_killing_the_leader_or_all_nodes_loses_nothing(cluster: Cluster) -> None
     assert stopwatch.seconds_between(result.killed_at, gap_ended) < MAX_FAILOVER_SECONDS
     assert result.errors == []  # writes through followers must succeed
     check_no_loss(cluster, kill_all_once(cluster, "all"), result.acknowledged, rng)
+
+
+def test_killed_leader_receives_only_the_entries_it_lacks(cluster: Cluster) -> None:
+    """Its successor has had no response from it, and must not resend the log from the start."""
+    cluster.wait_until_healthy()
+    killed, value = cluster.leader(), random.Random(1).randbytes(512 << 10)
+    for _ in range(8):
+        assert killed.request("PUT", "/kv/large", value)[0] == 200
+    cluster.wait_until_caught_up()
+    killed.kill()
+    assert cluster.leader().request("PUT", "/kv/missed", b"x")[0] == 200
+    killed.start()
+    cluster.wait_until_caught_up()
+    metrics = killed.request("GET", "/metrics")[2].decode()
+    (received,) = re.findall(r"(?m)^anchor_network_peer_received_bytes_total (\S+)", metrics)
+    assert 0 < float(received) < len(value)
 
 
 def test_leader_transfers_leadership_on_sigterm(cluster: Cluster) -> None:
