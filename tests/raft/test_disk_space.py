@@ -161,6 +161,19 @@ def test_the_noop_is_resent_to_full_followers() -> None:
     assert entries_sent(cluster, "n3", 100) == 0
 
 
+def test_a_full_follower_that_was_down_during_the_election_gets_the_noop() -> None:
+    """A probe from the start of the log would pause after its first append."""
+    cluster = stable_cluster()
+    cluster.commit(*[bytes(cluster.options.max_append_bytes)] * 3)
+    cluster.crash("n1")
+    leader = cluster.elect("n2")
+    leader.disconnected("n1")
+    cluster.restart("n1")
+    cluster["n1"].raft.set_free_space(FreeSpace.VOTES_ONLY)
+    cluster.run(10)
+    assert leader.raft.progress["n1"].match_index == leader.raft.last_log_index
+
+
 def test_a_member_without_any_space_does_not_campaign() -> None:
     """It could not even persist the new term."""
     cluster = stable_cluster()
