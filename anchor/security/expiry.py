@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 import ssl
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -28,20 +28,27 @@ _ISSUER_KEY_ID = re.compile(
 )
 
 
-class MalformedDateError(ValueError):
-    """A certificate in ``file`` has a date that does not exist. OpenSSL loads it all the same."""
+class MalformedCertificateError(ValueError):
+    """A certificate in ``file`` has a part that Python cannot decode, although OpenSSL loads it."""
 
-    def __init__(self, file: Path) -> None:
-        super().__init__(f"{file} has a malformed date")
-        self.file = file
+    def __init__(self, file: Path, part: str) -> None:
+        super().__init__(f"{file} has a malformed {part}")
+        self.file, self.part = file, part
+
+
+@contextmanager
+def decoding(file: Path, part: str = "name") -> Iterator[None]:
+    """Raise MalformedCertificateError if the block cannot decode a certificate of this file."""
+    try:
+        yield
+    except (ValueError, ssl.SSLError):
+        raise MalformedCertificateError(file, part) from None
 
 
 def seconds_of(file: Path, date: object) -> float:
-    """Return a certificate's date in seconds since 1970. Raises MalformedDateError."""
-    try:
+    """Return a certificate's date in seconds since 1970. Raises MalformedCertificateError."""
+    with decoding(file, "date"):
         return float(ssl.cert_time_to_seconds(str(date)))
-    except ValueError:
-        raise MalformedDateError(file) from None
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +107,9 @@ def cas_in(file: Path, text: str) -> Iterator[ChainCertificate]:
     for block in PEM_CERTIFICATE.findall(text):
         with suppress(ssl.SSLError):  # the handshake has shown that the chain does not need it
             context.load_verify_locations(cadata=block)
-    for fields, der in zip(context.get_ca_certs(), context.get_ca_certs(True), strict=True):
+    with decoding(file):
+        decoded = context.get_ca_certs()
+    for fields, der in zip(decoded, context.get_ca_certs(True), strict=True):
         yield ChainCertificate.parse(file, fields, der, is_ca=True)
 
 

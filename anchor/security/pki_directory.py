@@ -248,7 +248,8 @@ class CertificateAuthority:
                 key.public_key() == certificate.public_key()
             ):
                 return cls(certificate, key)
-        except (TypeError, UnsupportedAlgorithm) as error:  # TypeError: the key has a password
+        # TypeError means that the key has a password.
+        except (TypeError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
             raise ValueError(str(error)) from None
         raise ValueError("the key is not that of the certificate")
 
@@ -324,6 +325,7 @@ def renew_certificate(ca: CertificateAuthority, certificate: bytes) -> KeyPair:
     except (
         x509.DuplicateExtension,
         x509.ExtensionNotFound,
+        x509.InvalidVersion,
         x509.UnsupportedGeneralNameType,
         IndexError,
     ) as error:

@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, NoReturn
 from anchor.security.expiry import (
     PEM_CERTIFICATE,
     ChainCertificate,
-    MalformedDateError,
+    MalformedCertificateError,
     cas_in,
+    decoding,
     first_to_expire,
     seconds_of,
 )
@@ -82,8 +83,8 @@ def validate(files: TlsFiles, *, is_peer: bool) -> ValidFiles:
     """
     try:
         return _validate(files, is_peer=is_peer)
-    except MalformedDateError as error:
-        reject(error.file, "has a malformed date, so it is damaged; copy it again")
+    except MalformedCertificateError as error:
+        reject(error.file, f"has a malformed {error.part}, so it is damaged; copy it again")
 
 
 def _validate(files: TlsFiles, *, is_peer: bool) -> ValidFiles:
@@ -94,7 +95,9 @@ def _validate(files: TlsFiles, *, is_peer: bool) -> ValidFiles:
     # Trusting the certificate itself checks everything but its issuer.
     own_pem = "\n".join(PEM_CERTIFICATE.findall(bundles[files.certificate])[:1]) or ca_pem
     session = _test_handshake(files, own_pem, is_peer=is_peer, checks_time=False)
-    fields, encoded = session.getpeercert() or {}, session.getpeercert(binary_form=True) or b""
+    with decoding(files.certificate):
+        fields = session.getpeercert() or {}
+    encoded = session.getpeercert(binary_form=True) or b""
     leaf = ChainCertificate.parse(files.certificate, fields, encoded, is_ca=False)
     try:
         session = _test_handshake(files, ca_pem, is_peer=is_peer, checks_time=False)

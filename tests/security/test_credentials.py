@@ -21,6 +21,7 @@ from anchor.security.names import CA_FILE, CA_KEY_FILE, NODE_FILES
 from anchor.security.pki_directory import CertificateAuthority, KeyPair
 from anchor.security.validation import BadCredentials, validate
 from anchor.settings import CredentialFiles
+from tests.security.ordinary import Issued
 from tests.security.pki import create_pki, files_in, intermediate_ca
 from tests.security.support import load_error
 
@@ -274,13 +275,11 @@ def test_renewal_errors_name_the_damaged_certificate_or_the_encrypted_ca_key(
         pki_directory.renew(directory)
 
 
-def with_damaged_date(file: Path, field: str) -> str:
-    """Return the file's certificate, with a month that does not exist in one of its dates."""
-    certificate = x509.load_pem_x509_certificate(file.read_bytes())
-    date = getattr(certificate, field).strftime("%y%m%d%H%M%SZ").encode()
-    der = certificate.public_bytes(serialization.Encoding.DER)
-    assert date in der
-    return ssl.DER_cert_to_PEM_cert(der.replace(date, date[:2] + b"99" + date[4:]))
+def damage(file: Path, intact: bytes, damaged: bytes) -> None:
+    """Replace bytes in the DER encoding of the file's certificate."""
+    der = ssl.PEM_cert_to_DER_cert(file.read_text())
+    assert intact in der
+    file.write_text(ssl.DER_cert_to_PEM_cert(der.replace(intact, damaged, 1)))
 
 
 @pytest.mark.parametrize(
@@ -294,7 +293,31 @@ def with_damaged_date(file: Path, field: str) -> str:
 def test_a_damaged_date_is_an_error_that_names_the_file(directory, name, field):
     files = files_in(directory / "node1")
     file = getattr(files, name)
-    file.write_text(with_damaged_date(file, field))
+    certificate = x509.load_pem_x509_certificate(file.read_bytes())
+    date = getattr(certificate, field).strftime("%y%m%d%H%M%SZ").encode()
+    damage(file, date, date[:2] + b"99" + date[4:])  # this month does not exist
     with pytest.raises(BadCredentials, match=f"^{file}: has a malformed date"):
         validate(files, is_peer=False)
     assert str(file) in load_error(files)
+
+
+def test_a_name_that_is_not_utf8_is_an_error_that_names_the_file(directory):
+    files = files_in(directory / "node1")
+    damage(files.certificate, b"localhost", b"local\xbcost")
+    assert load_error(files).startswith(f"{files.certificate}: has a malformed name")
+
+
+@pytest.mark.parametrize("name", ["certificate", "ca"])
+def test_a_name_that_is_not_utf8_is_an_error_in_any_ca_of_a_bundle(directory, name):
+    files = files_in(directory / "node1")
+    other, file = Issued(directory, "other", names=["example.org"]).file, getattr(files, name)
+    damage(other, b"example.org", b"exa\xbcple.org")
+    file.write_text(file.read_text() + other.read_text())
+    assert load_error(files).startswith(f"{file}: has a malformed name")
+
+
+@pytest.mark.parametrize("name", [CA_FILE, f"node1/{NODE_FILES[0]}"])
+def test_renewal_rejects_a_certificate_of_an_unknown_version(directory, name):
+    damage(directory / name, bytes.fromhex("a003020102"), bytes.fromhex("a003020103"))
+    with pytest.raises(pki_directory.PkiError, match="not a valid X509 version"):
+        pki_directory.renew(directory)
