@@ -36,16 +36,17 @@ _slots: WeakValueDictionary[object, asyncio.Semaphore] = WeakValueDictionary()
 
 
 @asynccontextmanager
-async def _pace(kind: object, deadline: float) -> AsyncIterator[None]:
+async def _pace(kind: object, deadline: float) -> AsyncIterator[bool]:
     loop = asyncio.get_running_loop()
     slots = _slots.setdefault((id(loop), kind), asyncio.Semaphore(MAX_JOINING))
     with ExitStack() as slot:
+        has_slot = False
         with suppress(TimeoutError):
             async with asyncio.timeout(None if deadline == math.inf else deadline - clock()):
-                await slots.acquire()
+                has_slot = await slots.acquire()
                 slot.callback(slots.release)
         slot.callback(loop.call_later(_MAX_SLOT_SECONDS, slot.close).cancel)
-        yield
+        yield has_slot
 
 
 class Lock(Held):

@@ -46,8 +46,8 @@ if TYPE_CHECKING:
     from anchor.client.core.retry import Backoff, Caller
     from anchor.client.transactions import Condition, Outcome
 
-    Pace = Callable[[object, float], contextlib.AbstractAsyncContextManager[None]]
-    """Limits how many requests of one kind run at once, but delays none beyond a deadline."""
+    Pace = Callable[[object, float], contextlib.AbstractAsyncContextManager[bool]]
+    """Limits how many requests of one kind run at once. It yields False at the deadline."""
 
 TTL_SECONDS = 15.0
 """The default time from a holder's death until its lock is released."""
@@ -82,8 +82,8 @@ class QueueEntryLost(Exception):  # noqa: N818 - control flow, not an error
     """This client's queue entry may be gone, so others may now be ahead of it."""
 
 
-def _unpaced(*_: object) -> contextlib.nullcontext[None]:
-    return contextlib.nullcontext()
+def _unpaced(*_: object) -> contextlib.nullcontext[bool]:
+    return contextlib.nullcontext(enter_result=True)
 
 
 class LockProtocol:
@@ -219,7 +219,9 @@ class LockProtocol:
         silence = _SILENT_HEARTBEATS * heartbeat
         latest = min(deadline, session.used_at + _FRESH_FRACTION * session.ttl_seconds)
         try:
-            async with self._pace(("wait", self._caller.configured_endpoints), latest):
+            async with self._pace(("wait", self._caller.configured_endpoints), latest) as has_slot:
+                if not has_slot and latest < deadline:
+                    return None  # The renewal comes first: more streams would only delay it.
                 budget = self._waiter_budget(session)
                 turn = await self._queue.open_turn(self._key, heartbeat, budget)
             with contextlib.closing(turn):

@@ -9,6 +9,8 @@ import pytest
 
 from anchor.client import aio
 from anchor.client.aio.lock import MAX_JOINING
+from anchor.client.core.lock_protocol import LockProtocol
+from anchor.client.core.lock_queue import LockQueue
 from tests.cluster.harness.programs import endpoints
 from tests.cluster.processes import running_cluster
 
@@ -79,6 +81,45 @@ def test_every_waiter_is_served_from_its_position(tmp_path, request, count, clie
             await asyncio.sleep(0 if count * client_count <= 1500 and fault == "kill" else 20)
 
         asyncio.run(serve_crowd(cluster, count, client_count, fail_leader))
+
+
+def test_a_waiter_that_cannot_open_its_stream_yet_renews_its_session(cluster, monkeypatch):
+    """If it opened the stream anyway, a crowd would do so at once and delay every renewal."""
+    opening, has_renewed, may_open = [], asyncio.Event(), asyncio.Event()
+    open_turn, keep_position = LockQueue.open_turn, LockProtocol._keep_position
+
+    async def open_later(queue, key, *arguments):
+        opening.append(key)
+        await may_open.wait()
+        return await open_turn(queue, key, *arguments)
+
+    async def report_renewal(protocol, session, *arguments):
+        used_at = session.used_at
+        await keep_position(protocol, session, *arguments)
+        if session.used_at > used_at:
+            has_renewed.set()
+
+    async def wait_for_lock(client):
+        async with client.lock("paced", ttl=5):
+            pass
+
+    async def contend():
+        async with (
+            asyncio.timeout(60),
+            aio.Client(endpoints(cluster)) as client,
+            asyncio.TaskGroup() as group,
+            client.lock("paced", ttl=60),
+        ):
+            for _ in range(MAX_JOINING + 1):
+                group.create_task(wait_for_lock(client))
+            await has_renewed.wait()
+            assert len(opening) == MAX_JOINING
+            may_open.set()
+
+    monkeypatch.setattr("anchor.client.aio.lock._MAX_SLOT_SECONDS", 600)
+    monkeypatch.setattr(LockQueue, "open_turn", open_later)
+    monkeypatch.setattr(LockProtocol, "_keep_position", report_renewal)
+    asyncio.run(contend())
 
 
 def test_tasks_that_join_at_a_silent_cluster_do_not_delay_another_cluster(cluster):
