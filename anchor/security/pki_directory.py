@@ -205,6 +205,7 @@ CA_DAYS = 3650
 CERTIFICATE_DAYS = 825
 """The longest validity that Apple's systems accept for a server certificate."""
 _LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
+_DECODING_ERRORS = x509.DuplicateExtension, x509.InvalidVersion, x509.UnsupportedGeneralNameType
 _BACKDATE = timedelta(hours=1)  # allows for clock skew
 _USER_PURPOSES = [ExtendedKeyUsageOID.CLIENT_AUTH]
 _NODE_PURPOSES = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
@@ -243,13 +244,14 @@ class CertificateAuthority:
         """Load an existing CA; raises ValueError."""
         try:
             certificate = x509.load_pem_x509_certificate(pair.certificate)
+            _ = certificate.subject, certificate.extensions  # decoded lazily, and may be damaged
             key = serialization.load_pem_private_key(pair.key, None)
             if isinstance(key, ec.EllipticCurvePrivateKey) and (
                 key.public_key() == certificate.public_key()
             ):
                 return cls(certificate, key)
-        # TypeError means that the key has a password.
-        except (TypeError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
+        except (TypeError, UnsupportedAlgorithm, *_DECODING_ERRORS) as error:
+            # TypeError means that the key has a password.
             raise ValueError(str(error)) from None
         raise ValueError("the key is not that of the certificate")
 
@@ -322,13 +324,7 @@ def renew_certificate(ca: CertificateAuthority, certificate: bytes) -> KeyPair:
     """Return a replacement for a PEM certificate; raises ValueError if it is not like ours."""
     try:
         return ca.renew(x509.load_pem_x509_certificate(certificate))
-    except (
-        x509.DuplicateExtension,
-        x509.ExtensionNotFound,
-        x509.InvalidVersion,
-        x509.UnsupportedGeneralNameType,
-        IndexError,
-    ) as error:
+    except (*_DECODING_ERRORS, x509.ExtensionNotFound, IndexError) as error:
         raise ValueError(str(error)) from None
 
 

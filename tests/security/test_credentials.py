@@ -316,6 +316,13 @@ def test_a_name_that_is_not_utf8_is_an_error_in_any_ca_of_a_bundle(directory, na
     assert load_error(files).startswith(f"{file}: has a malformed name")
 
 
+def test_renewal_does_not_blame_a_node_for_a_damaged_ca(directory):
+    constraints = bytes.fromhex("30060101ff020100")
+    damage(directory / CA_FILE, constraints, b"\x31" + constraints[1:])
+    with pytest.raises(pki_directory.PkiError, match="cannot be used"):
+        pki_directory.renew(directory)
+
+
 @pytest.mark.parametrize("name", [CA_FILE, f"node1/{NODE_FILES[0]}"])
 def test_renewal_rejects_a_certificate_of_an_unknown_version(directory, name):
     damage(directory / name, bytes.fromhex("a003020102"), bytes.fromhex("a003020103"))
