@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import heapq
 import math
 from contextlib import ExitStack, asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, Self
@@ -32,19 +33,50 @@ and the keep-alives time out.
 
 _MAX_SLOT_SECONDS = 1.0  # then the next task starts, so that an outage does not stop all others
 
-_slots: WeakValueDictionary[object, asyncio.Semaphore] = WeakValueDictionary()
+
+class _Slots:
+    """A semaphore in which a task keeps its position if it stops waiting and then returns."""
+
+    def __init__(self) -> None:
+        self._free = MAX_JOINING
+        self._waiting: list[tuple[float, int, asyncio.Future[None]]] = []  # a heap
+
+    async def acquire(self, since: float) -> None:
+        """Wait for a slot, behind the tasks that began to wait before ``since``."""
+        if self._free:
+            self._free -= 1
+            return
+        granted = asyncio.get_running_loop().create_future()
+        heapq.heappush(self._waiting, (since, id(granted), granted))
+        try:
+            await granted
+        except asyncio.CancelledError:
+            if not granted.cancelled():
+                self.release()
+            raise
+
+    def release(self) -> None:
+        while self._waiting:
+            if not (granted := heapq.heappop(self._waiting)[2]).cancelled():
+                granted.set_result(None)
+                return
+        self._free += 1
+
+
+_slots: WeakValueDictionary[object, _Slots] = WeakValueDictionary()
 
 
 @asynccontextmanager
-async def _pace(kind: object, deadline: float) -> AsyncIterator[bool]:
+async def _pace(kind: object, since: float, deadline: float) -> AsyncIterator[bool]:
     loop = asyncio.get_running_loop()
-    slots = _slots.setdefault((id(loop), kind), asyncio.Semaphore(MAX_JOINING))
+    slots = _slots.setdefault((id(loop), kind), _Slots())
     with ExitStack() as slot:
         has_slot = False
         with suppress(TimeoutError):
             async with asyncio.timeout(None if deadline == math.inf else deadline - clock()):
-                has_slot = await slots.acquire()
+                await slots.acquire(since)
                 slot.callback(slots.release)
+                has_slot = True
         slot.callback(loop.call_later(_MAX_SLOT_SECONDS, slot.close).cancel)
         yield has_slot
 

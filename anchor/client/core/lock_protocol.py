@@ -5,8 +5,8 @@ session. Keys are ordered by create revision, and the owner of the first key hol
 revision is the fencing token. It increases with each holder, even across a cluster restore.
 
 1. A waiter keeps one stream open, on which its node reports when its turn has come. It renews its
-   session at each heartbeat of that stream, and waits out outages: it loses its position only if
-   the session has really ended.
+   session at each heartbeat of that stream and while it has none. It waits out outages, and loses
+   its position only if the session has really ended.
 2. The holder renews the session with a read-only transaction that checks that the key exists.
    Deleting the key therefore revokes the lock.
 3. The holder trusts the lock for SAFE_FRACTION of the TTL, measured on its own clock from when it
@@ -46,8 +46,12 @@ if TYPE_CHECKING:
     from anchor.client.core.retry import Backoff, Caller
     from anchor.client.transactions import Condition, Outcome
 
-    Pace = Callable[[object, float], contextlib.AbstractAsyncContextManager[bool]]
-    """Limits how many requests of one kind run at once. It yields False at the deadline."""
+    Pace = Callable[[object, float, float], contextlib.AbstractAsyncContextManager[bool]]
+    """Limits how many requests of one kind run at once, in the order in which their waits began.
+
+    It takes the kind, that time and a deadline. At the deadline the block runs without a slot, and
+    the context's value is False.
+    """
 
 TTL_SECONDS = 15.0
 """The default time from a holder's death until its lock is released."""
@@ -76,6 +80,8 @@ MAX_HEARTBEAT_SECONDS = 10.0
 _SILENT_HEARTBEATS = 1.15  # then the waiter renews its session anyway, and opens another stream
 
 RELEASE_SECONDS = 5.0
+
+_NO_SLOT = "no slot"  # a waiter's state if its renewal came due before it could open its stream
 
 
 class QueueEntryLost(Exception):  # noqa: N818 - control flow, not an error
@@ -168,12 +174,12 @@ class LockProtocol:
     async def _wait_in_queue(self, deadline: float) -> bool:
         """Join the queue and wait to become a holder; return False if the entry was lost."""
         try:
-            async with self._pace(("join", self._caller.configured_endpoints), deadline):
+            async with self._pace(("join", self._caller.configured_endpoints), clock(), deadline):
                 session, token = await self._enqueue()
             backoff = self._caller.backoff(TimeBudget.start(math.inf, math.inf))
-            max_age = _FRESH_FRACTION
+            max_age, since = _FRESH_FRACTION, clock()
             while not self.token:
-                state = await self._await_turn(session, deadline, backoff)
+                state = await self._await_turn(session, since, deadline, backoff)
                 if state == GONE:
                     return False
                 if state == HOLDING:
@@ -183,8 +189,11 @@ class LockProtocol:
                     max_age = SAFE_FRACTION  # A slow network may allow no better.
                 elif clock() >= deadline:
                     await self._give_up(session, is_waiting=state == WAITING)
+                # With this margin, the renewal is due whenever a wait for a slot has ended.
                 early_seconds = session.ttl_seconds * (_HEARTBEAT_FRACTION - _FRESH_FRACTION)
                 await self._keep_position(session, deadline, backoff, early_seconds)
+                if state != _NO_SLOT:
+                    since = -math.inf if state == HOLDING else clock()  # A holder blocks others.
         except QueueEntryLost:
             return False
         return self.seconds_left > 0
@@ -210,18 +219,22 @@ class LockProtocol:
     def _queue_key(self, session: Session) -> bytes:
         return self._queue.prefix + session.id[:16].encode()
 
-    async def _await_turn(self, session: Session, deadline: float, backoff: Backoff) -> str | None:
+    async def _await_turn(
+        self, session: Session, since: float, deadline: float, backoff: Backoff
+    ) -> str | None:
         """Wait on one node, and renew meanwhile. Return the last state, or None if it is unknown.
 
-        Raises QueueEntryLost, Locked or another ClientError.
+        ``since`` is when the wait for a slot began. Raises QueueEntryLost, Locked or another
+        ClientError.
         """
+        kind = "wait", self._caller.configured_endpoints
         heartbeat = min(_HEARTBEAT_FRACTION * session.ttl_seconds, MAX_HEARTBEAT_SECONDS)
         silence = _SILENT_HEARTBEATS * heartbeat
         latest = min(deadline, session.used_at + _FRESH_FRACTION * session.ttl_seconds)
         try:
-            async with self._pace(("wait", self._caller.configured_endpoints), latest) as has_slot:
+            async with self._pace(kind, since, latest) as has_slot:
                 if not has_slot and latest < deadline:
-                    return None  # The renewal comes first: more streams would only delay it.
+                    return _NO_SLOT  # The renewal comes first: more streams would only delay it.
                 budget = self._waiter_budget(session)
                 turn = await self._queue.open_turn(self._key, heartbeat, budget)
             with contextlib.closing(turn):

@@ -8,8 +8,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from anchor.client import aio
-from anchor.client.aio.lock import MAX_JOINING
-from anchor.client.core.lock_protocol import LockProtocol
+from anchor.client.aio.lock import MAX_JOINING, _pace, _Slots
 from anchor.client.core.lock_queue import LockQueue
 from tests.cluster.harness.programs import endpoints
 from tests.cluster.processes import running_cluster
@@ -85,19 +84,18 @@ def test_every_waiter_is_served_from_its_position(tmp_path, request, count, clie
 
 def test_a_waiter_that_cannot_open_its_stream_yet_renews_its_session(cluster, monkeypatch):
     """If it opened the stream anyway, a crowd would do so at once and delay every renewal."""
-    opening, has_renewed, may_open = [], asyncio.Event(), asyncio.Event()
-    open_turn, keep_position = LockQueue.open_turn, LockProtocol._keep_position
+    opening, waits, has_returned, may_open = [], {}, asyncio.Event(), asyncio.Event()
+    open_turn = LockQueue.open_turn
 
     async def open_later(queue, key, *arguments):
         opening.append(key)
         await may_open.wait()
         return await open_turn(queue, key, *arguments)
 
-    async def report_renewal(protocol, session, *arguments):
-        used_at = session.used_at
-        await keep_position(protocol, session, *arguments)
-        if session.used_at > used_at:
-            has_renewed.set()
+    def report_wait(kind, since, deadline):
+        if deadline > waits.setdefault(since, deadline):  # the same position, a renewed session
+            has_returned.set()
+        return _pace(kind, since, deadline)
 
     async def wait_for_lock(client):
         async with client.lock("paced", ttl=5):
@@ -112,13 +110,29 @@ def test_a_waiter_that_cannot_open_its_stream_yet_renews_its_session(cluster, mo
         ):
             for _ in range(MAX_JOINING + 1):
                 group.create_task(wait_for_lock(client))
-            await has_renewed.wait()
+            await has_returned.wait()
             assert len(opening) == MAX_JOINING
             may_open.set()
 
     monkeypatch.setattr("anchor.client.aio.lock._MAX_SLOT_SECONDS", 600)
     monkeypatch.setattr(LockQueue, "open_turn", open_later)
-    monkeypatch.setattr(LockProtocol, "_keep_position", report_renewal)
+    monkeypatch.setattr("anchor.client.aio.lock._pace", report_wait)
+    asyncio.run(contend())
+
+
+def test_slots_go_to_the_longest_waits_and_survive_cancellation():
+    async def contend():
+        slots = _Slots()
+        for _ in range(MAX_JOINING):
+            await slots.acquire(0)
+        tasks = {since: asyncio.create_task(slots.acquire(since)) for since in (4, 3, 2, 1)}
+        await asyncio.sleep(0)
+        tasks[1].cancel()
+        slots.release()
+        tasks[2].cancel()  # It has the slot, and must pass it on.
+        await asyncio.wait_for(tasks[3], 20)
+        assert not tasks[4].done()
+
     asyncio.run(contend())
 
 
