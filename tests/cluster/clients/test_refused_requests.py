@@ -20,6 +20,9 @@ MIB = 1 << 20
 PART_BYTES = 256 << 10
 REPEATS = 24  # for requests of 1 MiB; a third as many for large ones
 MAX_GROWTH_BYTES = 12 * MIB
+# These are refused when they are applied, so they pass through the log. Its cache and memtables
+# take 40 to 90 MiB, depending on the disk's speed, and only more requests tell that from a leak.
+SCALES = {"unknown lease": 8, "failed condition": 8}
 VALUE, TEXT, HUGE = bytes(MIB), "x" * MIB, b" " * (9 * MIB)
 BASE64 = base64.b64encode(VALUE).decode()
 NDJSON = {"Content-Type": "application/x-ndjson"}
@@ -67,17 +70,17 @@ def parts_until_response(connection, body):
         yield body[start : start + PART_BYTES]
 
 
-def assert_nothing_stays(node, send, repeats=REPEATS):
+def assert_nothing_stays(node, send, scale, repeats=REPEATS):
     """The first round fills the caches and the allocator's pools."""
-    for _ in range(repeats // 6 + 1):
+    for _ in range(scale * repeats // 6 + 1):
         send()
     before = node.memory_bytes()
-    for _ in range(repeats):
+    for _ in range(scale * repeats):
         send()
-    assert node.memory_bytes() - before < MAX_GROWTH_BYTES
+    assert node.memory_bytes() - before < scale * MAX_GROWTH_BYTES
 
 
-def refuse_over_http(node, request, is_chunked):
+def refuse_over_http(node, request, is_chunked, scale=1):
     """Repeat a request, check the memory, and return the statuses."""
     method, path, content, headers = request
     body = content if isinstance(content, bytes) else json.dumps(content).encode()
@@ -93,12 +96,12 @@ def refuse_over_http(node, request, is_chunked):
             with suppress(ConnectionError, http.client.ResponseNotReady):
                 statuses.add(connection.getresponse().status)
 
-    assert_nothing_stays(node, send, REPEATS // 3 if len(body) > 3 * MIB else REPEATS)
+    assert_nothing_stays(node, send, scale, REPEATS // 3 if len(body) > 3 * MIB else REPEATS)
     assert statuses
     return statuses
 
 
-def refuse_over_grpc(node, message, metadata=()):
+def refuse_over_grpc(node, message, metadata=(), scale=1):
     """Repeat a put, check the memory, and return the status codes."""
     codes = set()
     with grpc.insecure_channel(f"127.0.0.1:{node.http_port}") as channel:
@@ -109,19 +112,20 @@ def refuse_over_grpc(node, message, metadata=()):
                 put(message, timeout=RESPONSE_SECONDS, metadata=metadata)
             codes.add(refusal.value.code())
 
-        assert_nothing_stays(node, send)
+        assert_nothing_stays(node, send, scale)
     return codes
 
 
 @pytest.mark.parametrize("is_chunked", [True, False], ids=["chunked", "with a length"])
 @pytest.mark.parametrize("name", HTTP_REQUESTS)
 def test_refused_http_requests(node, name, is_chunked):
-    assert min(refuse_over_http(node, HTTP_REQUESTS[name], is_chunked)) >= 400
+    assert min(refuse_over_http(node, HTTP_REQUESTS[name], is_chunked, SCALES.get(name, 1))) >= 400
 
 
 @pytest.mark.parametrize("name", GRPC_REQUESTS)
 def test_refused_grpc_requests(node, name):
-    assert grpc.StatusCode.UNAVAILABLE not in refuse_over_grpc(node, GRPC_REQUESTS[name])
+    codes = refuse_over_grpc(node, GRPC_REQUESTS[name], scale=SCALES.get(name, 1))
+    assert grpc.StatusCode.UNAVAILABLE not in codes
 
 
 WRITES = {
