@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cryptography import x509
-from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
@@ -283,11 +283,19 @@ class CertificateAuthority:
         return self._issue(common_name, names, _USER_PURPOSES, now)
 
     def renew(self, old: x509.Certificate) -> KeyPair:
-        """Issue a certificate with the same names and purposes, and a new key."""
-        names = old.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        """Issue a certificate with the same names and purposes, and a new key.
+
+        Raises PkiError if the CA's name has changed, because no node would accept the result.
+        """
+        subjects = old.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         purposes = old.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+        if old.issuer != self._certificate.subject and self._has_signed(old):
+            raise PkiError(
+                f"the CA certificate is damaged: its name was {old.issuer.rfc4514_string()!r} when "
+                f"it last signed; restore {names.CA_FILE} from the copy in a subdirectory"
+            )
         name = str(old.subject.get_attributes_for_oid(NameOID.COMMON_NAME)[0].value)
-        return self._issue(name, list(names), list(purposes), None)
+        return self._issue(name, list(subjects), list(purposes), None)
 
     def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
         """Return the key identifier from the CA's certificate, which another tool may have made."""
@@ -298,6 +306,14 @@ class CertificateAuthority:
         except x509.ExtensionNotFound:
             return x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
         return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(subject_key_id.value)
+
+    def _has_signed(self, certificate: x509.Certificate) -> bool:
+        signed = certificate.signature, certificate.tbs_certificate_bytes
+        try:
+            self._key.public_key().verify(*signed, ec.ECDSA(hashes.SHA256()))
+        except InvalidSignature:
+            return False
+        return True
 
     def _issue(
         self,

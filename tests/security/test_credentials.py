@@ -323,6 +323,15 @@ def test_renewal_does_not_blame_a_node_for_a_damaged_ca(directory):
         pki_directory.renew(directory)
 
 
+def test_renewal_keeps_the_certificates_if_the_name_of_the_ca_is_damaged(directory):
+    before = {path: path.read_bytes() for path in directory.glob("*/*")}
+    for _ in ("issuer", "subject"):
+        damage(directory / CA_FILE, b"anchor CA", b"aochor CA")
+    with pytest.raises(pki_directory.PkiError, match="the CA certificate is damaged"):
+        pki_directory.renew(directory)
+    assert {path: path.read_bytes() for path in directory.glob("*/*")} == before
+
+
 @pytest.mark.parametrize("name", [CA_FILE, f"node1/{NODE_FILES[0]}"])
 def test_renewal_rejects_a_certificate_of_an_unknown_version(directory, name):
     damage(directory / name, bytes.fromhex("a003020102"), bytes.fromhex("a003020103"))
