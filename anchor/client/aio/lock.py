@@ -35,7 +35,7 @@ _MAX_SLOT_SECONDS = 1.0  # then the next task starts, so that an outage does not
 
 
 class _Slots:
-    """A semaphore in which a task keeps its position if it stops waiting and then returns."""
+    """A semaphore in which a task keeps its position if it returns with the same ``since``."""
 
     def __init__(self) -> None:
         self._free = MAX_JOINING

@@ -177,23 +177,27 @@ class LockProtocol:
             async with self._pace(("join", self._caller.configured_endpoints), clock(), deadline):
                 session, token = await self._enqueue()
             backoff = self._caller.backoff(TimeBudget.start(math.inf, math.inf))
-            max_age, since = _FRESH_FRACTION, clock()
+            is_holder, since = False, clock()
             while not self.token:
                 state = await self._await_turn(session, since, deadline, backoff)
                 if state == GONE:
                     return False
                 if state == HOLDING:
+                    # If a renewal did not make it fresh, the network may allow no better.
+                    max_age = SAFE_FRACTION if is_holder else _FRESH_FRACTION
                     if clock() < session.used_at + max_age * session.ttl_seconds:
                         self.token = token
                         break
-                    max_age = SAFE_FRACTION  # A slow network may allow no better.
+                    is_holder = True
                 elif clock() >= deadline:
                     await self._give_up(session, is_waiting=state == WAITING)
                 # With this margin, the renewal is due whenever a wait for a slot has ended.
                 early_seconds = session.ttl_seconds * (_HEARTBEAT_FRACTION - _FRESH_FRACTION)
                 await self._keep_position(session, deadline, backoff, early_seconds)
-                if state != _NO_SLOT:
-                    since = -math.inf if state == HOLDING else clock()  # A holder blocks others.
+                if is_holder:
+                    since = -math.inf  # It blocks others, so it goes first.
+                elif state != _NO_SLOT:
+                    since = clock()
         except QueueEntryLost:
             return False
         return self.seconds_left > 0

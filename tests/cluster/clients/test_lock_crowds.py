@@ -1,6 +1,7 @@
 """Many waiters for one semaphore, also while the leader fails."""
 
 import asyncio
+import math
 import resource
 import socket
 from contextlib import AsyncExitStack
@@ -9,6 +10,7 @@ import pytest
 
 from anchor.client import aio
 from anchor.client.aio.lock import MAX_JOINING, _pace, _Slots
+from anchor.client.core.lock_protocol import HOLDING, LockProtocol
 from anchor.client.core.lock_queue import LockQueue
 from tests.cluster.harness.programs import endpoints
 from tests.cluster.processes import running_cluster
@@ -117,6 +119,29 @@ def test_a_waiter_that_cannot_open_its_stream_yet_renews_its_session(cluster, mo
     monkeypatch.setattr("anchor.client.aio.lock._MAX_SLOT_SECONDS", 600)
     monkeypatch.setattr(LockQueue, "open_turn", open_later)
     monkeypatch.setattr("anchor.client.aio.lock._pace", report_wait)
+    asyncio.run(contend())
+
+
+def test_a_waiter_whose_turn_has_come_goes_first_even_after_a_failed_stream(cluster, monkeypatch):
+    positions, await_turn = [], LockProtocol._await_turn
+
+    async def contend():
+        async def confirm_late(protocol, session, since, *arguments):
+            positions.append(since)
+            if len(positions) == 1:
+                await first.release()
+                session.used_at -= session.ttl_seconds / 2  # It must renew and ask again.
+                return HOLDING
+            if len(positions) == 2:
+                return None  # The stream failed.
+            return await await_turn(protocol, session, since, *arguments)
+
+        monkeypatch.setattr(LockProtocol, "_await_turn", confirm_late)
+        async with aio.Client(endpoints(cluster)) as client:
+            first = await client.lock("turn", ttl=60)
+            async with client.lock("turn", ttl=60, wait=60):
+                assert positions[1:3] == [-math.inf, -math.inf]
+
     asyncio.run(contend())
 
 
