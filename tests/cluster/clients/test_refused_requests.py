@@ -21,7 +21,8 @@ PART_BYTES = 256 << 10
 REPEATS = 24  # for requests of 1 MiB; a third as many for large ones
 MAX_GROWTH_BYTES = 12 * MIB
 # These are refused when they are applied, so they pass through the log. Its cache and memtables
-# take 40 to 90 MiB, depending on the disk's speed, and only more requests tell that from a leak.
+# take 40 MiB during the warm-up, and up to 50 MiB more when flushes lag. Only more requests tell
+# that from a leak.
 SCALES = {"unknown lease": 8, "failed condition": 8}
 VALUE, TEXT, HUGE = bytes(MIB), "x" * MIB, b" " * (9 * MIB)
 BASE64 = base64.b64encode(VALUE).decode()
