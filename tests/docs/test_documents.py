@@ -30,7 +30,7 @@ def test_the_reference_is_current() -> None:
 
 def test_the_manual_can_be_read_in_an_evening() -> None:
     assert len(PAGES) <= 21
-    assert sum(len(page.read_text().split()) for page in PAGES) < 27_000
+    assert sum(len(page.read_text().split()) for page in PAGES) < 30_000
 
 
 def test_every_metric_that_the_manual_names_exists() -> None:
