@@ -65,6 +65,7 @@ class RocksState:
         self._written_bytes = self._flushed_bytes = 0  # since it was opened
         self.large_records = LargeRecords()
         self.record_cache = RecordCache(self._cache.bytes_for_large_records)
+        self.on_write: Callable[[Mapping[bytes, bytes | None]], None] = lambda _changes: None
         # The open point-in-time views.
         self.views: WeakSet[object] = WeakSet()
         self.has_stubs = self._get_stored(BODY_PREFIX) is not None
@@ -174,6 +175,7 @@ class RocksState:
         except Exception as error:  # noqa: BLE001 - as above
             raise translate(error, self.path) from None
         self.has_stubs |= has_new_stubs
+        self.on_write(changes)
         point("apply.after")
 
     def _put_large(self, changes: list[tuple[bytes, bytes]], batch: WriteBatch) -> bool:
