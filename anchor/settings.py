@@ -61,6 +61,9 @@ from the last revision that it received.
 
 SLOW_THRESHOLD_MS = 300
 
+RESTART_EXIT_CODE = 79
+"""The exit code with which a node's main process makes its supervisor start the node again."""
+
 DISK_FULL_EXIT_CODE = 75
 """The exit code after an unexpected disk-full error: EX_TEMPFAIL in sysexits.h.
 

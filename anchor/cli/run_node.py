@@ -23,7 +23,7 @@ from anchor.cli import logs, preflight, process
 from anchor.cli.options import address_checks
 from anchor.cli.parse.launch import describe_launch
 from anchor.cli.preflight import StartError
-from anchor.settings import DISK_FULL_EXIT_CODE, VERSION, split_address
+from anchor.settings import DISK_FULL_EXIT_CODE, RESTART_EXIT_CODE, VERSION, split_address
 from anchor.system import gc_tuning, interpreter, line_writer, supervisor
 from anchor.system.sd_notify import ServiceManager
 
@@ -109,6 +109,9 @@ def _on_failure(  # noqa: PLR0913, PLR0917 - only built-in types are pickled
         _log.critical("%s", message)
     if code == DISK_FULL_EXIT_CODE:
         _restart_when_space_is_free(Path(directory), ServiceManager(systemd_variables), arguments)
+    if code == RESTART_EXIT_CODE:
+        _accept_stop_signals()
+        _restart(ServiceManager(systemd_variables), arguments)
     return code
 
 
@@ -140,10 +143,7 @@ def _restart_when_space_is_free(
     """
     from anchor.storage.disk_space import START_BYTES, START_INODES, DiskSpace
 
-    for number in supervisor.STOP_SIGNALS:
-        if signal.getsignal(number) != signal.SIG_IGN:
-            signal.signal(number, signal.SIG_DFL)
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
+    _accept_stop_signals()
     disk = DiskSpace(directory)
     disk.release_ballast()
     needed = max(START_BYTES, disk.flush_reserve_bytes)
@@ -166,6 +166,18 @@ def _restart_when_space_is_free(
         manager.notify("READY=1", "WATCHDOG=1", f"STATUS={waiting(missing)}")
         time.sleep(_DISK_POLL_SECONDS)
     _log.info("disk space is available; restarting")
+    _restart(manager, arguments)
+
+
+def _accept_stop_signals() -> None:
+    for number in supervisor.STOP_SIGNALS:
+        if signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, signal.SIG_DFL)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
+
+
+def _restart(manager: ServiceManager, arguments: list[str]) -> NoReturn:
+    """Execute the program again, with the same process ID."""
     _wait_until_unpacked(manager, arguments)
     os.environ.update(manager.variables)
     line_writer.drain_stderr()

@@ -42,6 +42,7 @@ from anchor.node.diskspace.monitor import DirectoryLoad
 from anchor.node.failure_detection import FollowerProbe, LeaderProbe
 from anchor.node.inspection import Inspection
 from anchor.node.log_sync import LogSyncer
+from anchor.node.membership.invitation import Invitee
 from anchor.node.membership.membership import Membership
 from anchor.node.membership.protocol_version import unsupported_protocol_message
 from anchor.node.membership.stale_directory import StaleDirectoryMonitor
@@ -85,6 +86,7 @@ from anchor.raft import InstallSnapshot, InvalidMessage
 from anchor.replica.batch_policy import ImmediatePolicy
 from anchor.replica.errors import NodeError, Stopping
 from anchor.replica.replica import Replica
+from anchor.settings import RESTART_EXIT_CODE
 from anchor.storage import StorageError
 from anchor.system import aligned_timers, allocator
 
@@ -108,7 +110,7 @@ SCRUB_PAUSE_SECONDS = 10.0  # after a full pass, so that a small store is not re
 
 
 class Fatal(Protocol):
-    """Called when a node must stop because of an unrecoverable error."""
+    """Called when a node must stop because of an unrecoverable error, or must restart."""
 
     def __call__(self, message: str, status: int = 1) -> None:
         """Log the message and exit with the status."""
@@ -161,6 +163,7 @@ class Node:
             deps.raft, deps.transport, deps.election_timeout_seconds, loop.wake
         )
         self.membership = Membership(loop, deps)
+        self.invitee = Invitee(loop, deps, self.membership.inviter, self._leave_for)
         self.inspection = Inspection(deps.raft, deps.transport)
         self._black_holes = BlackHoleGuard(
             deps.raft, deps.transport, deps.events, partial(gevent.spawn, self._request_probes)
@@ -395,8 +398,32 @@ class Node:
                 gevent.sleep(0.01)
             self._archiver.finish(min(FINAL_UPLOAD_SECONDS, deadline - time.monotonic()))
         self.loop.is_stopping = True
+        if self._stop_tasks("the node is stopping"):
+            with suppress(StorageError):  # the next start replays the log
+                self._machine.flush()
+            self._deps.directory.close()
+        else:
+            _log.warning("disk I/O timed out during shutdown; exiting without closing the database")
+
+    def _leave_for(self, cluster_id: str) -> None:
+        """Stop serving at once, and then restart as an empty node of that cluster."""
+        self.loop.is_stopping = True
+        gevent.spawn(self._reset_and_restart, cluster_id)
+
+    def _reset_and_restart(self, cluster_id: str) -> None:
+        reason = f"the node restarts to join cluster {cluster_id}"
+        try:
+            if self._stop_tasks(reason):  # Otherwise the next invitation tries again.
+                self._deps.directory.reset_and_close(cluster_id)
+        except Exception as error:  # noqa: BLE001 - the node must not stay half stopped
+            self._fatal(f"cannot join cluster {cluster_id}: {error}")
+        else:
+            self._fatal(reason, RESTART_EXIT_CODE)
+
+    def _stop_tasks(self, reason: str) -> bool:
+        """End all requests and background tasks. Return whether all disk I/O has finished."""
         self.stats.stalls.stop()
-        self._fail_all("the node is stopping")
+        self._fail_all(reason)
         gevent.killall(self._greenlets, timeout=1)
         if self._witness is not None:
             self._witness.stop()
@@ -405,12 +432,8 @@ class Node:
         self.reads.close(timeout_seconds=0.5)
         with suppress(gevent.Timeout), gevent.Timeout(1):
             self._deps.receptions.discard()
-        if self.snapshots.stop(timeout_seconds=2.0) and self._log_syncer.stop(timeout_seconds=1.0):
-            with suppress(StorageError):  # the next start replays the log
-                self._machine.flush()
-            self._deps.directory.close()
-        else:
-            _log.warning("disk I/O timed out during shutdown; exiting without closing the database")
+        is_idle = self.snapshots.stop(timeout_seconds=2.0)
+        return is_idle and self._log_syncer.stop(timeout_seconds=1.0)
 
     def is_busy(self) -> bool:
         """Whether client writes are pending."""

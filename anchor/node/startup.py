@@ -46,6 +46,7 @@ if TYPE_CHECKING:
         Identification,
         InspectRequest,
         InspectResponse,
+        InviteResponse,
         JoinRequest,
         JoinResponse,
         RemoveRequest,
@@ -267,6 +268,9 @@ class PeerHandler:
 
     def on_join(self, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
         return self._node.membership.on_join(request, timeout_seconds)
+
+    def on_invite(self, cluster_id: str, sender: str) -> InviteResponse:
+        return self._node.invitee.on_invite(cluster_id, sender)
 
     def on_remove(self, request: RemoveRequest, timeout_seconds: float) -> RemoveResponse:
         return self._node.membership.on_remove(request, timeout_seconds)

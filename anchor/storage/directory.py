@@ -160,6 +160,28 @@ class DataDirectory:
         )
         self._update_identity(lambda _: identity, entries, hard_state)
 
+    def reset_and_close(self, cluster_id: str) -> None:
+        """Discard the log and the state, and enter another cluster. Blocking.
+
+        A crash leaves either the old cluster or the new one, and ``open`` deletes the other's
+        files. The format starts over, because the new cluster may use an older protocol.
+        :mod:`anchor.node.membership.invitation` explains when this is safe.
+        """
+        generation = self._last_generation + 1
+        RocksState(self._generation_path(generation), create=True).close()
+        sync_directory(self.path / STATE)
+        identity = Identity(self.identity.node_id, self.identity.incarnation, cluster_id)
+        records = {
+            stable.IDENTITY: stable.encode_identity(identity),
+            stable.GENERATION: stable.encode_generation(generation),
+        }
+        point("switch.before")
+        self.log.clear(records)
+        point("switch.after")
+        self.log.sync()
+        point("switch.durable")
+        self.close()
+
     def mark_stale(self, lost_state: str) -> None:
         """Durably mark the directory as stale and give it a new incarnation. Blocking.
 

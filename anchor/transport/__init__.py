@@ -51,9 +51,9 @@ first.
 Unary calls
 ===========
 
-``identify``, ``join``, ``remove`` and ``admin_request`` (to an address) and ``compare_digest`` and
-``inspect`` (to a member) block the calling greenlet until their timeout. They raise
-:class:`Unreachable`, :class:`CallTimeout` or :class:`CallRejected`, which are all
+``identify``, ``join``, ``invite``, ``remove`` and ``admin_request`` (to an address) and
+``compare_digest`` and ``inspect`` (to a member) block the calling greenlet until their timeout.
+They raise :class:`Unreachable`, :class:`CallTimeout` or :class:`CallRejected`, which are all
 :class:`TransportError`.
 
 Snapshots
@@ -119,6 +119,7 @@ from anchor.transport.errors import (
     BindFailed,
     CallRejected,
     CallTimeout,
+    ClientPort,
     ForwardClosed,
     PortInUse,
     SnapshotRejected,
@@ -138,6 +139,7 @@ from anchor.transport.requests import (
     Identification,
     InspectRequest,
     InspectResponse,
+    InviteResponse,
     JoinRequest,
     JoinResponse,
     RemoveRequest,
@@ -161,6 +163,7 @@ __all__ = [
     "CallRejected",
     "CallTimeout",
     "Claim",
+    "ClientPort",
     "CompareDigest",
     "ForwardClosed",
     "ForwardRequest",
@@ -169,6 +172,7 @@ __all__ = [
     "Identification",
     "InspectRequest",
     "InspectResponse",
+    "InviteResponse",
     "JoinRequest",
     "JoinResponse",
     "LocalMember",

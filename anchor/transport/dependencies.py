@@ -22,6 +22,7 @@ if TYPE_CHECKING:
         Identification,
         InspectRequest,
         InspectResponse,
+        InviteResponse,
         JoinRequest,
         JoinResponse,
         RemoveRequest,
@@ -68,6 +69,9 @@ class TransportHandler(Protocol):
 
     def on_join(self, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
         """Add a node to the cluster. May block until the timeout, when the caller gives up."""
+
+    def on_invite(self, cluster_id: str, sender: str) -> InviteResponse:
+        """Enter the sender's cluster, to which an operator adds this node, or decline."""
 
     def on_remove(self, request: RemoveRequest, timeout_seconds: float) -> RemoveResponse:
         """Remove a member. May block until the timeout, when the caller gives up."""

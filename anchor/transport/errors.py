@@ -19,6 +19,15 @@ class Unreachable(TransportError):  # noqa: N818 - reads as a condition
     """The address cannot be reached, or the member is unknown."""
 
 
+class ClientPort(Unreachable):
+    """The address is a node's client port."""
+
+    def __init__(self, address: str) -> None:
+        super().__init__(
+            f"{address} is a node's client port (--http-port); use its peer port (--port)"
+        )
+
+
 class CallTimeout(TransportError):  # noqa: N818 - reads as a condition
     """No response arrived in time. The request may or may not have been received."""
 

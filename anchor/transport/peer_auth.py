@@ -63,6 +63,7 @@ class PeerAuthenticator:
 
     def __init__(self, local: LocalMember, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
+        self._has_tls = local.tls is not None
         self.claim: Claim | None = None
         self.member_id = local.member_id
         self.incarnation = local.incarnation
@@ -140,7 +141,28 @@ class PeerAuthenticator:
         self.check_protocol(header, nodes)
         self._check_cluster_id(header)
 
-    def _check_protocol(self, header: codec.Header) -> None:
+    def check_invitation(self, header: codec.Header, nodes: CertifiedNodes) -> None:
+        """Raise Rejection unless the message is from some cluster, for exactly this incarnation.
+
+        A node with TLS requires a certificate here even if it is permissive.
+        """
+        if self._has_tls and nodes is None:
+            raise Rejection(
+                Status.PERMISSION_DENIED,
+                "certificate",
+                "a node with --secure accepts an invitation only over TLS; start it with an empty "
+                "--dir and --peers instead",
+            )
+        self.check_certificate(header, nodes)
+        self._check_version(header)
+        self._check_recipient(header)
+        if not (header.cluster_id and header.recipient_incarnation):
+            raise Rejection(
+                Status.INVALID_ARGUMENT, "malformed", "the cluster id or incarnation is missing"
+            )
+
+    @staticmethod
+    def _check_version(header: codec.Header) -> None:
         if not OLDEST_PROTOCOL <= header.protocol_version <= NEWEST_PROTOCOL:
             raise Rejection(
                 Status.FAILED_PRECONDITION,
@@ -148,6 +170,9 @@ class PeerAuthenticator:
                 f"protocol version {header.protocol_version}, "
                 f"but this node supports {OLDEST_PROTOCOL} to {NEWEST_PROTOCOL}",
             )
+
+    def _check_protocol(self, header: codec.Header) -> None:
+        self._check_version(header)
         if header.cluster_id and self.cluster_id and header.cluster_id != self.cluster_id:
             raise Rejection(
                 Status.FAILED_PRECONDITION,

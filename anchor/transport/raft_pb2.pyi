@@ -386,6 +386,20 @@ class IdentifyResponse(_message.Message):
     witness_record: bytes
     def __init__(self, protocol_version: _Optional[int] = ..., id: _Optional[str] = ..., incarnation: _Optional[int] = ..., cluster_id: _Optional[str] = ..., address: _Optional[str] = ..., http_address: _Optional[str] = ..., version: _Optional[str] = ..., configuration: _Optional[bytes] = ..., configuration_index: _Optional[int] = ..., configuration_committed: _Optional[bool] = ..., founders: _Optional[_Iterable[str]] = ..., oldest_protocol: _Optional[int] = ..., newest_protocol: _Optional[int] = ..., remembered_term: _Optional[int] = ..., remembered_match_index: _Optional[int] = ..., remembered_committed_index: _Optional[int] = ..., election_timeout_ms: _Optional[int] = ..., heard: _Optional[_Iterable[_Union[IdentifyResponse.Heard, _Mapping]]] = ..., witness_record: _Optional[bytes] = ...) -> None: ...
 
+class InviteRequest(_message.Message):
+    __slots__ = ("header",)
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    header: Header
+    def __init__(self, header: _Optional[_Union[Header, _Mapping]] = ...) -> None: ...
+
+class InviteResponse(_message.Message):
+    __slots__ = ("accepted", "obstacle")
+    ACCEPTED_FIELD_NUMBER: _ClassVar[int]
+    OBSTACLE_FIELD_NUMBER: _ClassVar[int]
+    accepted: bool
+    obstacle: str
+    def __init__(self, accepted: _Optional[bool] = ..., obstacle: _Optional[str] = ...) -> None: ...
+
 class CompareDigestRequest(_message.Message):
     __slots__ = ("header", "applied_index", "majority_digest", "held_by")
     HEADER_FIELD_NUMBER: _ClassVar[int]

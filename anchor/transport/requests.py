@@ -70,6 +70,14 @@ class JoinResponse:
 
 
 @dataclass(frozen=True, slots=True)
+class InviteResponse:
+    """A node's response to an invitation. If neither field is set, the node is not ready yet."""
+
+    accepted: bool = False  # it has durably stored the cluster's ID
+    obstacle: str = ""  # why it stays in another cluster; completes "that cluster …"
+
+
+@dataclass(frozen=True, slots=True)
 class RemoveRequest:
     """Remove a member. See ``JoinRequest`` for ``forwarded``."""
 

@@ -52,6 +52,7 @@ if TYPE_CHECKING:
         Identification,
         InspectRequest,
         InspectResponse,
+        InviteResponse,
         JoinRequest,
         JoinResponse,
         RemoveRequest,
@@ -344,6 +345,13 @@ class Transport:
         wire = codec.encode_join(self._authenticator.header_to(), request)
         response = self._call(address, channels.JOIN, wire, timeout_seconds)
         return _decode_response(codec.decode_join_response, response, address)
+
+    def invite(self, address: str, node: Identification, timeout_seconds: float) -> InviteResponse:
+        """Invite the node at ``host:port``. The timeout is at least the silence timeout."""
+        wire = codec.encode_invite(self._authenticator.header_to(node.member_id, node.incarnation))
+        seconds = self._effective_timeout(timeout_seconds)
+        response = self._call(address, channels.INVITE, wire, seconds)
+        return _decode_response(codec.decode_invite_response, response, address)
 
     def remove(
         self, address: str, request: RemoveRequest, timeout_seconds: float

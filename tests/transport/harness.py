@@ -31,6 +31,7 @@ from anchor.transport import (
     Identification,
     InspectRequest,
     InspectResponse,
+    InviteResponse,
     JoinRequest,
     JoinResponse,
     LocalMember,
@@ -188,6 +189,10 @@ class FakeNode:
         self._record(self.joins, request)
         self.before_join()
         return JoinResponse(cluster_id=self.cluster_id, leader_id=self.member_id, promoted=True)
+
+    def on_invite(self, cluster_id: str, sender: str) -> InviteResponse:
+        """Decline, and echo the arguments."""
+        return InviteResponse(obstacle=f"{sender} of {cluster_id}")
 
     def on_remove(self, request: RemoveRequest, timeout_seconds: float) -> RemoveResponse:
         """Reject every removal."""

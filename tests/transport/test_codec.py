@@ -143,6 +143,8 @@ DECODERS: list[Callable[[bytes], object]] = [
     codec.decode_join_response,
     codec.decode_admin_request,
     codec.decode_admin_response,
+    codec.decode_invite,
+    codec.decode_invite_response,
     codec.decode_remove,
     codec.decode_remove_response,
     codec.decode_timeout_now,

@@ -6,6 +6,7 @@ import logging
 import shutil
 import socket
 import ssl
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import pytest
@@ -15,7 +16,7 @@ from anchor.http2.grpc_framing import CallFailed, Status
 from anchor.raft.configuration import Member
 from anchor.raft.messages import AppendEntries, AppendEntriesResponse, RequestVote, TimeoutNow
 from anchor.security.credentials import Credentials
-from anchor.transport import InspectRequest, JoinRequest, RemoveRequest, codec
+from anchor.transport import CallRejected, InspectRequest, JoinRequest, RemoveRequest, codec
 from anchor.transport.mtls import PeerTls
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
@@ -129,6 +130,7 @@ def test_every_method_rejects_a_sender_that_the_certificate_does_not_cover(
         channels.REQUEST_VOTE: codec.encode_vote(header, RequestVote(1, "a", "b", 0, 0)),
         channels.TIMEOUT_NOW: codec.encode_timeout_now(header, TimeoutNow(1, "a", "b")),
         channels.JOIN: codec.encode_join(header, JoinRequest("x", "h:1", "")),
+        channels.INVITE: codec.encode_invite(header),
         channels.REMOVE: codec.encode_remove(header, RemoveRequest("b")),
         channels.ADMIN: codec.encode_admin_request(header, AdminRequest(Promote("x"))),
         channels.IDENTIFY: codec.encode_identify(CLUSTER, "a", A),
@@ -153,6 +155,24 @@ def test_every_method_rejects_a_sender_that_the_certificate_does_not_cover(
         *b.compared,
         *b.forwarded,
     ]
+
+
+def test_invitation_needs_a_certificate_and_the_incarnation_even_if_permissive(
+    net: Network, directory: Path
+) -> None:
+    net.tls["a"] = load_tls(directory / "a")
+    net.tls["b"] = load_tls(directory / "b", is_permissive=True)
+    for name in "abc":
+        net.add(name)
+    secure, plain = net.nodes["a"].transport, net.nodes["c"].transport
+    address = net.members["b"].address
+    node = plain.identify(address, 5)
+    assert secure.invite(address, node, 5).obstacle == f"a of {CLUSTER}"
+    with pytest.raises(CallRejected, match="only over TLS"):
+        plain.invite(address, node, 5)
+    for incarnation in (0, B + 1):
+        with pytest.raises(CallRejected, match="incarnation"):
+            secure.invite(address, replace(node, incarnation=incarnation), 5)
 
 
 def test_user_certificate_of_the_same_ca_is_rejected(

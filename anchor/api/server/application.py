@@ -2,7 +2,7 @@
 
 Gunicorn's arbiter starts the worker, and then gives way to :mod:`anchor.system.supervisor`. The
 worker is never restarted: if it exits, the parent exits with the same status, so that a service
-manager sees the failure.
+manager sees the failure, or executes the whole program again.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from gunicorn.arbiter import Arbiter
 from gunicorn.glogging import Logger
 
 from anchor.api.server.dispatch import ServerContext
+from anchor.settings import RESTART_EXIT_CODE
 from anchor.system import supervisor
 from anchor.system.process_exit import exit_immediately
 
@@ -88,7 +89,7 @@ def serve(  # noqa: PLR0913, PLR0917 - the parts of a server
 
 def fatal(message: str, status: int = 1) -> NoReturn:
     """Log one line and exit the process immediately with this status."""
-    _log.critical("%s", message)
+    _log.log(logging.INFO if status == RESTART_EXIT_CODE else logging.CRITICAL, "%s", message)
     exit_immediately(status)
 
 

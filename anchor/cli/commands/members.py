@@ -143,9 +143,9 @@ SUBCOMMANDS = {
     ),
     "member add": Subcommand(
         add, (2, 2),
-        "The node must already run with --id ID at the peer address ADDR (HOST:PORT). Returns once "
-        "it has caught up and is a voter. With --learner it replicates all data but does not vote. "
-        "Safe to retry.",
+        "The node must already run with --id ID at the peer address ADDR (HOST:PORT), and have no "
+        "data of another cluster. Returns once it has caught up and is a voter. With --learner it "
+        "replicates all data but does not vote. Safe to retry.",
         switches=(switch("learner", "add it as a non-voting member"),),
         check=_check_member, timeout_ms=MEMBERSHIP_TIMEOUT_MS,
     ),

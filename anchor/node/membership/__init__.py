@@ -3,6 +3,7 @@
 A node without data follows ``bootstrap_expect.py`` with ``--bootstrap-expect``, ``join.py`` with
 only ``--peers``, and ``single_node.py`` with neither. ``remove.py`` and
 ``stale_directory.py`` check that a node with data still belongs to its cluster.
+``invitation.py`` brings in a node that an operator adds.
 
 Requests enter through ``membership.py``. Each kind of change has its own module, and commits its
 configuration through ``coordinator.py``.

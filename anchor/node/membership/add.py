@@ -36,12 +36,13 @@ from anchor.node.membership.protocol_version import check_joiner_protocol
 from anchor.node.membership.remove import without_member
 from anchor.raft import Member, NotLeader, Role
 from anchor.replica.errors import INCARNATION_CONFLICT, UNREACHABLE, WRONG_NODE, MembershipError
-from anchor.transport import Identification, JoinRequest, JoinResponse, TransportError
+from anchor.transport import ClientPort, Identification, JoinRequest, JoinResponse, TransportError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.node.membership.coordinator import ChangeCoordinator
+    from anchor.node.membership.invitation import Inviter
     from anchor.node.membership.remove import MemberRemover
     from anchor.raft import Configuration, Raft
 
@@ -57,10 +58,12 @@ class MemberAdder:
         remover: MemberRemover,
         replace_check: AutoReplaceCheck,
         cluster_id: Callable[[], str],
+        inviter: Inviter,
     ) -> None:
         self._coordinator = coordinator
         self._raft = coordinator.raft
         self._transport = coordinator.transport
+        self.inviter = inviter
         self._remover = remover
         self._replace_check = replace_check
         self._cluster_id = cluster_id
@@ -113,6 +116,8 @@ class MemberAdder:
             self._coordinator.check_not_busy()
             identity = self.verify_node(request)
             self._check_old_is_gone(request, deadline)
+            if not request.incarnation:  # The request is an operator's.
+                self.inviter.invite(request.address, identity, deadline)
             member = Member(
                 request.member_id,
                 request.address,
@@ -121,7 +126,7 @@ class MemberAdder:
                 promote=request.voter,
             )
         elif not request.incarnation:
-            self._check_not_wiped(member)
+            self._check_existing(member, deadline)
         joining, verified = member, identity
 
         def with_learner(configuration: Configuration) -> Configuration:
@@ -177,13 +182,16 @@ class MemberAdder:
         """Ask the node at an address who it is. Raises MembershipError if none responds."""
         try:
             return self._transport.identify(address, IDENTIFY_TIMEOUT_SECONDS)
+        except ClientPort as error:
+            raise MembershipError(str(error), UNREACHABLE) from None
         except TransportError as error:
             raise MembershipError(f"no node responds at {address}: {error}", UNREACHABLE) from None
 
     def verify_node(self, request: JoinRequest) -> Identification:
         """Identify the node at the request's address. Raises MembershipError unless it matches.
 
-        A wrong address must never become part of a quorum.
+        A wrong address must never become part of a quorum. For an operator's request, the
+        invitation decides about a node of another cluster.
         """
         identity = self.identify(request.address)
         if identity.member_id != request.member_id:
@@ -191,7 +199,7 @@ class MemberAdder:
                 f"the node at {request.address} is {identity.member_id}, not {request.member_id}",
                 WRONG_NODE,
             )
-        if identity.cluster_id not in {"", self._cluster_id()}:
+        if request.incarnation and identity.cluster_id not in {"", self._cluster_id()}:
             raise MembershipError(
                 f"the node at {request.address} is in another cluster, {identity.cluster_id}"
             )
@@ -202,14 +210,21 @@ class MemberAdder:
             )
         return identity
 
-    def _check_not_wiped(self, member: Member) -> None:
-        """Reject an operator's add request if the member now runs on another data directory."""
+    def _check_existing(self, member: Member, deadline: float) -> None:
+        """Reject an operator's add request if the member now runs on another data directory.
+
+        A learner is invited, because an older leader may have added it without an invitation.
+        """
         if member.id == self._raft.id or self._transport.connected(member.id):
             return
         # A member that is down remains a member.
         peer = try_identify(self._transport.identify, member.address, IDENTIFY_TIMEOUT_SECONDS)
-        if peer and peer.member_id == member.id and member.incarnation not in {0, peer.incarnation}:
+        if peer is None or peer.member_id != member.id:
+            return
+        if member.incarnation not in {0, peer.incarnation}:
             raise wiped_member_error(member)
+        if not self._raft.configuration.has_vote(member.id):
+            self.inviter.invite(member.address, peer, deadline)
 
     def _check_old_is_gone(self, request: JoinRequest, deadline: float) -> None:
         """Reject a replacement while the old member is still running or still needed."""

@@ -63,6 +63,7 @@ from anchor.node.membership.coordinator import probe
 from anchor.raft import Configuration, Member
 from anchor.settings import join_address, split_address
 from anchor.system.text import counted
+from anchor.transport import ClientPort
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -139,6 +140,7 @@ class ExpectBootstrap:
         self._expect = deps.join_options.bootstrap_expect
         self._resolve = resolve or resolve_peer
         self._clock = clock
+        self._port_errors: set[str] = set()  # of the current round
         self._logged: set[str] = set()
         self._obstacle, self._obstacle_since = "", 0.0
         self.view: tuple[str, ...] = ()
@@ -150,10 +152,18 @@ class ExpectBootstrap:
         nodes = counted(self._expect, "node")
         return f"waiting for {nodes} to bootstrap a cluster: {self._obstacle}"
 
+    @property
+    def _was_invited(self) -> bool:
+        """Whether an operator has added this node to a cluster while it waited for responses."""
+        return not self._deps.directory.is_new
+
     def discover(self) -> bool:
         """Run one discovery round; return True if a cluster exists now."""
+        self._port_errors.clear()
         resolved = {peer: self._resolve(peer) for peer in self._deps.peers}
         responses = self._identify_all(list(resolved.values()))
+        if self._was_invited:
+            return True
         result = evaluate_round(self._deps.local_member, self._expect, responses)
         self.view, self.others = result.view, result.others
         others = [
@@ -162,10 +172,11 @@ class ExpectBootstrap:
         if result.in_cluster:
             self._copy_initial_configuration(others)
             return True
-        obstacle = describe_unresolved(resolved) or result.obstacle
+        port_errors = "; ".join(sorted(self._port_errors))
+        obstacle = port_errors or describe_unresolved(resolved) or result.obstacle
         if result.is_initiator:
             obstacle = self._check_advertised_addresses(others)
-            if not obstacle:
+            if not obstacle and not self._was_invited:
                 self._bootstrap_with(others)
                 return True
         self._log_obstacle(obstacle)
@@ -237,7 +248,14 @@ class ExpectBootstrap:
     ) -> dict[str, Identification | None]:
         """Send ``Identify`` to all addresses; keep one address family's responses per peer name."""
         addresses = {each for families in resolved for family in families for each in family}
-        return select_address_family(resolved, probe(self._deps.transport, sorted(addresses)))
+        return select_address_family(resolved, probe(self._identify, sorted(addresses)))
+
+    def _identify(self, address: str, timeout_seconds: float) -> Identification:
+        try:
+            return self._deps.transport.identify(address, timeout_seconds)
+        except ClientPort as error:
+            self._port_errors.add(str(error))
+            raise
 
 
 def bootstrap_single_node(deps: NodeDependencies, detail: str) -> None:

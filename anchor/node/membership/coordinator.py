@@ -221,16 +221,16 @@ def try_identify(
         return None
 
 
-def probe(transport: Transport, addresses: Iterable[str]) -> dict[str, Identification | None]:
+def probe(identify: Identify, addresses: Iterable[str]) -> dict[str, Identification | None]:
     """Call ``try_identify`` for all addresses concurrently; return the results by address."""
-    calls = {to: gevent.spawn(try_identify, transport.identify, to) for to in addresses}
+    calls = {to: gevent.spawn(try_identify, identify, to) for to in addresses}
     gevent.joinall(list(calls.values()))
     return {address: call.value for address, call in calls.items()}
 
 
 def probe_members(transport: Transport, members: Sequence[Member]) -> dict[str, Identification]:
     """Return, by id, the responses that have the member's configured id and incarnation."""
-    responses = probe(transport, {member.address for member in members})
+    responses = probe(transport.identify, {member.address for member in members})
     return {
         member.id: response
         for member in members

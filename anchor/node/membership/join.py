@@ -36,6 +36,8 @@ class Joiner:
         self._transport = deps.transport
         self._directory = deps.directory
         self._peers = deps.peers
+        if not deps.peers and (cluster_id := deps.directory.identity.cluster_id):
+            self.reason = f"it waits for `member add` in cluster {cluster_id}"
         local = deps.local_member
         self._request = JoinRequest(
             local.id,
@@ -135,8 +137,11 @@ class Joiner:
 
 
 def adopt_cluster_id(deps: NodeDependencies, cluster_id: str, via: str) -> None:
-    """Persist the id of the cluster that has accepted this node."""
-    gevent.get_hub().threadpool.apply(deps.directory.set_cluster_id, (cluster_id,))
+    """Persist the id of the cluster that has accepted this node.
+
+    This blocks the event loop for one sync, so that no bootstrap or other join can intervene.
+    """
+    deps.directory.set_cluster_id(cluster_id)
     deps.transport.set_cluster_id(cluster_id)
     deps.events.emit("membership", f"joined cluster {cluster_id} through {via}")
 

@@ -5,7 +5,7 @@ already done.
 
 1. The leader verifies each new node's address, so a wrong one does no harm.
 2. A majority of the resulting voters must be reachable, unless the change is forced.
-3. The new nodes are added as learners and catch up. The voters are unchanged so far.
+3. The new nodes are invited, added as learners, and catch up. The voters are unchanged so far.
 4. A leader that will lose its vote transfers leadership to a voter that remains, if there is one.
    The new leader continues from here.
 5. One change sets the target configuration: directly if at most one voter differs and there is no
@@ -85,6 +85,8 @@ class JointChange:
         if not force and voters != raft.configuration.voters:
             self._remover.probe_quorum(voters, "after the change", identities)
         new_members = [_new_member(t, identities[t.id]) for t in targets if t.id in identities]
+        for member in new_members:
+            self._adder.inviter.invite(member.address, identities[member.id], deadline)
         self._add_learners(new_members, identities, deadline)
         self._await_caught_up(voters - raft.configuration.voters, deadline)
         if raft.id not in voters:

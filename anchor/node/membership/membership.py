@@ -14,6 +14,7 @@ from anchor.node.membership.addresses import AddressAnnouncer, check_plans_enabl
 from anchor.node.membership.coordinator import ChangeCoordinator, call_leader
 from anchor.node.membership.corruption_check import CorruptionCheck
 from anchor.node.membership.dead_members import DeadMemberRemover
+from anchor.node.membership.invitation import Inviter
 from anchor.node.membership.join import BootstrapState, Joiner
 from anchor.node.membership.joint_change import JointChange
 from anchor.node.membership.leader_transfer import POLL_SECONDS, LeaderTransfer
@@ -82,8 +83,9 @@ class Membership:
         self.leader_transfer = LeaderTransfer(coordinator, deps.election_timeout_seconds)
         self._remover = MemberRemover(coordinator, self.leader_transfer)
         replace_check = AutoReplaceCheck(coordinator, deps.election_timeout_seconds)
+        self.inviter = Inviter(coordinator, lambda: self.cluster_id)
         self._adder = MemberAdder(
-            coordinator, self._remover, replace_check, lambda: self.cluster_id
+            coordinator, self._remover, replace_check, lambda: self.cluster_id, self.inviter
         )
         self.addresses = AddressAnnouncer(
             deps, coordinator, self._adder, self._update_transport, loop.die

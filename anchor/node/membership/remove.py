@@ -246,7 +246,7 @@ class RemovalCheck:
         reports: list[ConfigurationReport] = []
         known = self._peer_addresses()
         for _ in range(MAX_HOPS):
-            responses = probe(self._transport, sorted(known - queried))
+            responses = probe(self._transport.identify, sorted(known - queried))
             queried |= known
             for response in filter(None, responses.values()):
                 if report := parse_report(response, self._directory.identity.cluster_id):

@@ -111,7 +111,7 @@ class SingleNodeGuard:
                 "no peers configured; bootstrapping a new cluster unless an existing one contacts "
                 "this node"
             )
-        while True:
+        while self._directory.is_new:  # An invitation ends the wait.
             claim, has_listened = self._transport.claim, self._clock() >= listen_until
             step = next_step(claim, deps.local_member.incarnation, has_listened=has_listened)
             if step is Step.BOOTSTRAP:

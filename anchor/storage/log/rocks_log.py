@@ -294,6 +294,19 @@ class RocksLog:
         self._hard_state = hard_state or self._hard_state
         self.sizes.reset()
 
+    def clear(self, records: Mapping[bytes, bytes]) -> None:
+        """Drop all entries, the snapshot, the term and the vote, in one write with ``records``."""
+        changes = RaftBatch(self._database)
+        for key in (stable.HARD_STATE, stable.COMPACTED, stable.SNAPSHOT):
+            changes.delete(key)
+        for key, record in records.items():
+            changes.put(key, record)
+        self._drop(changes, self._last_index)
+        self._write(changes)
+        self._hard_state, self._compacted, self._snapshot = HardState(), (0, 0), None
+        self._last_index, self._configuration_indexes = 0, []
+        self.sizes.reset()
+
     # Internals.
 
     def _check(self) -> None:

@@ -31,6 +31,7 @@ from anchor.transport.requests import (
     Identification,
     InspectRequest,
     InspectResponse,
+    InviteResponse,
     JoinRequest,
     JoinResponse,
     Move,
@@ -60,6 +61,7 @@ _LastContact = raft_pb2.IdentifyResponse.Heard
 _WIRE_NAMES = {"member_id": "id"}  # the fields that have another name in a protobuf message
 _RESPONSE_MESSAGES: dict[type, type[Message]] = {
     JoinResponse: raft_pb2.JoinResponse,
+    InviteResponse: raft_pb2.InviteResponse,
     RemoveResponse: raft_pb2.RemoveResponse,
     AdminResponse: raft_pb2.OrderResponse,
     InspectResponse: raft_pb2.InspectResponse,
@@ -77,9 +79,9 @@ def _from_message(kind: type[_T], message: Message) -> _T:
 
 
 def encode_response(
-    response: JoinResponse | RemoveResponse | AdminResponse | InspectResponse,
+    response: JoinResponse | InviteResponse | RemoveResponse | AdminResponse | InspectResponse,
 ) -> bytes:
-    """Encode the response to a join, removal, admin or inspection request."""
+    """Encode the response to a join, invitation, removal, admin or inspection request."""
     return _RESPONSE_MESSAGES[type(response)](**_wire_fields(response)).SerializeToString()
 
 
@@ -183,6 +185,21 @@ def decode_join(wire: bytes) -> tuple[Header, JoinRequest | AdminRequest]:
 def decode_join_response(wire: bytes) -> JoinResponse:
     """Decode a JoinResponse."""
     return _from_message(JoinResponse, parse(raft_pb2.JoinResponse, wire))
+
+
+def encode_invite(header: Header) -> bytes:
+    """Encode an InviteRequest."""
+    return raft_pb2.InviteRequest(header=header).SerializeToString()
+
+
+def decode_invite(wire: bytes) -> Header:
+    """Decode an InviteRequest."""
+    return parse(raft_pb2.InviteRequest, wire).header
+
+
+def decode_invite_response(wire: bytes) -> InviteResponse:
+    """Decode an InviteResponse."""
+    return _from_message(InviteResponse, parse(raft_pb2.InviteResponse, wire))
 
 
 def encode_remove(header: Header, request: RemoveRequest) -> bytes:

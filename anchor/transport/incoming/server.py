@@ -274,6 +274,11 @@ class PeerServer:
             self._rejections.rejected(caller, response.error_code, f"join denied: {detail}")
         return codec.encode_response(response)
 
+    def _invite(self, wire: bytes, call: ServerCall) -> bytes:
+        header = codec.decode_invite(wire)
+        self._authenticator.check_invitation(header, call.nodes)
+        return codec.encode_response(self._handler.on_invite(header.cluster_id, header.sender))
+
     def _remove(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_remove(wire)
         self._authenticator.check_own_cluster(header, call.nodes)
@@ -302,6 +307,7 @@ class PeerServer:
             channels.COMPARE_DIGEST: self._compare_digest,
             channels.INSPECT: self._inspect,
             channels.JOIN: self._join,
+            channels.INVITE: self._invite,
             channels.REMOVE: self._remove,
             channels.ADMIN: self._admin,
         }

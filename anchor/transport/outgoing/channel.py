@@ -14,7 +14,13 @@ from gevent.event import AsyncResult, Event
 
 from anchor.http2.grpc_framing import CallFailed, Status
 from anchor.settings import split_address
-from anchor.transport.errors import CallRejected, CallTimeout, TransportError, Unreachable
+from anchor.transport.errors import (
+    CallRejected,
+    CallTimeout,
+    ClientPort,
+    TransportError,
+    Unreachable,
+)
 from anchor.transport.rpc.call import OutboxSender
 from anchor.transport.rpc.client import ClientCall, Connector, connect
 
@@ -33,6 +39,7 @@ HEARTBEAT = f"/{PEER}/Heartbeat"
 REQUEST_VOTE = f"/{PEER}/RequestVote"
 TIMEOUT_NOW = f"/{PEER}/TimeoutNow"
 JOIN = f"/{PEER}/Join"
+INVITE = f"/{PEER}/Invite"
 REMOVE = f"/{PEER}/Remove"
 ADMIN = f"/{PEER}/Order"
 IDENTIFY = f"/{PEER}/Identify"
@@ -40,6 +47,9 @@ COMPARE_DIGEST = f"/{PEER}/CompareDigest"
 INSPECT = f"/{PEER}/Inspect"
 INSTALL_SNAPSHOT = f"/{PEER}/InstallSnapshot"
 FORWARD_STREAM = f"/{FORWARD}/Forward"
+
+# Only this text tells a released version's client port from a peer port that lacks a method.
+_CLIENT_PORT_HINT = "help etcd"
 
 
 class Stream(Generic[T]):
@@ -193,6 +203,8 @@ def to_transport_error(error: CallFailed, address: str) -> TransportError:
         return Unreachable(f"{address}: {error.reason}")
     if error.status in {Status.DEADLINE_EXCEEDED, Status.CANCELLED}:
         return CallTimeout(f"{address}: timed out")
+    if error.status is Status.UNIMPLEMENTED and _CLIENT_PORT_HINT in error.detail:
+        return ClientPort(address)
     return CallRejected(error.status.name.lower(), error.detail)
 
 

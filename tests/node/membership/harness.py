@@ -17,6 +17,7 @@ from anchor.transport import (
     AdminRequest,
     AdminResponse,
     Identification,
+    InviteResponse,
     JoinRequest,
     JoinResponse,
     TransportError,
@@ -56,6 +57,9 @@ class FakeTransport:
         if not address.endswith(":4"):
             raise Unreachable(f"{address}: connection refused")
         return NEW
+
+    def invite(self, _address: str, _node: Identification, _seconds: float) -> InviteResponse:
+        return InviteResponse(accepted=True)
 
     def join(self, address: str, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
         """Fail, because these tests forward nothing."""

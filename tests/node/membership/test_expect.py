@@ -230,6 +230,10 @@ class Disk:
         self._raft = raft
         self.cluster_id = ""
 
+    @property
+    def is_new(self) -> bool:
+        return not self.cluster_id
+
     def set_cluster_id(self, cluster_id: str) -> None:
         """Check that entry 1 is durable, or a crash could leave a cluster without members."""
         assert self._raft.log.persisted_index >= 1
@@ -264,6 +268,14 @@ def persist_forever(raft: Raft) -> None:
         while raft.has_ready():
             raft.persisted(raft.ready().number)
         gevent.sleep(0)
+
+
+def test_initiator_that_was_invited_during_a_round_does_not_bootstrap() -> None:
+    responses = {address: node(i, *ALL) for address, i in zip(NAME[0], ALL, strict=True)}
+    bootstrap, raft, disk = bootstrap_of(Network(responses | {f"{i}:1": node(i) for i in ALL}))
+    gevent.spawn(setattr, disk, "cluster_id", "other")
+    assert bootstrap.discover()
+    assert raft.last_log_index == 0
 
 
 def test_one_name_for_all_nodes_bootstraps_with_all_as_voters(
