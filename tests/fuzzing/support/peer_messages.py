@@ -127,4 +127,5 @@ def _membership_messages(header: codec.Header) -> Iterable[tuple[str, bytes]]:
         codec.encode_response(JoinResponse("", "", "c1u57e4", "n1", "h:1", True)),
     )
     yield "remove", codec.encode_remove(header, RemoveRequest("n3"))
+    yield "invite", codec.encode_invite(header)
     yield "remove_response", codec.encode_response(RemoveResponse("last_voter", "no"))

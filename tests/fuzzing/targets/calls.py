@@ -43,6 +43,7 @@ METHODS = {
     "decode_compare_digest": channels.COMPARE_DIGEST,
     "decode_inspect": channels.INSPECT,
     "decode_forward": channels.FORWARD_STREAM,
+    "decode_invite": channels.INVITE,
 }
 PATHS = list(METHODS.values())
 STREAMS = {channels.APPEND_ENTRIES, channels.FORWARD_STREAM}
