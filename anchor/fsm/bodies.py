@@ -19,8 +19,8 @@ recent and stored changes, whose readers call :func:`with_value` if they need th
 
 A store creates bodies, and the state machine deletes them. When a command replaces a large record
 that it has whole, the history takes a copy, and any body is deleted at once (:func:`body_keys`).
-That is the case for a range deletion, and for a record that is still in the write buffer and is
-thus never stored under its key. Members may therefore differ in which history records have stubs.
+That is the case for a record that is still in the write buffer and is thus never stored under its
+key, and in 0.5.0 for a range deletion. Members may therefore differ in which records have stubs.
 All sizes that decide anything are those of whole records, and are the same on all members.
 
 Protocols 5 and 6 kept the body under ``00`` + ``k`` + key, behind a stub of ``ff`` and the start of

@@ -23,7 +23,7 @@ from anchor.fsm.apply.batch import (
 )
 from anchor.fsm.apply.context import NEVER_MS, Grace
 from anchor.fsm.apply.expiry_index import TtlQueueHead
-from anchor.fsm.apply.history import history_bytes, resolve_limits, trimmed_key_range, would_compact
+from anchor.fsm.apply.history import Retention, trimmed_key_range
 from anchor.fsm.apply.idempotency import IdempotencySummary
 from anchor.fsm.apply.kv import next_purge_step
 from anchor.fsm.apply.sessions import Sessions
@@ -151,6 +151,7 @@ class StateMachine(KeyReader):
         self._awaits_purge = False  # whether the next entry cannot be applied before that is done
         self._live.switch_to(self._store, self.revocations)
         self._history = HistoryReader(self._live)
+        self._retention = Retention(self._store)
         self.counts = KeyCounts()  # usable once revisions are enabled
         self.changed_keys = ChangedKeysCache()
         # This is emptied whenever keys change without a list of the changes.
@@ -162,15 +163,24 @@ class StateMachine(KeyReader):
 
     def would_compact(self, limits: Compact) -> bool:
         """Return whether the command would compact or remove anything now. Takes a few µs."""
-        return would_compact(self._store, self._applied, limits)
+        return self._retention.would_compact(self._applied, limits)
 
     def resolve_limits(self, limits: Compact) -> Compact:
         """Return the command to propose for these retention limits. Takes up to a few ms."""
-        return resolve_limits(self._store, self._applied, limits)
+        return self.compactions(limits, 1)[0]
+
+    def compactions(self, limits: Compact, max_commands: int) -> list[Compact]:
+        """Like ``resolve_limits``, but with further commands if one cannot remove enough."""
+        commands = self._retention.compactions(self._applied, limits)
+        return [*islice(commands, max_commands)] or [limits]
+
+    def shrink_history_cache(self) -> None:
+        """Free the memory that reads of large history records have taken."""
+        self._history.shrink()
 
     def history_bytes(self) -> int:
         """Return the uncompressed size of the history. Takes a few µs."""
-        return history_bytes(self._store, self._applied)
+        return self._retention.history_bytes(self._applied)
 
     def buffered_bytes(self) -> int:
         """Return the size of the applied changes that the store does not have yet."""

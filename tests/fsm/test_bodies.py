@@ -116,15 +116,17 @@ def test_recent_changes_keep_a_value_whose_body_is_deleted(suffix, at_once):
     assert machine.get_as_of(b"a", 2).value == OLD
 
 
-def test_a_range_deletion_and_a_purge_leave_no_body():
+def test_a_purge_leaves_no_body_and_a_range_deletion_none_after_compaction():
     machine, records = with_large_value()
     machine.apply([entry(2, Write(b"b", NEW, lifetime=LEASE))])
     with purging_all_sessions():
         deletion = Transaction(success=(DeleteRange(b"a", b"b"),))
         machine.apply([entry(3, deletion, CloseSession(1))])
         purge_all(machine)
-    assert stored_bodies(records) == []
+    assert stored_bodies(records) == [OLD]
     assert [machine.get_as_of(key, 3).value for key in (b"a", b"b")] == [OLD, NEW]
+    machine.apply([entry(4, Compact(5))])
+    assert stored_bodies(records) == []
 
 
 def test_a_write_before_revisions_are_enabled_deletes_the_old_body():

@@ -5,7 +5,7 @@ records are then removed (trimmed) a bounded number at a time, so that no comman
 
 The compaction revision decides the results of transactions and is part of the digest. From protocol
 5 on it therefore follows from the log alone, never from the history records, which a backup omits:
-the proposer turns its retention limits into a revision (:func:`resolve_limits`).
+the proposer turns its retention limits into a revision (:meth:`Retention.compactions`).
 """
 
 from __future__ import annotations
@@ -40,6 +40,7 @@ from anchor.fsm.mvcc.records import (
     encode_revocation,
     encode_trailer,
     has_deletions,
+    head_of,
     history_key,
     last_revision_of,
     next_time,
@@ -313,31 +314,51 @@ def _removable(
             return
 
 
-def resolve_limits(store: ReadableStore, applied: AppliedState, limits: Compact) -> Compact:
-    """Return ``limits`` with the revision up to which one command can enforce them now."""
-    items = store.iterate(HISTORY_PREFIX, history_key(applied.trimmed + 1))
-    now = applied.revision, applied.clock_ms, applied.written_bytes
-    removable = [last for last, _, _ in _removable(items, applied.compacted, limits, now)]
-    return limits._replace(revision=max([limits.revision, *removable]))
+class Retention:
+    """Compares a store's history with retention limits. Each call takes the current state.
 
+    Nodes ask several times a second, and the oldest record may have megabytes, so its head is kept.
+    """
 
-def would_compact(store: ReadableStore, applied: AppliedState, limits: Compact) -> bool:
-    """Return whether the command would compact or remove anything."""
-    if applied.compacted < min(limits.revision, applied.revision):
-        return True
-    start = history_key(applied.trimmed + 1)
-    for key, record in store.iterate(HISTORY_PREFIX, start):
-        last = last_revision_of(key)
+    def __init__(self, store: ReadableStore) -> None:
+        self._store = store
+        self._oldest: tuple[int, bytes] | None = None
+
+    def _records(self, applied: AppliedState) -> Items:
+        return self._store.iterate(HISTORY_PREFIX, history_key(applied.trimmed + 1))
+
+    def _oldest_record(self, applied: AppliedState) -> tuple[int, bytes] | None:
+        """Return the last revision and the head of the oldest record, if there is one."""
+        if self._oldest is None or self._oldest[0] <= applied.trimmed:
+            found = next(self._records(applied), None)
+            self._oldest = found and (last_revision_of(found[0]), head_of(found[1]))
+        return self._oldest
+
+    def compactions(self, applied: AppliedState, limits: Compact) -> Iterator[Compact]:
+        """Yield consecutive commands: ``limits``, with the revision that each can reach."""
         now = applied.revision, applied.clock_ms, applied.written_bytes
-        return last < applied.compacted or _exceeds_retention(limits, last, record, now)
-    return False
+        while removable := [
+            last
+            for last, _, _ in _removable(self._records(applied), applied.compacted, limits, now)
+        ]:
+            yield limits._replace(revision=max(limits.revision, removable[-1]))
+            applied = applied._replace(trimmed=removable[-1])
 
+    def would_compact(self, applied: AppliedState, limits: Compact) -> bool:
+        """Return whether the command would compact or remove anything."""
+        if applied.compacted < min(limits.revision, applied.revision):
+            return True
+        if (oldest := self._oldest_record(applied)) is None:
+            return False
+        last, head = oldest
+        now = applied.revision, applied.clock_ms, applied.written_bytes
+        return last < applied.compacted or _exceeds_retention(limits, last, head, now)
 
-def history_bytes(store: ReadableStore, applied: AppliedState) -> int:
-    """Return the uncompressed size of the history records."""
-    for _, record in store.iterate(HISTORY_PREFIX, history_key(applied.trimmed + 1)):
-        return applied.written_bytes - decode_history_header(record).bytes_before
-    return 0
+    def history_bytes(self, applied: AppliedState) -> int:
+        """Return the uncompressed size of the history records."""
+        if (oldest := self._oldest_record(applied)) is None:
+            return 0
+        return applied.written_bytes - decode_history_header(oldest[1]).bytes_before
 
 
 def trimmed_key_range(applied: AppliedState) -> tuple[bytes, bytes]:

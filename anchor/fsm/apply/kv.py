@@ -183,6 +183,9 @@ class StagedKv:
         """
         changes = self.changes
         previous = {key: changes.get(key) or record for key, record in found.items()}
+        # The history takes over the bodies of large records instead of copying them.
+        large = [key for key, record in previous.items() if is_large(key, record)]
+        previous.update({key: self.record(key) or previous[key] for key in large})
         if expiring := {key: record for key, record in previous.items() if expires(record)}:
             self.expiry_index.remove_many(expiring)
         context.trace.extend([record[:VALUE_HEADER_BYTES] for record in previous.values()])

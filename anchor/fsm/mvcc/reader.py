@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 from anchor.fsm.bodies import with_value
 from anchor.fsm.encoding.records import APPLIED_KEY, HISTORY_PREFIX, decode_applied, unpack_header
 from anchor.fsm.errors import MalformedStateError
+from anchor.fsm.mvcc.cache_limit import CacheLimit
 from anchor.fsm.mvcc.records import (
     StoredChange,
     decode_changes,
@@ -43,7 +44,7 @@ if TYPE_CHECKING:
     from anchor.fsm.store import Iterate
 
 MAX_CACHE_BYTES = 8 << 20
-"""The size limit of the cache of history entries. A single larger entry may exceed it."""
+"""The initial size limit of the cache of history entries. A single larger entry may exceed it."""
 
 # The memory overhead per entry and per change, which usually far exceeds the record itself.
 _ENTRY_BYTES, _CHANGE_BYTES = 400, 320
@@ -98,6 +99,7 @@ class HistoryReader:
         self._entries: dict[int, HistoryEntry] = {}  # by last revision
         self._last_revisions: list[int] = []
         self._size_bytes = 0
+        self._limit = CacheLimit(MAX_CACHE_BYTES)
         self._read_aheads: deque[ReadAhead] = deque(maxlen=MAX_READ_AHEADS)
 
     def entry_after(self, revision: int) -> HistoryEntry | None:
@@ -118,7 +120,8 @@ class HistoryReader:
         return self._entries[last]
 
     def _cache(self, entry: HistoryEntry) -> None:
-        while self._entries and self._size_bytes + entry.size_bytes > MAX_CACHE_BYTES:
+        self._limit.note_miss(entry.last, entry.size_bytes)
+        while self._entries and self._size_bytes + entry.size_bytes > self._limit.size_bytes:
             oldest = self._entries.pop(next(iter(self._entries)))
             del self._last_revisions[bisect_left(self._last_revisions, oldest.last)]
             self._size_bytes -= oldest.size_bytes
@@ -130,6 +133,12 @@ class HistoryReader:
         """Evict the entries up to ``revision``, which the store no longer has."""
         while self._last_revisions and self._last_revisions[0] <= revision:
             self._size_bytes -= self._entries.pop(self._last_revisions.pop(0)).size_bytes
+
+    def shrink(self) -> None:
+        """Return the cache to its initial size limit."""
+        self._limit = CacheLimit(MAX_CACHE_BYTES)
+        while self._size_bytes > MAX_CACHE_BYTES:
+            self.discard_through(self._last_revisions[0])
 
     def previous(self, change: StoredChange) -> bytes | None:
         """Return the whole record that a change replaced, or None."""

@@ -188,6 +188,11 @@ def decode_history_header(record: bytes) -> HistoryHeader:
     return HistoryHeader(*_read_header(record)[:3])
 
 
+def head_of(record: bytes) -> bytes:
+    """Return as much of a record as ``decode_history_header`` and ``revoked_session`` read."""
+    return record[: _HEADER.size + SESSION_ID_BYTES]
+
+
 def has_deletions(record: bytes) -> bool:
     """Return whether a history record lists a deletion, without decoding its changes."""
     count = _read_header(record)[3]

@@ -17,6 +17,7 @@ from anchor.fsm.encoding.records import (
     expiry_of,
 )
 from anchor.fsm.errors import MalformedStateError
+from anchor.fsm.mvcc.cache_limit import CacheLimit
 from anchor.fsm.mvcc.reader import mod_revision_of
 from anchor.fsm.mvcc.records import (
     Stamps,
@@ -48,7 +49,7 @@ Search: TypeAlias = "Generator[None, None, _T]"
 """Yields after each short step, and returns its result."""
 
 MAX_CACHED_RECORDS, MAX_CACHE_BYTES = 32, 8 << 20
-"""The limits of the cached history records. A single larger one may exceed the size limit."""
+"""The initial limits of the cached history records. A single record may exceed the size limit."""
 
 MAX_KEPT_CHANGES_BYTES = 4 << 20
 """The changes that a search has read are kept up to this size, for the page to use."""
@@ -105,6 +106,7 @@ class HistorySource:
         applied = decode_applied(store.get(APPLIED_KEY) or b"")
         self.revision, self.compacted = applied.revision, applied.compacted
         self._records: list[HistoryRecord] = []
+        self._limit = CacheLimit(MAX_CACHE_BYTES)
         self._changes: dict[tuple[int, bytes], KeyChange] = {}
         self._cached_bytes = self._changes_bytes = 0
 
@@ -213,8 +215,9 @@ class HistorySource:
             raise MalformedStateError(f"the change of revision {revision} is missing")
         record = self.decode(*found)
         self._cached_bytes += record.size_bytes
+        self._limit.note_miss(record.last, record.size_bytes)
         while records and (
-            self._cached_bytes > MAX_CACHE_BYTES or len(records) == MAX_CACHED_RECORDS
+            self._cached_bytes > self._limit.size_bytes or len(records) == MAX_CACHED_RECORDS
         ):
             self._cached_bytes -= records.pop(0).size_bytes
         records.append(record)

@@ -97,6 +97,8 @@ class Scanner:
         while True:
             gevent.sleep(aligned_timers.until(KEEP_SECONDS))
             self.caches.discard_unused()
+            self._directory.state.history_cache.discard_unused()
+            self.machine.shrink_history_cache()
 
     def close(self) -> None:
         """Close all snapshots and caches. Their readers fail, because the node no longer serves."""

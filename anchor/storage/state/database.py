@@ -10,6 +10,7 @@ from __future__ import annotations
 import shutil
 from _thread import RLock  # a native lock, which gevent does not replace
 from contextlib import suppress
+from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING
 from weakref import WeakSet
@@ -25,13 +26,14 @@ from anchor.fsm.bodies import (
     encode_stub,
     is_large,
 )
-from anchor.fsm.encoding.records import CONFIGURATION_KEY, KEY_PREFIX
+from anchor.fsm.encoding.records import APPLIED_KEY, CONFIGURATION_KEY, HISTORY_PREFIX, KEY_PREFIX
 from anchor.fsm.store import ChangesWithGaps
 from anchor.settings import SHARED_VALUES_PROTOCOL
 from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError, StorageError, translate, translate_os
 from anchor.storage.rocksdb_files import BLOB_SUFFIX, current_manifest, read_manifest
 from anchor.storage.state import blobs, separation
+from anchor.storage.state.history_cache import HistoryCache, open_iterator, upper_bound
 from anchor.storage.state.separation import AFTER_BODIES, LargeRecords, RecordCache, is_stub
 from anchor.system.cgroup_limits import memory_bytes
 from anchor.system.failpoints import point
@@ -66,6 +68,7 @@ class RocksState:
         self.large_records = LargeRecords()
         self.record_cache = RecordCache(self._cache.bytes_for_large_records)
         self.on_write: Callable[[Mapping[bytes, bytes | None]], None] = lambda _changes: None
+        self.history_cache = HistoryCache()
         # The open point-in-time views.
         self.views: WeakSet[object] = WeakSet()
         self.has_stubs = self._get_stored(BODY_PREFIX) is not None
@@ -196,7 +199,10 @@ class RocksState:
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
-        iterator = self._rocks.iter(ReadOptions())
+        iterator = open_iterator(self._rocks, ReadOptions(), upper_bound(prefix))
+        if prefix == HISTORY_PREFIX:
+            stored = partial(rocks.iterate, iterator, self.path)
+            return self.history_cache.iterate(stored, self._get_stored(APPLIED_KEY), start)
         if not self.has_stubs:
             return rocks.iterate(iterator, self.path, prefix, start)
         items = rocks.iterate(iterator, self.path, prefix, max(start, AFTER_BODIES))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cached_property, partial
 from time import perf_counter
 from typing import TYPE_CHECKING
 
@@ -9,9 +10,11 @@ from rocksdict import ReadOptions
 
 from anchor.fsm import LiveKeys, load_revocations
 from anchor.fsm.bodies import BODY_PREFIX
+from anchor.fsm.encoding.records import APPLIED_KEY, HISTORY_PREFIX
 from anchor.storage import rocks
 from anchor.storage.errors import StorageError, translate
 from anchor.storage.state import separation
+from anchor.storage.state.history_cache import UPPER_BOUNDS, open_iterator, upper_bound
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -31,12 +34,16 @@ class _StoredRecords:
         self.keys_only = False
         self._read = state.record_cache.read if fill_cache else separation.whole_record
         self._gaps: dict[bytes, tuple[bytes, bytes | None]] = {}  # by the first byte of the keys
-        options = ReadOptions() if fill_cache else rocks.scan_options()
+        self._history_cache = state.history_cache
+        options = ReadOptions if fill_cache else rocks.scan_options
         try:
-            self._iterator = state.family().iter(options)
+            self._iterators = {
+                bound: open_iterator(state.family(), options(), bound)
+                for bound in (*UPPER_BOUNDS, None)
+            }
             self._bodies = None
             if state.has_stubs:
-                self._bodies = separation.PinnedBodies(state.family(), state.path, options)
+                self._bodies = separation.PinnedBodies(state.family(), state.path, options())
         except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
             raise translate(error, self._path) from None
 
@@ -54,26 +61,34 @@ class _StoredRecords:
         found_key, record = next(self.iterate(key), (b"", b""))
         if found_key == key:
             return record
-        self._gaps[key[:1]] = key, found_key or self._iterator.key()
+        self._gaps[key[:1]] = key, found_key or self._iterators[upper_bound(key)].key()
         return None
 
+    @cached_property
+    def _applied_record(self) -> bytes | None:
+        return self.get(APPLIED_KEY)
+
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        iterator = self._iterators[upper_bound(prefix)]
+        if prefix == HISTORY_PREFIX:
+            stored = partial(rocks.iterate, iterator, self._path)
+            return self._history_cache.iterate(stored, self._applied_record, start)
         if self._bodies is None:
-            return rocks.iterate(self._iterator, self._path, prefix, start)
+            return rocks.iterate(iterator, self._path, prefix, start)
         start = max(start, separation.AFTER_BODIES)
-        items = rocks.iterate(self._iterator, self._path, prefix, start)
+        items = rocks.iterate(iterator, self._path, prefix, start)
         if self.keys_only:
             return separation.with_headers(items)
         return separation.with_bodies(items, self._bodies.get, self._path, self._read)
 
     def close(self) -> None:
-        del self._iterator, self._bodies
+        del self._iterators, self._bodies
 
 
 class StateView:
     """A read-only ``fsm.StateStore`` that shows the state as it was when the view was opened.
 
-    It wraps a RocksDB iterator, because the binding's snapshots iterate over the current data
+    It wraps RocksDB iterators, because the binding's snapshots iterate over the current data
     when given read options. A view does not block writes, but pins its data on disk until it is
     closed. Use it from one thread at a time, for one iteration at a time.
 
@@ -122,7 +137,7 @@ class StateView:
         raise StorageError(f"{self.path}: a view of the state is read-only")
 
     def close(self) -> None:
-        """Release the iterator."""
+        """Release the iterators."""
         self._records.close()
         self._views.discard(self)
 

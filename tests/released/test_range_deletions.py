@@ -1,0 +1,37 @@
+"""Version 0.5.0 copied the values of a range deletion into one record; this version does not."""
+
+import json
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from tests.cluster.storage.erasing import write
+from tests.released.running import single_node, start
+from tests.released.versions import RELEASED
+
+KEYS, VALUE_BYTES = 100, 20_000
+
+
+def bytes_read(node):
+    return int(Path(f"/proc/{node._pids()[1]}/io").read_text().split()[1])
+
+
+@pytest.mark.parametrize("released", [each for each in RELEASED if each.protocol == 7], ids=str)
+def test_each_version_reads_the_deletion_of_the_other(tmp_path, released, sources):
+    values = [Random(number).randbytes(VALUE_BYTES) for number in range(KEYS)]
+    with single_node(tmp_path / "node", sources, released.protocol) as node:
+        for reader in (None, sources):
+            for number, value in enumerate(values):
+                write(node, "PUT", f"p/{number}", value)
+            revision = node.status()["revision"]
+            assert node.request("DELETE", "/kv?prefix=p/")[0] == 200
+            node.stop()
+            start(node, reader, released.protocol)
+            before = bytes_read(node)
+            for number, value in enumerate(values):
+                assert node.request("GET", f"/kv/p/{number}?revision={revision}")[2] == value
+                body = node.request("GET", f"/history?key=p/{number}&since={revision}")[2]
+                assert len(json.loads(body)["changes"]) == 1
+            # The margin is for imports and the scrub.
+            assert bytes_read(node) - before < 15 * KEYS * VALUE_BYTES
