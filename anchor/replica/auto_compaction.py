@@ -1,6 +1,10 @@
 """The leader's automatic compaction of the MVCC history. It also enables revisions.
 
 Compactions go through the log and use the leader's limits, so all members keep the same history.
+
+One command removes a bounded amount. Usually one per sweep is enough. When writers add more, the
+leader proposes as many as the excess needs, as soon as the previous ones are applied. Later writes
+follow them in the log, so writers slow down to the rate at which the members trim.
 """
 
 from __future__ import annotations
@@ -16,6 +20,7 @@ from anchor.fsm import (
     revision_by_clock,
     revisions_suffix,
 )
+from anchor.fsm.apply.history import MAX_TRIMMED_BYTES
 from anchor.fsm.mvcc.revision_bump import may_be_restored
 from anchor.raft import FreeSpace, Role
 from anchor.settings import HISTORY_PROTOCOL, UNIQUE_IDS_PROTOCOL
@@ -29,6 +34,9 @@ if TYPE_CHECKING:
 
 MIN_REVISIONS_KEPT = 10_000
 """This many recent revisions are kept regardless of age, so a quiet store keeps its history."""
+
+MAX_COMPACTIONS = 8
+"""The most commands in flight. Each removes as much as one member's round of writes adds."""
 
 
 class AutoCompactor:
@@ -45,6 +53,7 @@ class AutoCompactor:
         self._machine = machine
         self._wall_clock = wall_clock
         self._proposed_index = 0
+        self._checked_work_bytes = 0
         self.limits = limits
 
     def suffix(self) -> bytes:
@@ -80,16 +89,27 @@ class AutoCompactor:
         )
         return UNIQUE_ETAGS_SUFFIX if may_jump or may_be_restored(machine.revision) else b""
 
-    def next_proposal(self) -> bytes | None:
-        """Return the batch to propose now, or None. Call ``proposed`` after proposing it."""
+    def has_fallen_behind(self) -> bool:
+        """Return whether the entries applied since the last call leave too much for a sweep."""
+        before_bytes, self._checked_work_bytes = self._checked_work_bytes, self._machine.work_bytes
+        return before_bytes != self._checked_work_bytes and self._commands_needed() > 1
+
+    def _commands_needed(self) -> int:
+        kept_bytes = self.limits.kept_bytes
+        excess_bytes = max(0, self._machine.history_bytes() - kept_bytes) if kept_bytes else 0
+        return min(1 + excess_bytes // MAX_TRIMMED_BYTES, MAX_COMPACTIONS)
+
+    def next_proposals(self) -> list[bytes]:
+        """Return the batches to propose now, if any. Call ``proposed`` after proposing them."""
         machine = self._machine
         if self._raft.role is not Role.LEADER or machine.applied_index < self._proposed_index:
-            return None
+            return []
         if not machine.revision:
-            return encode_batch(0, 0, []) if self.suffix() else None
+            return [encode_batch(0, 0, [])] if self.suffix() else []
         if not machine.would_compact(self.limits):
-            return None
-        return encode_batch(0, 0, [encode_command(machine.resolve_limits(self.limits))])
+            return []
+        commands = machine.compactions(self.limits, self._commands_needed())
+        return [encode_batch(0, 0, [encode_command(command)]) for command in commands]
 
     def proposed(self, index: int) -> None:
         """Propose nothing further until this entry is applied."""

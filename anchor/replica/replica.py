@@ -243,10 +243,9 @@ class Replica:
 
     def _propose_compaction(self) -> None:
         """As leader, propose a history compaction if one is due."""
-        batch = self.auto_compactor.next_proposal()
-        if batch is not None:
+        if batches := self.auto_compactor.next_proposals():
             with suppress(RejectedError):
-                proposed = self.raft.propose(self._with_suffixes([batch]), takes_space=False)
+                proposed = self.raft.propose(self._with_suffixes(batches), takes_space=False)
                 self.auto_compactor.proposed(proposed.last_index)
 
     def begin_sync(self) -> bool:
@@ -407,7 +406,7 @@ class Replica:
             self.raft.log.is_apply_paused = is_spent or self._is_unfinished or back_pressure.is_full
             is_leader = self.raft.role is Role.LEADER
             if is_leader:
-                self._dispatch_queued()  # its proposals are sent with the next Ready
+                self._propose_due()  # its proposals are sent with the next Ready
             if not self.raft.has_ready():
                 if not is_leader:
                     self._dispatch_queued()  # last: the leader is waiting for the responses above
@@ -424,6 +423,12 @@ class Replica:
                 break
         self._dispatch_queued()
         return True
+
+    def _propose_due(self) -> None:
+        """As leader, propose the queued writes, after any compaction that cannot wait."""
+        if self.auto_compactor.has_fallen_behind():
+            self._propose_compaction()
+        self._dispatch_queued()
 
     def _process_ready(self, ready: Ready) -> None:  # noqa: C901 - one branch per field
         """Process one Ready, in the order that ``anchor.raft`` prescribes."""

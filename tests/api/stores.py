@@ -235,5 +235,5 @@ def _prepare(settings: Settings, node: Node, dependencies: NodeDependencies) -> 
     dependencies.directory.disk.fill_ballast = lambda: None
     node._leader_loss.poll = lambda _reason: None  # it would undo a test's ``watches.cancel_all``
     # A timer starts the history with an empty entry if no write has, which would take FIRST_INDEX.
-    propose = replica.auto_compactor.next_proposal
-    replica.auto_compactor.next_proposal = lambda: propose() if node.state.revision else None
+    propose = replica.auto_compactor.next_proposals
+    replica.auto_compactor.next_proposals = lambda: propose() if node.state.revision else []

@@ -11,10 +11,13 @@ from anchor.fsm import (
     MIN_FAST_DIGEST_BYTES,
     UNIQUE_ETAGS_SUFFIX,
     Compact,
+    encode_put,
     revision_by_clock,
 )
+from anchor.fsm.apply import history
+from anchor.replica import auto_compaction
 from anchor.settings import FAST_DIGEST_PROTOCOL, HISTORY_PROTOCOL, UNIQUE_IDS_PROTOCOL
-from tests.replica.replicas import WALL_CLOCK_SECONDS, World, converged, put
+from tests.replica.replicas import IDS, WALL_CLOCK_SECONDS, Client, World, converged, put
 
 
 def sweep(world: World) -> None:
@@ -81,6 +84,30 @@ def test_all_members_compact_once_by_the_leaders_limits() -> None:
     assert revisions(world) == {(10, 8)}
     sweep(world)
     assert leader.raft.last_log_index == last + 1
+
+
+def test_trimming_keeps_up_with_writers_that_never_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each round adds several times what one command removes, and no sweep helps."""
+    for module in (history, auto_compaction):
+        monkeypatch.setattr(module, "MAX_TRIMMED_BYTES", 30_000)
+    world = World()
+    leader = world.elect("n1")
+    leader.auto_compactor.limits = Compact(kept_bytes=200_000)
+    sizes: list[int] = []
+
+    class Writer(Client):
+        def resolve(self, _outcome: object) -> None:
+            sizes.append(leader.machine.history_bytes())
+            if len(sizes) < 500:
+                world.replicas[IDS[len(sizes) % 3]].write(encode_put(b"a", bytes(9000)), b"a", self)
+
+    for _ in range(12):
+        Writer().resolve(None)
+    world.run()
+    assert len(sizes) >= 500
+    assert max(sizes) < 600_000
+    assert 190_000 < leader.machine.history_bytes() < 230_000
+    assert converged(world)
 
 
 def test_nothing_is_proposed_while_the_last_proposal_is_pending() -> None:
