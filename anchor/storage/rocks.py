@@ -38,7 +38,7 @@ from rocksdict import (
 
 from anchor.fsm import prefix_end
 from anchor.storage.disk_space import is_large, is_small
-from anchor.storage.errors import translate
+from anchor.storage.errors import DiskFullError, translate
 from anchor.storage.rocksdb_files import DATA_SUFFIXES, check_kinds, current_manifest
 
 if TYPE_CHECKING:
@@ -332,17 +332,34 @@ def flush(family: Rdict, path: Path) -> None:
         raise translate(error, path) from None
 
 
-def rewrite(family: Rdict, path: Path, start: bytes | None, end: bytes | None) -> None:
-    """Replace every table in the key range. Blocking, GIL released.
+def compact(
+    database: Rdict,
+    family: Rdict,
+    path: Path,
+    key_range: tuple[bytes | None, bytes | None] = (None, None),
+    *,
+    rewrite: bool = False,
+) -> bool:
+    """Compact a key range; return False if the disk is too full. Blocking, GIL released.
 
     An ordinary compaction may only move a table, or skip it in the last level, with its dead data.
+    With ``rewrite``, every table in the range is replaced. Other failures raise StorageError.
     """
     options = CompactOptions()
-    options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
+    if rewrite:
+        options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
+    # The binding discards the result. RocksDB counts each failure, though, and rejects writes after
+    # all but a lack of space. While it rejects writes, it skips compactions without counting them.
+    errors = measure(database, "background-errors")
     try:
-        family.compact_range(start, end, options)
+        check_writable(database, path)
+        family.compact_range(*key_range, options)
+        check_writable(database, path)
+    except DiskFullError:
+        return False
     except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
         raise translate(error, path) from None
+    return measure(database, "background-errors") == errors
 
 
 def live_tables(family: Rdict, path: Path) -> set[Path]:
@@ -350,14 +367,15 @@ def live_tables(family: Rdict, path: Path) -> set[Path]:
     return {path / table["name"].lstrip("/") for table in family.live_files()}
 
 
-def check_writable(family: Rdict, path: Path) -> None:
+def check_writable(database: Rdict, path: Path) -> None:
     """Raise the StorageError of a failed flush or compaction, if RocksDB accepts no more writes.
 
     RocksDB reports it only to a writer, and a caller that waits for the backlog writes nothing.
+    ``database`` must be the default column family, which counts the errors of all families.
     """
-    if measure(family, "background-errors"):
+    if measure(database, "background-errors"):
         try:
-            family.write(WriteBatch(raw_mode=True), without_wal())
+            database.write(WriteBatch(raw_mode=True), without_wal())
         except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
             raise translate(error, path) from None
 

@@ -11,7 +11,8 @@ it. The count at the last pass is kept in a file, so that a restart neither repe
 
 A pass also relocates the blob files that are partly dead (:mod:`anchor.storage.state.blobs`). While
 values are being replaced, most files die by themselves, so it takes only those that are mostly
-dead. The others follow in another pass once the node has settled.
+dead. The others follow in another pass once the node has settled. Small blob files are merged
+independently of passes, because they accumulate without any dead data.
 
 Snapshots that keep much space for themselves are removed and not replaced. The node needs a
 snapshot only to send it to a member, and takes one at that time.
@@ -23,7 +24,7 @@ import time
 from collections import Counter
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 import gevent
 
@@ -40,6 +41,9 @@ if TYPE_CHECKING:
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
     from anchor.node.snapshots.snapshots import SnapshotManager
     from anchor.storage import DataDirectory, RocksState
+    from anchor.storage.state.blobs import BlobFile
+
+_T = TypeVar("_T")
 
 CHECK_SECONDS = 2.0
 MAX_WAIT_SECONDS = 20.0
@@ -70,7 +74,7 @@ class SpaceReclaimer:
         self._compactor = compactor
         self._machine = machine
         self._clock = clock
-        self._check_at = self._paused_until = clock()
+        self._check_at = self._paused_until = self._merge_at = clock()
         self._removed_bytes = 0  # from the history, as of the last check
         self._dead_since: float | None = None
         self._has_settled = True
@@ -89,6 +93,8 @@ class SpaceReclaimer:
             with suppress(DiskFullError):  # A later check tries again.
                 if self._needs_pass():
                     self._run_pass()
+                if self._clock() >= self._merge_at:
+                    self._run_merge()
                 if self._snapshots_pin_space():
                     self._snapshots.remove_unneeded()
         finally:
@@ -103,8 +109,12 @@ class SpaceReclaimer:
         removed_bytes, _ = self._machine.trimmed_history()
         if not self._compactor.compact_now(rewrite=rewrite):
             return False
-        self._finish_pass(self._directory.state.path, removed_bytes)
-        return True
+        state = self._directory.state
+        while self._compactor.merge_small_files():
+            pass
+        self._finish_pass(state.path, removed_bytes)
+        # Shortening the log tolerates a compaction that does not fit, and does not repeat it.
+        return self._snapshots.run_exclusive(self._directory.log.reclaim)
 
     def _await_trimming(self) -> None:
         """Wait while the records of a history compaction or a large session are being removed."""
@@ -152,6 +162,12 @@ class SpaceReclaimer:
         finally:
             self._paused_until = self._clock() + pause_seconds(self._clock() - started_at)
 
+    def _run_merge(self) -> None:
+        started_at = self._clock()
+        if self._compactor.merge_small_files():
+            self._snapshots.remove_unneeded()  # They link all the small files.
+        self._merge_at = self._clock() + pause_seconds(self._clock() - started_at)
+
     def _finish_pass(self, state: Path, removed_bytes: int) -> None:
         self._snapshots.shorten_log()
         self._snapshots.remove_unneeded()
@@ -170,8 +186,8 @@ class SpaceReclaimer:
         return self._clock() >= self._pinned_since[1] + MAX_WAIT_SECONDS
 
 
-def _in_thread(call: Callable[[], int]) -> int:
-    result: int = gevent.get_hub().threadpool.apply(call)
+def _in_thread(call: Callable[[], _T]) -> _T:
+    result: _T = gevent.get_hub().threadpool.apply(call)
     return result
 
 
@@ -226,6 +242,7 @@ class StateCompactor:
         self._compacted_index = -1
         self._last_misfit = -1, 0  # applied index and spare bytes when the live data did not fit
         self._history_check_at = float("-inf")
+        self._merged_sizes = 0, 0  # of the blob files and their garbage when no merge was due
         self._reclaimed_bytes = machine.trimmed_history()[0]
 
     def is_due(self, applied_index: int) -> bool:
@@ -268,7 +285,7 @@ class StateCompactor:
             self._machine.flush()  # otherwise RocksDB may never see the last deletions
             is_purging = bool(self._machine.revocations)  # It deletes more without a new entry.
             is_compacted = self._compact_slices() or self._compact_all(applied_index)
-            if is_compacted and self._relocate(NO_GARBAGE) and not is_purging:
+            if is_compacted and self._collect_garbage(NO_GARBAGE) and not is_purging:
                 self._compacted_index = applied_index
         finally:
             self.is_running, ended_at = False, self._clock()
@@ -316,12 +333,12 @@ class StateCompactor:
 
     def compact_state(self, garbage: GarbagePolicy) -> bool:
         """Compact the whole state in slices; return whether it completed. Blocks this greenlet."""
-        if self.is_running or not self._can_compact_slices():
+        if self.is_running or not self._directory.slice_bytes():
             return False
         self.is_running = True
         try:
             self._machine.flush()
-            return self._compact_slices() and self._relocate(garbage)
+            return self._compact_slices() and self._collect_garbage(garbage)
         finally:
             self.is_running = False
 
@@ -335,7 +352,25 @@ class StateCompactor:
             is_compacted = self._compact_slices(rewrite=rewrite) or self._compact_all(
                 self._machine.applied_index, rewrite=rewrite
             )
-            return is_compacted and self._relocate(NO_GARBAGE)
+            return is_compacted and self._collect_garbage(NO_GARBAGE)
+        finally:
+            self.is_running = False
+
+    def merge_small_files(self) -> bool:
+        """Merge some small blob files if there are many; True if it did. Blocks this greenlet."""
+        state = self._directory.state
+        sizes = state.blob_bytes(), state.garbage_bytes()
+        if sizes == self._merged_sizes or not self._directory.slice_bytes():
+            return False
+        files = _in_thread(partial(state.merge_policy.choose, state.blob_files()))
+        if not files:
+            self._merged_sizes = sizes
+            return False
+        if self.is_running or self._directory.state is not state:
+            return False
+        self.is_running = True
+        try:
+            return self._relocate(files)
         finally:
             self.is_running = False
 
@@ -353,8 +388,7 @@ class StateCompactor:
             return False
         if state.has_stopped_compacting() and not self._snapshots.reopen_state():
             return False
-        self._snapshots.run_exclusive(state.rewrite if rewrite else state.compact)
-        return not state.has_stopped_compacting()
+        return bool(self._run_unless_replaced(state, state.rewrite if rewrite else state.compact))
 
     def _compact_slices(self, *, rewrite: bool = False) -> bool:
         """Compact slice by slice, releasing the file lock in between; return True if complete."""
@@ -363,24 +397,26 @@ class StateCompactor:
         removed_bytes, _ = self._machine.trimmed_history()
         is_purging = bool(self._machine.revocations)  # Such records count as removed already.
         self._run_unless_replaced(state, state.flush)
-        start = None
+        start, is_complete = None, True
         while slice_bytes := self._directory.slice_bytes():
             if self._directory.state is not state:
                 break
             end = state.end_of_slice(start, slice_bytes)
-            self._run_unless_replaced(state, partial(compact, start, end))
+            if not self._run_unless_replaced(state, partial(compact, start, end)):
+                is_complete = False  # Other slices may still fit, and free some space.
             if end is None:
-                is_complete = self._directory.state is state and not state.has_stopped_compacting()
                 if is_complete and not is_purging:
                     self._reclaimed_bytes = removed_bytes
                 return is_complete
             start = end
         return False
 
-    def _relocate(self, garbage: GarbagePolicy) -> bool:
+    def _collect_garbage(self, garbage: GarbagePolicy) -> bool:
+        return self._relocate(garbage.choose(self._directory.state.blob_files()))
+
+    def _relocate(self, pending: list[BlobFile]) -> bool:
         """Relocate blob files in steps that fit the free space; return True if all are gone."""
         state = self._directory.state
-        pending = garbage.choose(state.blob_files())
         attempts = Counter[object]()
         while pending:
             files = files_within(pending, self._directory.relocation_bytes())
@@ -390,16 +426,18 @@ class StateCompactor:
             attempts.update(file.path for file in files)
             if not files or max(attempts.values()) > MAX_RELOCATION_ATTEMPTS:
                 return False
-            self._run_unless_replaced(state, partial(state.relocate, files))
-            if self._directory.state is not state or state.has_stopped_compacting():
+            if not self._run_unless_replaced(state, partial(state.relocate, files)):
                 return False
             remaining = {file.path: file for file in state.blob_files()}
             pending = [remaining[file.path] for file in pending if file.path in remaining]
         return True
 
-    def _run_unless_replaced(self, state: RocksState, call: Callable[[], None]) -> None:
-        def run() -> None:
-            if self._directory.state is state:  # It may be closed during the wait for the lock.
-                call()
+    def _run_unless_replaced(self, state: RocksState, call: Callable[[], _T]) -> _T | None:
+        """Return the call's result, or None if a snapshot replaced the state before it ended."""
 
-        self._snapshots.run_exclusive(run)
+        def run() -> _T | None:
+            # The state may be closed during the wait for the lock.
+            return call() if self._directory.state is state else None
+
+        result = self._snapshots.run_exclusive(run)
+        return result if self._directory.state is state else None

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from rocksdict import ReadOptions, WriteBatch
 
 from anchor.storage import rocks
-from anchor.storage.errors import CorruptionError, SyncError, translate
+from anchor.storage.errors import CorruptionError, DiskFullError, SyncError, translate
 from anchor.storage.rocksdb_files import CurrentLog
 from anchor.system.fsync import complete_sync
 
@@ -225,12 +225,20 @@ class RaftDatabase:
         # not reveal it.
         return SyncError(self.path, translate(error, self.path))
 
-    def compact_entries(self, high: int) -> None:
-        """Reclaim the space of deleted entries up to ``high``. Blocking, GIL released."""
-        try:
-            self._log.compact_range(pack_index(0), pack_index(high + 1))
-        except Exception as error:  # noqa: BLE001 - as above
-            raise translate(error, self.path) from None
+    def check_writable(self) -> None:
+        """Raise the StorageError of a failed flush or compaction. Non-blocking."""
+        rocks.check_writable(self._rocks, self.path)
+
+    def compact_entries(self, high: int) -> bool:
+        """Reclaim deleted entries up to ``high``; False if the disk is too full. Blocking."""
+        key_range = pack_index(0), pack_index(high + 1)
+        return rocks.compact(self._rocks, self._log, self.path, key_range)
+
+    def rewrite(self) -> None:
+        """Replace all tables. Blocking, GIL released. Raises StorageError."""
+        for family in (self._stable, self._log):
+            if not rocks.compact(self._rocks, family, self.path, rewrite=True):
+                raise DiskFullError(f"{self.path}: not enough free disk space to rewrite the log")
 
     def has_tables_up_to(self, index: int) -> bool:
         """Return whether a table starts at or before this entry. Non-blocking."""

@@ -198,7 +198,7 @@ class RocksLog:
         entries, records = self._database.families()
         backlog = rocks.log_backlog(entries, records, self._rocks_sizes)
         if backlog >= 1:
-            rocks.check_writable(entries, self._database.path)
+            self._database.check_writable()
         return backlog
 
     def record_snapshot(self, snapshot: SnapshotMetadata) -> None:
@@ -223,13 +223,14 @@ class RocksLog:
         self._compacted, self._configuration_indexes = compacted, kept
         self.sizes.dropped(last_index)
 
-    def reclaim(self) -> None:
-        """Free the disk space of dropped entries. Blocking."""
+    def reclaim(self) -> bool:
+        """Free the disk space of dropped entries; False if the disk is too full. Blocking."""
         point("reclaim.before")
         # The compaction flushes only the entries, and the stable records would keep their WAL.
         rocks.flush(self._database.families()[1], self._database.path)
-        self._database.compact_entries(self._compacted[0])
+        is_complete = self._database.compact_entries(self._compacted[0])
         point("reclaim.after")
+        return is_complete
 
     def has_reclaimable_entries(self) -> bool:
         """Return whether the tables may still hold dropped entries. Non-blocking."""
@@ -257,18 +258,16 @@ class RocksLog:
     def rewrite(self) -> set[Path]:
         """Replace all files that may have dropped or overwritten entries, and return them.
 
-        Blocking. RocksDB deletes them in the background.
+        Blocking. RocksDB deletes them in the background. Raises StorageError.
         """
         path = self._database.path
-        entries, records = self._database.families()
-        replaced = rocks.live_tables(entries, path)
+        replaced = rocks.live_tables(self._database.families()[0], path)
         for file in path.glob("*.log"):
             with suppress(FileNotFoundError):
                 if file.stat().st_size:  # A flush keeps an empty write-ahead log.
                     replaced.add(file)
         self.flush()
-        for family in (records, entries):
-            rocks.rewrite(family, path, None, None)
+        self._database.rewrite()
         return replaced
 
     def install(

@@ -8,6 +8,9 @@ A file that is partly garbage stays until it is *relocated*: its live records ar
 and a compaction drops the old references. RocksDB's own garbage collection is off, because it goes
 by age and would rewrite the oldest quarter of the files at every compaction, dead or not.
 
+Every flush starts a new file, however little it writes, and RocksDB never merges them. Small files
+are therefore relocated together (:class:`MergePolicy`).
+
 Releases before protocol 7 leave blob files out of their snapshots, so none is written until the
 cluster has that protocol. Older records move into blob files when their tables are compacted.
 """
@@ -41,6 +44,9 @@ if TYPE_CHECKING:
 
 STEP_BYTES = 32 << 20
 """A relocation moves at most this much, or one file, before other file operations get a turn."""
+STEP_FILES = 1024  # likewise for a merge
+MAX_SMALL_FILES = 32
+"""More small files than this are merged. Each merge also costs a flush and a compaction."""
 
 _HEADER_BYTES, _FOOTER_BYTES = 30, 32  # of a file
 _RECORD_HEADER = struct.Struct("<QQ16x")  # the sizes of the key and of the compressed value
@@ -211,6 +217,48 @@ class GarbagePolicy(NamedTuple):
             chosen.append(file)
             garbage_bytes -= file.garbage_bytes
         return chosen
+
+
+class MergePolicy:
+    """Chooses small files to relocate together, so that the number of files follows the data size.
+
+    A file is small if its live values fill less than an eighth of a memtable. Sizes are those
+    before compression: a flush writes at most one memtable, so a file of compressible values can
+    be tiny although no merge would enlarge it.
+
+    No file makes up more than half of a merge. Each merge thus doubles the size of a value's file,
+    and a value is written again only a few times before its file is no longer small.
+    """
+
+    def __init__(self, buffer_bytes: int) -> None:
+        self._small_bytes = buffer_bytes // 8
+        self._sizes: dict[BlobFile, int] = {}
+
+    def choose(self, files: list[BlobFile]) -> list[BlobFile]:
+        """Return the files of the next merge, if one is due. Blocks while it reads new files."""
+        sizes = self._sizes = {file: self._sizes.get(file) or self._measure(file) for file in files}
+        small_files = [file for file in files if sizes[file] < self._small_bytes]
+        if len(small_files) <= MAX_SMALL_FILES:
+            return []
+        chosen = sorted(small_files, key=lambda file: sizes[file])[:STEP_FILES]
+        total_bytes = sum(sizes[file] for file in chosen)
+        while chosen and not 2 * sizes[chosen[-1]] <= total_bytes <= STEP_BYTES:
+            total_bytes -= sizes[chosen.pop()]
+        return chosen
+
+    def _measure(self, file: BlobFile) -> int:
+        """Estimate the size of the live values, but only until the file proves not to be small."""
+        if file.total_bytes >= self._small_bytes:  # ``GarbagePolicy`` takes it if little is live.
+            return self._small_bytes
+        size_bytes = 0
+        try:
+            for record in read_records(file):
+                size_bytes += record.value_bytes * file.live_bytes // file.total_bytes
+                if size_bytes >= self._small_bytes:
+                    break
+        except StorageError:  # The file stays. Reads and the scrub report damage that matters.
+            return self._small_bytes
+        return size_bytes
 
 
 def files_within(files: Iterable[BlobFile], spare_bytes: int) -> list[BlobFile]:

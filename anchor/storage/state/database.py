@@ -65,6 +65,7 @@ class RocksState:
         self._live_limit: tuple[int, int] | None = None  # live and written bytes before relocating
         self._buffer_bytes = rocks.sizes_on(path.parent).state_buffer_bytes
         self._written_bytes = self._flushed_bytes = 0  # since it was opened
+        self.merge_policy = blobs.MergePolicy(self._buffer_bytes)
         self.large_records = LargeRecords()
         self.record_cache = RecordCache(self._cache.bytes_for_large_records)
         self.on_write: Callable[[Mapping[bytes, bytes | None]], None] = lambda _changes: None
@@ -302,29 +303,29 @@ class RocksState:
         """Return the end key of a slice of this size from ``start``; None for the last slice."""
         return rocks.end_of_slice(self._rocks, start, slice_bytes)
 
-    def compact(self, start: bytes | None = None, end: bytes | None = None) -> None:
-        """Reclaim overwritten and deleted data in the key range. Blocking, GIL released."""
-        try:
-            self._rocks.compact_range(start, end)
-        except Exception as error:  # noqa: BLE001 - as above
-            raise translate(error, self.path) from None
+    def compact(self, start: bytes | None = None, end: bytes | None = None) -> bool:
+        """Reclaim the dead data in the key range; return False if the disk is too full for that.
 
-    def rewrite(self, start: bytes | None = None, end: bytes | None = None) -> None:
-        """Like ``compact``, but leave none of the range's tables. Blocking, GIL released."""
-        rocks.rewrite(self._rocks, self.path, start, end)
+        Blocking, GIL released. Other failures raise StorageError.
+        """
+        return rocks.compact(self._rocks, self._rocks, self.path, (start, end))
 
-    def compact_references(self) -> None:
+    def rewrite(self, start: bytes | None = None, end: bytes | None = None) -> bool:
+        """Like ``compact``, but leave none of the range's tables."""
+        return rocks.compact(self._rocks, self._rocks, self.path, (start, end), rewrite=True)
+
+    def compact_references(self) -> bool:
         """Drop the references to deleted bodies, and with them the blob files that are dead.
 
-        RocksDB would not do that for a long time, because references are tiny. Blocking.
+        RocksDB would not do that for a long time, because references are tiny. See ``compact``.
         """
-        if self.blob_bytes():
-            self.compact(BODY_PREFIX, AFTER_BODIES)
+        return not self.blob_bytes() or self.compact(BODY_PREFIX, AFTER_BODIES)
 
-    def relocate(self, files: list[blobs.BlobFile]) -> None:
+    def relocate(self, files: list[blobs.BlobFile]) -> bool:
         """Write the live records of these blob files again, so that RocksDB deletes the files.
 
-        Blocking, for a native thread. Reads and writes may continue meanwhile.
+        Blocking, for a native thread. Reads and writes may continue meanwhile. Returns False if
+        the disk is too full to compact the old references.
         """
         written_bytes = self._written_bytes
         self._live_limit = self.live_bytes(), written_bytes
@@ -340,8 +341,7 @@ class RocksState:
                     self.flush()
                     unflushed_bytes = 0
             self.flush()
-            for first, last in ranges.values():
-                self.compact(first, last)
+            return all(self.compact(first, last) for first, last in ranges.values())
         finally:
             self._live_limit = None
 
@@ -363,11 +363,11 @@ class RocksState:
         That happens after a compaction runs out of space. RocksDB resumes once the free space
         exceeds that compaction's input, or when it is reopened.
         """
-        # The error count persists after it resumes, but a full compaction leaves a single level.
-        return (
-            rocks.measure(self._rocks, "background-errors") > 0
-            and len({table["level"] for table in self._rocks.live_files()}) > 1
-        )
+        if not rocks.measure(self._rocks, "background-errors"):
+            return False
+        # The error count persists after it resumes, but a full compaction leaves one lower level.
+        levels = {table["level"] for table in self._rocks.live_files()}
+        return len(levels) > 1 or 0 in levels
 
     def reopen(self) -> None:
         """Reopen the database. It must have no ``views`` and no concurrent users.

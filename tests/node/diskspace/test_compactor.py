@@ -67,12 +67,13 @@ class FakeDisk:
         self.has_stopped_compacting = False
         return True
 
-    def compact(self) -> None:
+    def compact(self) -> bool:
         """Use one second and the space for one slice."""
         assert not self.compactor.is_due(9), "compactions must not overlap"
         self.now += 1
         self.slices_that_fit -= 1
         self.log.append("compact")
+        return not self.has_stopped_compacting
 
 
 def test_compaction_is_due_only_after_new_entries_and_a_pause() -> None:

@@ -31,6 +31,7 @@ from anchor.node.diskspace.reclaim import (
 )
 from anchor.node.snapshots import snapshots as snapshots_module
 from anchor.raft import Entry, EntryKind
+from anchor.storage.state import blobs
 from tests.node.snapshots.harness import Member
 from tests.storage.builders import opened, with_protocol
 
@@ -58,6 +59,8 @@ class Node(Member):
         self._compactor = StateCompactor(
             directory, cast("DiskSpaceMonitor", None), self.snapshots, self.machine
         )
+        self.merge_small_files = self._compactor.merge_small_files
+        self.compact_now = self._compactor.compact_now
         self.restart()
 
     def restart(self) -> None:
@@ -277,3 +280,28 @@ def test_a_snapshot_shares_blob_files_and_pins_dead_ones(blob_node: Node) -> Non
     assert file.path.stat().st_nlink > 1
     assert len(installation.state.get(b"k0") or b"") > VALUE_BYTES
     directory.abandon(installation)
+
+
+@pytest.mark.parametrize("on_request", [False, True])
+def test_small_blob_files_are_merged_without_any_dead_data(
+    blob_node: Node, monkeypatch: pytest.MonkeyPatch, *, on_request: bool
+) -> None:
+    monkeypatch.setattr(blobs, "MAX_SMALL_FILES", 4)
+    monkeypatch.setattr(blobs, "STEP_FILES", 6)
+    state = blob_node.directory.state
+    (large_file,) = state.blob_files()
+    for number in range(12):
+        blob_node.commit(encode_put(b"lasting%d" % number, os.urandom(5000)))
+        blob_node.machine.flush()
+        state.flush()
+    blob_node.snapshots.take().release()
+    records = list(state.scan(b""))
+    if on_request:
+        assert blob_node._reclaimer.reclaim_now()
+    else:
+        blob_node.idle(10)
+    files = state.blob_files()
+    assert (len(files), files[0], blob_node.taken) == (3, large_file, [])
+    assert list(state.scan(b"")) == records
+    blob_node.idle(60)
+    assert state.blob_files() == files

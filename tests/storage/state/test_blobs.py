@@ -169,7 +169,7 @@ def test_a_relocation_frees_the_garbage_and_is_no_growth(state, monkeypatch):
 
     def measure_and_compact(start, end):
         assert state.live_bytes() <= live_bytes
-        compact(start, end)
+        return compact(start, end)
 
     monkeypatch.setattr(state, "compact", measure_and_compact)
     kept = list(records.items())[1::2]
@@ -217,3 +217,37 @@ def test_the_files_with_the_most_garbage_go_first(tmp_path, policy, chosen):
 def test_a_step_takes_the_files_whose_live_records_fit(tmp_path):
     files = [BlobFile(tmp_path, live + 1, 1) for live in (60, 30, 30, 10)]
     assert [file.live_bytes for file in blobs.files_within(files, 45)] == [30, 10]
+
+
+def test_merges_write_each_value_only_a_few_times(state, monkeypatch):
+    monkeypatch.setattr(blobs, "MAX_SMALL_FILES", 4)
+    records, moved_bytes = {}, 0
+    for number in range(48):
+        records |= store(state, large_records([number]))
+        if files := state.merge_policy.choose(state.blob_files()):
+            moved_bytes += sum(file.live_bytes for file in files)
+            assert state.relocate(files)
+        assert len(state.blob_files()) <= 5
+    assert moved_bytes < 4 * state.blob_bytes()
+    assert dict(state.iterate(b"h")) == records
+
+
+def test_files_of_compressible_values_are_small_only_once_most_are_dead(state, monkeypatch):
+    """Merging full memtables would yield the same files again, for ever."""
+    monkeypatch.setattr(blobs, "MAX_SMALL_FILES", 1)
+    policy = blobs.MergePolicy(buffer_bytes=16 * RECORD_BYTES)
+    keys = [b"h%02d" % number for number in range(32)]
+    for half in (keys[:16], keys[16:]):
+        store(state, dict.fromkeys(half, bytes(RECORD_BYTES)))
+    assert not policy.choose(state.blob_files())
+    delete(state, keys[1:-1])
+    assert len(policy.choose(state.blob_files())) == 2
+
+
+def test_a_merge_leaves_a_damaged_file_out(state, monkeypatch):
+    monkeypatch.setattr(blobs, "MAX_SMALL_FILES", 1)
+    for number in range(3):
+        store(state, large_records([number]))
+    damaged, *sound = state.blob_files()
+    os.truncate(damaged.path, 40)
+    assert state.merge_policy.choose(state.blob_files()) == sound

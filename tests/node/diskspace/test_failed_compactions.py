@@ -1,0 +1,83 @@
+"""The binding discards the errors of manual compactions, which must not pass as successes."""
+
+import os
+import shutil
+from contextlib import contextmanager, suppress
+
+import pytest
+
+from anchor.storage import CorruptionError, DiskFullError, rocks
+from tests.cluster.harness.small_disk import small_disk
+from tests.node.diskspace.test_reclaim import DATA_BYTES, VALUE_BYTES, Node
+from tests.storage.builders import opened
+
+pytestmark = pytest.mark.system  # RocksDB pauses for a second after each failure.
+
+
+@contextmanager
+def uncompacted_node(path):
+    """Yield a node whose state and log each have two tables that a compaction must merge."""
+    with opened(path) as directory:
+        node = Node(directory)
+        for _ in range(2):
+            node.write(VALUE_BYTES // 2)
+            node.machine.flush()
+            directory.state.flush()
+            directory.log.flush()
+        try:
+            yield node
+        finally:
+            assert node.snapshots.stop(10)
+            with suppress(CorruptionError):
+                directory.close()
+
+
+def damage_a_table(database):
+    """Damage the newest table with values, of which no block is cached."""
+    table = max(file for file in database.glob("*.sst") if file.stat().st_size > VALUE_BYTES)
+    with table.open("r+b") as file:
+        file.seek(table.stat().st_size // 2)
+        file.write(b"damage")
+    return table
+
+
+def test_a_damaged_table_fails_a_compaction_of_the_state(tmp_path):
+    with uncompacted_node(tmp_path / "d") as node:
+        state = node.directory.state
+        table = damage_a_table(state.path)
+        for compact in (state.compact, state.rewrite):
+            with pytest.raises(CorruptionError, match=table.name):
+                compact()
+
+
+def test_a_damaged_table_fails_a_rewrite_of_the_log_and_its_waiting_writers(tmp_path, monkeypatch):
+    with uncompacted_node(tmp_path / "d") as node:
+        table = damage_a_table(node.directory.path / "raft.db")
+        monkeypatch.setattr(rocks, "log_backlog", lambda *_: 1)
+        for call in (node.directory.log.rewrite, node.directory.log.backlog):
+            with pytest.raises(CorruptionError, match=table.name):
+                call()
+
+
+@pytest.mark.parametrize("part", ["state", "log"])
+def test_a_defragmentation_fails_while_the_disk_is_full(tmp_path, monkeypatch, part):
+    """Another program fills the disk after the node has measured the free space."""
+    monkeypatch.setattr(rocks, "SMALL", rocks.ORDINARY)  # RocksDB must not compact first.
+    disk = tmp_path / "disk"
+    with small_disk(disk, 80), uncompacted_node(disk / "d") as node:
+        directory, filling = node.directory, disk / "filling"
+        if part == "log":
+            directory.state.compact()
+            node.snapshots.take().release()
+            directory.log.drop_prefix(2)
+            node.snapshots.retain_log("node2", 2)
+        monkeypatch.setattr(directory, "free_bytes", lambda: 1 << 30)
+        with filling.open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free - DATA_BYTES // 4)
+        assert not node._reclaimer.reclaim_now()
+        if part == "log":
+            with pytest.raises(DiskFullError):
+                directory.log.rewrite()
+        filling.unlink()
+        assert node._reclaimer.reclaim_now(rewrite=True)
+        assert not directory.log.rewrite() & directory.live_tables()
