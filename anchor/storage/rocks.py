@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from itertools import chain, compress, count, islice
+from itertools import chain, compress, count, groupby, islice
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -113,6 +113,8 @@ SLICE_SPACE_FACTOR = 1.5
 # The fraction of tombstones that triggers a table's compaction. Pure deletions give less than half,
 # as each also adds a history record; a queue of put and deleted jobs gives a quarter.
 TOMBSTONE_RATIO = 0.2
+
+MIN_MERGED_TABLES = 8  # Fewer adjacent small tables are left alone.
 
 # A backlog of 1 is this many full memtables that wait for a flush, or this many level-0 tables.
 BACKLOG_MEMTABLES = 2
@@ -435,6 +437,26 @@ def end_of_slice(family: Rdict, start: bytes | None, slice_bytes: int) -> bytes 
         if size_bytes and size_bytes + table["size"] > slice_bytes and key > (start or b""):
             return key
         size_bytes += table["size"]
+    return None
+
+
+def small_table_range(family: Rdict, sizes: Sizes) -> tuple[bytes, bytes] | None:
+    """Return a key range of many adjacent small tables in the last level, or None. Non-blocking.
+
+    RocksDB never merges tables whose keys are no longer written. A queue leaves such tables behind
+    if a few of its keys stay. The tables of the range fit into the smallest slice.
+    """
+    tables = sorted(family.live_files(), key=lambda table: table["start_key"])
+    last_level = max([1, *(table["level"] for table in tables)])
+    tables = [table for table in tables if table["level"] == last_level]
+    small_bytes = sizes.table_bytes // MIN_MERGED_TABLES
+    for is_small_run, group in groupby(tables, lambda table: table["size"] < small_bytes):
+        run = list(group)
+        if is_small_run and len(run) >= MIN_MERGED_TABLES:
+            size_bytes = sum(table["size"] for table in run)
+            while size_bytes > sizes.min_slice_bytes:
+                size_bytes -= run.pop()["size"]
+            return run[0]["start_key"], run[-1]["end_key"]
     return None
 
 

@@ -11,8 +11,8 @@ it. The count at the last pass is kept in a file, so that a restart neither repe
 
 A pass also relocates the blob files that are partly dead (:mod:`anchor.storage.state.blobs`). While
 values are being replaced, most files die by themselves, so it takes only those that are mostly
-dead. The others follow in another pass once the node has settled. Small blob files are merged
-independently of passes, because they accumulate without any dead data.
+dead. The others follow in another pass once the node has settled. Small blob files and tables are
+merged independently of passes, because they accumulate even if no data is dead.
 
 Snapshots that keep much space for themselves are removed and not replaced. The node needs a
 snapshot only to send it to a member, and takes one at that time.
@@ -242,7 +242,7 @@ class StateCompactor:
         self._compacted_index = -1
         self._last_misfit = -1, 0  # applied index and spare bytes when the live data did not fit
         self._history_check_at = float("-inf")
-        self._merged_sizes = 0, 0  # of the blob files and their garbage when no merge was due
+        self._merged_sizes = 0, 0  # of the files and their garbage when no merge was due
         self._reclaimed_bytes = machine.trimmed_history()[0]
 
     def is_due(self, applied_index: int) -> bool:
@@ -357,20 +357,22 @@ class StateCompactor:
             self.is_running = False
 
     def merge_small_files(self) -> bool:
-        """Merge some small blob files if there are many; True if it did. Blocks this greenlet."""
+        """Merge some small blob files or tables if due; True if it did. Blocks this greenlet."""
         state = self._directory.state
-        sizes = state.blob_bytes(), state.garbage_bytes()
+        sizes = state.table_bytes(), state.garbage_bytes()
         if sizes == self._merged_sizes or not self._directory.slice_bytes():
             return False
         files = _in_thread(partial(state.merge_policy.choose, state.blob_files()))
-        if not files:
-            self._merged_sizes = sizes
-            return False
         if self.is_running or self._directory.state is not state:
             return False
         self.is_running = True
         try:
-            return self._relocate(files)
+            if files:
+                return self._relocate(files)
+            if key_range := state.small_table_range():
+                return bool(self._run_unless_replaced(state, partial(state.rewrite, *key_range)))
+            self._merged_sizes = sizes
+            return False
         finally:
             self.is_running = False
 

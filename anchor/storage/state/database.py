@@ -303,6 +303,10 @@ class RocksState:
         """Return the end key of a slice of this size from ``start``; None for the last slice."""
         return rocks.end_of_slice(self._rocks, start, slice_bytes)
 
+    def small_table_range(self) -> tuple[bytes, bytes] | None:
+        """Return a key range whose small tables ``rewrite`` should merge, or None. Non-blocking."""
+        return rocks.small_table_range(self._rocks, rocks.sizes_on(self.path.parent))
+
     def compact(self, start: bytes | None = None, end: bytes | None = None) -> bool:
         """Reclaim the dead data in the key range; return False if the disk is too full for that.
 

@@ -6,6 +6,7 @@ from contextlib import contextmanager, suppress
 
 import pytest
 
+from anchor.fsm import encode_put
 from anchor.storage import CorruptionError, DiskFullError, rocks
 from tests.cluster.harness.small_disk import small_disk
 from tests.node.diskspace.test_reclaim import DATA_BYTES, VALUE_BYTES, Node
@@ -19,8 +20,8 @@ def uncompacted_node(path):
     """Yield a node whose state and log each have two tables that a compaction must merge."""
     with opened(path) as directory:
         node = Node(directory)
-        for _ in range(2):
-            node.write(VALUE_BYTES // 2)
+        for key in (b"first", b"second"):
+            node.commit(encode_put(key, os.urandom(DATA_BYTES // 2)))
             node.machine.flush()
             directory.state.flush()
             directory.log.flush()

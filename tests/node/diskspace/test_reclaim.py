@@ -31,6 +31,7 @@ from anchor.node.diskspace.reclaim import (
 )
 from anchor.node.snapshots import snapshots as snapshots_module
 from anchor.raft import Entry, EntryKind
+from anchor.storage.rocks import MIN_MERGED_TABLES
 from anchor.storage.state import blobs
 from tests.node.snapshots.harness import Member
 from tests.storage.builders import opened, with_protocol
@@ -305,3 +306,14 @@ def test_small_blob_files_are_merged_without_any_dead_data(
     assert list(state.scan(b"")) == records
     blob_node.idle(60)
     assert state.blob_files() == files
+
+
+def test_small_tables_whose_keys_are_no_longer_written_are_merged(blob_node: Node) -> None:
+    state = blob_node.directory.state
+    for number in range(MIN_MERGED_TABLES):
+        state.write({b"z%d" % number: b""})
+        state.compact()
+    assert len(state.family().live_files()) >= MIN_MERGED_TABLES
+    blob_node.idle(CHECK_SECONDS)
+    assert len(state.family().live_files()) == 1
+    assert len(list(state.iterate(b"z"))) == MIN_MERGED_TABLES
