@@ -9,7 +9,7 @@ import pytest
 from anchor.fsm import encode_put
 from anchor.storage import CorruptionError, DiskFullError, rocks
 from tests.cluster.harness.small_disk import small_disk
-from tests.node.diskspace.test_reclaim import DATA_BYTES, VALUE_BYTES, Node
+from tests.node.diskspace.reclaiming import DATA_BYTES, VALUE_BYTES, Node
 from tests.storage.builders import opened
 
 pytestmark = pytest.mark.system  # RocksDB pauses for a second after each failure.
