@@ -7,10 +7,12 @@ write (``Node.install``).
 
 from __future__ import annotations
 
+import logging
 from typing import TYPE_CHECKING, TypeVar
 
 import gevent
 
+from anchor.node.snapshots.verification import verify_checksums
 from anchor.replica.errors import Stopping
 from anchor.storage import (
     SNAPSHOT_FORMAT,
@@ -28,6 +30,8 @@ if TYPE_CHECKING:
     from anchor import transport
     from anchor.raft import InstallSnapshot, SnapshotMetadata
     from anchor.storage import DataDirectory, Installation
+
+_log = logging.getLogger("anchor.snapshot")
 
 _T = TypeVar("_T")
 
@@ -64,7 +68,7 @@ class SnapshotInbox:
                 self.run_exclusive(snapshots.prune_for_new)
             if not self._has_space(needed):
                 raise self._no_space_error(needed)
-            self._sink = IncomingSnapshot(self._directory, parsed)
+            self._sink = IncomingSnapshot(self._directory, parsed, message.sender)
         except (StorageError, Stopping) as error:
             raise SnapshotRejected(str(error)) from None
         return self._sink
@@ -138,7 +142,8 @@ class SnapshotInbox:
 class IncomingSnapshot:
     """The ``transport.SnapshotSink`` of one snapshot. It survives reconnections."""
 
-    def __init__(self, directory: DataDirectory, manifest: SnapshotManifest) -> None:
+    def __init__(self, directory: DataDirectory, manifest: SnapshotManifest, sender: str) -> None:
+        self._sender = sender
         self.manifest = manifest
         self.installation: Installation | None = None
         self.is_usable = True
@@ -185,14 +190,24 @@ class IncomingSnapshot:
             raise SnapshotRejected(f"the disk has filled up: {free} bytes are free")
 
     def finish(self) -> None:
-        """Publish the snapshot and prepare a state from it. Raises SnapshotRejected."""
+        """Verify and publish the snapshot, and prepare a state from it. Raises SnapshotRejected."""
         if self.installation is None:
             try:
+                self._verify()
                 with self._directory.snapshots.holding(self.manifest.metadata):
                     self.installation = _in_thread(self._prepare)
             except StorageError as error:
                 self.discard()
                 raise SnapshotRejected(str(error)) from None
+
+    def _verify(self) -> None:
+        """Reject files that match the sender's hashes, but were damaged before it hashed them."""
+        try:
+            verify_checksums(self._directory.snapshots.receiving_path())
+        except CorruptionError as error:
+            reason = f"the snapshot of {self._sender} is damaged: {error.path.name}: {error.detail}"
+            _log.warning("%s; keeping this node's data; check the disk of %s", reason, self._sender)
+            raise StorageError(reason) from None
 
     def suspend(self) -> None:
         """Keep the received data, so that the transfer can be resumed."""

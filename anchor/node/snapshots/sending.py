@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Protocol
 import gevent
 from gevent.lock import BoundedSemaphore
 
+from anchor.node.snapshots.verification import verify_checksums
 from anchor.raft import Role
 from anchor.storage import (
     DATA_SUFFIXES,
@@ -96,6 +97,7 @@ class SnapshotSender:
         self._requested: dict[str, InstallSnapshot] = {}
         self._greenlets: dict[str, gevent.Greenlet[..., None]] = {}
         self._failures: dict[str, int] = {}
+        self._verifying = BoundedSemaphore()  # One check must not discard what another reads.
         self._renewed_at = -RENEWAL_SECONDS
 
     def send(self, message: InstallSnapshot) -> None:
@@ -186,7 +188,10 @@ class SnapshotSender:
             try:
                 self._send_all(message, source)
             except SnapshotRejected:
-                self._verify(held.snapshot)
+                with self._verifying:
+                    # A member that lacks space rejects every attempt before the first file.
+                    if self._verify(held.snapshot) and source.farthest > SnapshotPosition():
+                        self._verify_state(held.snapshot)
                 raise
             except CorruptionError:  # a file is missing or truncated
                 self._verify(held.snapshot)
@@ -249,8 +254,8 @@ class SnapshotSender:
         self._snapshots.expect_demand()
         return True
 
-    def _verify(self, snapshot: Snapshot) -> None:
-        """Verify the snapshot and discard it if corrupt.
+    def _verify(self, snapshot: Snapshot) -> bool:
+        """Return whether the snapshot matches its hashes, and discard it otherwise.
 
         Raises CorruptionError if the corrupt file is one that the live state may share.
         """
@@ -259,9 +264,26 @@ class SnapshotSender:
         except CorruptionError as error:
             if error.path.suffix in DATA_SUFFIXES and _is_hard_linked(error.path):
                 raise
-            text = f"discarding a corrupt snapshot: {error.path}: {error.detail}"
-            self._host.events.emit("snapshot", text, logging.WARNING)
-            self._snapshots.discard(snapshot.metadata)
+            self._discard(snapshot, error)
+            return False
+        return True
+
+    def _verify_state(self, snapshot: Snapshot) -> None:
+        """Discard a snapshot that was taken of damaged files, and check whether the state has them.
+
+        Raises CorruptionError if so. That stops this node, and a sound member becomes the leader.
+        """
+        try:
+            verify_checksums(snapshot.path)
+        except CorruptionError as error:
+            self._discard(snapshot, error)
+            with self._snapshots.take() as held:
+                verify_checksums(held.snapshot.path)
+
+    def _discard(self, snapshot: Snapshot, error: CorruptionError) -> None:
+        text = f"discarding a corrupt snapshot: {error.path}: {error.detail}"
+        self._host.events.emit("snapshot", text, logging.WARNING)
+        self._snapshots.discard(snapshot.metadata)
 
     def _retain_log_for_catch_up(self, message: InstallSnapshot) -> None:
         target_index = self._raft.last_log_index

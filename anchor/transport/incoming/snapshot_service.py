@@ -128,6 +128,7 @@ class SnapshotService:
         except BaseException:
             sink.suspend()
             raise
+        transfer.received_at = float("inf")  # Verifying a large snapshot can take minutes.
         sink.finish()
         transfer.received_at = time.monotonic() + _INSTALL_SECONDS
         return SnapshotResult(self._wait_for_core(message), position)

@@ -22,5 +22,5 @@ def test_the_format_is_raised_when_the_transfer_begins(
         manifest = leader.create_snapshot().manifest
     with as_after_a_crash(tmp_path / "d", tmp_path / "crashed") as directory:
         directory.set_cluster_id("c")
-        IncomingSnapshot(directory, manifest).discard()
+        IncomingSnapshot(directory, manifest, "node1").discard()
     assert stored_format(tmp_path / "crashed") == expected

@@ -5,6 +5,7 @@ Every failure on either side must leave the old state or the new one.
 
 from __future__ import annotations
 
+import os
 import threading
 import time
 from dataclasses import dataclass, field, replace
@@ -365,6 +366,46 @@ def test_leader_with_a_corrupt_table_stops(leader: Leader, follower: Follower) -
     assert follower.applied_index == 0
     (message,) = leader.deaths
     assert file.name in message
+
+
+def snapshot_of_damaged_state(leader: Leader, pattern: str) -> None:
+    """Take a snapshot of a file that was damaged before it was first hashed."""
+    state = leader.directory.state
+    state._start_separating()
+    grow(leader.directory, 50)
+    leader.applied(50)
+    state.write({b"z%03d" % n: os.urandom(500 if n else 50_000) for n in range(200)})
+    state.flush()
+    path = max(state.path.glob(pattern))
+    content = bytearray(path.read_bytes())
+    content[len(content) // 2] ^= 1
+    path.write_bytes(content)
+    leader.snapshots.take().release()
+
+
+@pytest.mark.parametrize("is_copying", [False, True])
+@pytest.mark.parametrize("pattern", ["*.sst", "*.blob"])
+def test_damage_from_before_the_snapshot_stops_only_the_leader(
+    leader, follower, caplog, pattern, is_copying
+):
+    leader.directory._linker.is_copying = is_copying
+    snapshot_of_damaged_state(leader, pattern)
+    leader.transport.on_message = follower.install
+    leader.sender.send(leader.message())
+    run_until(lambda: leader.deaths or follower.applied_index, 60)
+    assert follower.applied_index == 0
+    assert not list(follower.directory.snapshots.path.iterdir())
+    assert "the snapshot of node1 is damaged" in caplog.text
+    assert str(leader.directory.path) in leader.deaths[0]
+
+
+def test_leader_whose_state_no_longer_has_the_damage_sends_a_new_snapshot(leader, follower):
+    snapshot_of_damaged_state(leader, "*.blob")
+    leader.directory.state.write({b"z000": None})
+    leader.transport.on_message = follower.install
+    assert leader.send() == [("node2", False)]
+    assert leader.send(reports=2)[-1] == ("node2", True)
+    assert (follower.applied_index, leader.deaths) == (50, [])
 
 
 def test_corruption_only_in_the_snapshot_leads_to_a_new_snapshot(
