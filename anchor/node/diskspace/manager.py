@@ -19,7 +19,7 @@ from gevent.lock import BoundedSemaphore
 
 from anchor.fsm import Compact, encode_command
 from anchor.node.diskspace.monitor import DiskSpaceMonitor
-from anchor.node.diskspace.quota import GrowthTracker, QuotaThrottle
+from anchor.node.diskspace.quota import QuotaThrottle, QuotaUsage, rough_data_bytes
 from anchor.node.diskspace.reclaim import SpaceReclaimer, StateCompactor
 from anchor.raft import Role
 from anchor.replica.errors import DiskFull, NodeError, Overloaded, Stopping
@@ -50,21 +50,20 @@ class DiskSpaceManager:
     ) -> None:
         """``spawn`` runs a slow function in a new greenlet."""
         machine = deps.machine
+        usage = None
+        if deps.quota_bytes:
+            usage = QuotaUsage(
+                deps.directory, machine, deps.quota_bytes, spawn, snapshots.check_running
+            )
+        data_bytes = usage.measure if usage else partial(rough_data_bytes, deps.directory, machine)
         self.space = DiskSpaceMonitor(
-            deps.directory,
-            deps.quota_bytes,
-            deps.events,
-            history_bytes=machine.history_bytes,
-            buffered_bytes=machine.buffered_bytes,
+            deps.directory, deps.quota_bytes, deps.events, data_bytes=data_bytes
         )
         self._compactor = StateCompactor(deps.directory, self.space, snapshots, machine)
         self.space.dead_blob_bytes = self._compactor.dead_blob_bytes
         self.space.is_compacting = lambda: self._compactor.is_running
-        if deps.quota_bytes:
-            self.space.correct_estimate = GrowthTracker(
-                deps.directory, machine, self._compactor.uncompacted_bytes
-            )
-            writes.round_bytes = QuotaThrottle(self.space, deps.directory, deps.raft, writes)
+        if usage:
+            writes.round_bytes = QuotaThrottle(self.space, usage, deps.directory, deps.raft, writes)
         self._machine = machine
         self._raft = deps.raft
         self._writes = writes

@@ -13,10 +13,10 @@ Writes that add data then wait, as they do while the node compacts its state. Th
 to what the machine can sustain. If the cleanup does not free enough space within
 ``CLEANUP_TIMEOUT_SECONDS``, the disk counts as full.
 
-The quota applies to RocksDB's estimate of the live data: tables, memtables and buffered changes,
-minus overwritten and deleted values and the history. Over the quota, writes are rejected and
-deletions accepted. Each node checks its own data when it admits a request; the quota is not part of
-the state machine. :mod:`anchor.node.diskspace.quota` limits the overshoot.
+The quota applies to the compressed size of the current records, without the history. Over the
+quota, writes are rejected and deletions accepted. Each node checks its own data when it admits a
+request; the quota is not part of the state machine. :mod:`anchor.node.diskspace.quota` measures the
+data and limits the overshoot.
 :mod:`anchor.node.diskspace.reclaim` frees the space of deleted data.
 """
 
@@ -53,25 +53,21 @@ QUOTA_RESUME_SHARE = 0.95  # fraction of the quota at which writes resume (hyste
 class DiskSpaceMonitor:
     """The free space and quota of one node. Call ``poll`` first, and then frequently."""
 
-    def __init__(  # noqa: PLR0913 - the sources of its measurements
+    def __init__(
         self,
         directory: DataDirectory,
         quota_bytes: int,
         events: Events,
         clock: Callable[[], float] = time.monotonic,
         *,
-        history_bytes: Callable[[], int] = lambda: 0,
-        buffered_bytes: Callable[[], int] = lambda: 0,
+        data_bytes: Callable[[], int],
     ) -> None:
-        """The functions return the uncompressed size of the history and of unwritten changes."""
+        """``data_bytes`` measures the size to which the quota applies."""
         self._directory = directory
         self._events = events
-        self._history_bytes = history_bytes
-        self._buffered_bytes = buffered_bytes
+        self._data_bytes = data_bytes
         self._clock = clock
         self.quota_bytes = quota_bytes
-        # Takes the sizes of the data and of the history; see ``quota.py``.
-        self.correct_estimate: Callable[[int, int], int] = lambda data_bytes, _: data_bytes
         self.dead_blob_bytes: Callable[[], int] = lambda: 0  # what a compaction would free
         self.is_compacting: Callable[[], bool] = lambda: False  # see ``StateCompactor``
         self.free_bytes = self.reserve_bytes = self.used_bytes = 0
@@ -194,10 +190,7 @@ class DiskSpaceMonitor:
 
     def measure_data(self) -> None:
         """Measure the data size now, and compare it with the quota. Non-blocking."""
-        history_bytes = int(self._history_bytes() * self._directory.state.compression_ratio())
-        live_bytes = self._directory.state.live_bytes() + self._buffered_bytes()
-        self.used_bytes = max(0, live_bytes - history_bytes)
-        self.used_bytes = self.correct_estimate(self.used_bytes, history_bytes)
+        self.used_bytes = self._data_bytes()
         self._update_quota()
         self.rejects_writes = self.is_full or self.is_over_quota
 

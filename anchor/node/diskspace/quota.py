@@ -1,4 +1,4 @@
-"""Keeps the data from growing far beyond the quota.
+"""Measures the data, and keeps it from growing far beyond the quota.
 
 A write counts against the quota only once it is applied, because until then nobody knows whether it
 adds data, replaces some or fails. The overshoot is therefore what the members have in flight when
@@ -8,11 +8,14 @@ batch, and rejects the writes that are still queued when no room is left.
 
 from __future__ import annotations
 
-import weakref
+import time
 from typing import TYPE_CHECKING
+
+import gevent
 
 from anchor.fsm.write_buffer import MAX_BYTES as MAX_BUFFERED_BYTES
 from anchor.replica.writes import MAX_ROUND_BYTES
+from anchor.storage.state.size_sample import SizeSample
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -25,15 +28,23 @@ if TYPE_CHECKING:
 
 MIN_ROUND_BYTES = 32 << 10  # small writes keep their pipelining right up to the quota
 _ROOM_DIVISOR = 4  # a member has two lanes, and learns late what the others have written
+STEP_SECONDS = 0.002  # of measuring, on the event loop
+STARTUP_SECONDS = 0.5  # of measuring before the node serves; the rest follows in the background
 
 
 class QuotaThrottle:
     """The ``round_bytes`` function of the write queue of a node that has a quota."""
 
     def __init__(
-        self, space: DiskSpaceMonitor, directory: DataDirectory, raft: Raft, writes: WriteQueue
+        self,
+        space: DiskSpaceMonitor,
+        usage: QuotaUsage,
+        directory: DataDirectory,
+        raft: Raft,
+        writes: WriteQueue,
     ) -> None:
         self._space = space
+        self._usage = usage
         self._directory = directory
         self._raft = raft
         self._writes = writes
@@ -52,47 +63,65 @@ class QuotaThrottle:
         return min(MAX_ROUND_BYTES, self._share())
 
     def _share(self) -> int:
-        room_bytes = self._space.quota_bytes - self._space.used_bytes
+        room_bytes = self._space.quota_bytes - self._space.used_bytes - self._usage.unmeasured_bytes
         members = len(self._raft.configuration.members) or 1
         return max(MIN_ROUND_BYTES, room_bytes // (_ROOM_DIVISOR * members))
 
 
-class GrowthTracker:
-    """Corrects RocksDB's estimate of the live data, which can miss most of the recent writes.
-
-    That estimate omits each table that overlaps an older one, as if it only replaced values. This
-    class adds up the net growth instead. The sum is rough and ignores compression, so it never
-    counts for more than the database holds.
-
-    The estimate also includes the values that have left the history until they are compacted, so
-    ``uncompacted_bytes`` are subtracted from it.
-    """
+class QuotaUsage:
+    """Measures what counts against the quota: the current records, after compression."""
 
     def __init__(
-        self, directory: DataDirectory, machine: StateMachine, uncompacted_bytes: Callable[[], int]
+        self,
+        directory: DataDirectory,
+        machine: StateMachine,
+        quota_bytes: int,
+        spawn: Callable[[Callable[[], None]], object],
+        check_running: Callable[[], None],
     ) -> None:
-        self._uncompacted_bytes = uncompacted_bytes
+        """``check_running`` raises Stopping once the state may be closed."""
+        self._check_running = check_running
         self._directory = directory
         self._machine = machine
-        self._state: weakref.ref[object] | None = None
-        self._net_bytes = self._data_bytes = 0
+        self._quota_bytes = quota_bytes
+        self._spawn = spawn
+        self._sample = SizeSample(directory.state, quota_bytes)
+        self._is_catching_up = False
+        self.unmeasured_bytes = 0  # the most that writes before the last ``measure`` can still add
+        deadline = time.monotonic() + STARTUP_SECONDS
+        while not self._sample.is_current and time.monotonic() < deadline:
+            self._step()
 
-    def __call__(self, estimated_bytes: int, history_bytes: int) -> int:
-        """Return the size of the data. Both arguments are sizes on disk."""
-        state, machine = self._directory.state, self._machine
-        buffered_bytes = machine.buffered_bytes()
-        # What is added to the history is no data, and about as much data has been replaced.
-        replaced_bytes = machine.trimmed_history()[0] + machine.history_bytes()
-        added_bytes = state.written_bytes + buffered_bytes + machine.referenced_bytes
-        net_bytes = added_bytes - 2 * replaced_bytes
-        if self._state is None or self._state() is not state:  # a snapshot can replace it
-            self._state, self._data_bytes = weakref.ref(state), estimated_bytes
-        else:
-            # In this order, a concurrent flush cannot hide its data from both terms.
-            stored_bytes = state.memtable_bytes() + state.table_bytes() + buffered_bytes
-            stored_bytes -= state.garbage_bytes()
-            grown_bytes = self._data_bytes + net_bytes - self._net_bytes
-            self._data_bytes = max(0, min(grown_bytes, stored_bytes - history_bytes))
-        self._net_bytes = net_bytes
-        dead_bytes = int(self._uncompacted_bytes() * state.compression_ratio())
-        return max(estimated_bytes - dead_bytes, self._data_bytes)
+    def measure(self) -> int:
+        """Return the size of the data. What takes more than a step continues in the background."""
+        self._machine.flush()
+        self._step()
+        self.unmeasured_bytes = self._sample.unmeasured_bytes()
+        if not self._sample.is_current and not self._is_catching_up:
+            self._is_catching_up = True
+            self._spawn(self._catch_up)
+        state = self._directory.state
+        # In this order, a concurrent flush cannot hide its data from both terms.
+        return min(self._sample.size_bytes, state.memtable_bytes() + state.table_bytes())
+
+    def _step(self) -> None:
+        if self._sample.state is not self._directory.state:  # A snapshot has replaced it.
+            self._sample = SizeSample(self._directory.state, self._quota_bytes)
+        self._sample.advance(STEP_SECONDS)
+
+    def _catch_up(self) -> None:
+        while not self._sample.is_current:
+            gevent.sleep(STEP_SECONDS)
+            self._check_running()
+            self._step()
+        self._is_catching_up = False
+
+
+def rough_data_bytes(directory: DataDirectory, machine: StateMachine) -> int:
+    """Estimate the size at no cost to writes, for the reports of a node that has no quota.
+
+    It assumes that the history compresses like the data, so nothing may be rejected because of it.
+    """
+    state = directory.state
+    history_bytes = int(machine.history_bytes() * state.compression_ratio())
+    return max(0, state.live_bytes() + machine.buffered_bytes() - history_bytes)

@@ -107,3 +107,13 @@ def test_values_that_have_left_the_history_do_not_count(tmp_path):
         node = cluster.leader()
         for number in range(60):
             assert put(node, f"key{number % 4}", random.randbytes(MIB)), number
+
+
+def test_a_history_that_compresses_worse_than_the_data_does_not_count(tmp_path):
+    flags = "--quota-bytes=4MiB", "--snapshot-bytes=3MiB", "--request-timeout=1m"
+    with running_cluster(tmp_path, 1, *flags) as cluster:
+        node = cluster.leader()
+        for number in range(40):
+            assert put(node, f"key{number}", bytes(MIB // 2)), number
+        for number in range(40):
+            assert put(node, "key", random.randbytes(MIB // 2)), number

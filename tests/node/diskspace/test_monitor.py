@@ -73,8 +73,6 @@ class FakeDisk:
     def monitor(self, quota_bytes: int = 0) -> DiskSpaceMonitor:
         """Return a monitor for this disk."""
         state = SimpleNamespace(
-            live_bytes=lambda: self.used,
-            compression_ratio=lambda: 1.0,
             table_bytes=lambda: self.table_bytes,
             key_count=lambda: 3,
             compact=self.compact,
@@ -88,7 +86,11 @@ class FakeDisk:
             warnings=self.warnings,
         )
         return DiskSpaceMonitor(
-            cast("DataDirectory", directory), quota_bytes, self.events, lambda: self.now
+            cast("DataDirectory", directory),
+            quota_bytes,
+            self.events,
+            lambda: self.now,
+            data_bytes=lambda: self.used,
         )
 
     def poll(self, space: DiskSpaceMonitor) -> None:
