@@ -205,6 +205,8 @@ class IncomingSnapshot:
         try:
             verify_checksums(self._directory.snapshots.receiving_path())
         except CorruptionError as error:
+            if not self.is_usable:  # This node is stopping, and has deleted the files.
+                raise StorageError("the transfer was cancelled") from None
             reason = f"the snapshot of {self._sender} is damaged: {error.path.name}: {error.detail}"
             _log.warning("%s; keeping this node's data; check the disk of %s", reason, self._sender)
             raise StorageError(reason) from None
