@@ -40,6 +40,7 @@ MAX_RECORDS = 1 << 14
 _MAX_FIRST_UNIT_BYTES = 16 << 10
 _FIRST_KEY = IDEMPOTENCY_PREFIX  # Bodies, access records and the history sort before it.
 _BLOCK_BYTES = 4 << 10
+_ERROR_MARGIN = 0.03  # is deducted, so that the sampling error does not reject data that fits
 
 
 class SizeSample:
@@ -109,7 +110,7 @@ class SizeSample:
     def _set_unit(self, unit_bytes: int) -> None:
         previous_bytes, self._unit_bytes = self._unit_bytes, unit_bytes
         self._records = {
-            key: (size, weight * max(size, unit_bytes) // max(size, previous_bytes))
+            key: (size, round(weight * _scaled(size, unit_bytes) / _scaled(size, previous_bytes)))
             for key, (size, weight) in self._records.items()
             if self._is_sampled(key, size)
         }
@@ -133,7 +134,7 @@ class SizeSample:
         else:
             content = self._block_at(key)
         ratio = self._compressor.ratio(content)
-        weight = round(ratio * max(size_bytes, self._unit_bytes))
+        weight = round(ratio * _scaled(size_bytes, self._unit_bytes))
         self._records[key] = size_bytes, weight
         self.size_bytes += weight - previous_weight
 
@@ -149,6 +150,11 @@ class SizeSample:
     def _stored_records(self, prefix: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
         iterator = self.state.family().iter(rocks.scan_options())
         return rocks.iterate(iterator, self.state.path, prefix, start)
+
+
+def _scaled(size_bytes: int, unit_bytes: int) -> float:
+    """Return the uncompressed bytes that a sampled record stands for."""
+    return max(size_bytes, unit_bytes * (1 - _ERROR_MARGIN))
 
 
 class _Compressor:

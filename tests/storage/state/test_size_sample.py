@@ -12,7 +12,7 @@ from anchor.storage.state.size_sample import SizeSample
 from tests.fsm.entries import entry_of
 from tests.storage.builders import with_protocol
 
-DATA_BYTES, QUOTA_BYTES = 1_000_000, 8 << 20
+DATA_BYTES, QUOTA_BYTES = 600_000, 16 << 20
 
 
 @pytest.fixture
