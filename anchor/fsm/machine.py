@@ -114,7 +114,6 @@ class StateMachine(KeyReader):
         self._staged_type: Callable[..., StagedEntries] = StagedEntries
         # The bytes of payloads and of replaced or compacted records that ``apply`` has processed.
         self.work_bytes = 0
-        self.referenced_bytes = 0  # of the history that it has added without writing them
         self.purge_steps = 0  # how often revoked keys have been purged
         # ``apply`` stops after the entry with which it has replaced or compacted more than this.
         self.max_apply_bytes = float("inf")
@@ -335,7 +334,6 @@ class StateMachine(KeyReader):
             raise
         self._accept(staged, applied)
         self.work_bytes += staged.payload_bytes + staged.history.work_bytes + staged.purged_bytes
-        self.referenced_bytes += staged.history.referenced_bytes
         self._pauses = 0
         return staged.outcomes
 

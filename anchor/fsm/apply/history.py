@@ -100,7 +100,6 @@ class StagedHistory:
         self.was_bumped = False
         self.revoked_at = 0  # the last revision at which these entries ended a large session
         self.work_bytes = 0  # of the records that these entries replaced, deleted or compacted
-        self.referenced_bytes = 0  # how much of their history is in bodies, and was not written
         self.released_revision = 0  # the last change that has lost the body of its previous record
         # The changes of each entry that made any, with the approximate size of their records.
         self.recent: list[tuple[list[Change], int]] = []
@@ -213,7 +212,6 @@ class StagedHistory:
             context.clock_ms, self.written_bytes, events, trailer, has_stubs=has_stubs
         )
         size_bytes = whole_bytes(record) if has_stubs else len(record)
-        self.referenced_bytes += size_bytes - len(record)
         self.written_bytes += size_bytes + (_RECORD_KEY_BYTES if trailer else 0)
         self._kv.changes[history_key(last)] = record
         return size_bytes
