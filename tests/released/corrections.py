@@ -36,8 +36,9 @@ _PLANS = {
 }
 _WITH_ALL_FLAGS = {name: ["settings"] for name in ("all flags", "all variables", "a file")}
 _UNPINNED = "An unpinned node's plan states the newest protocol."
-_SINCE_PROTOCOL_5 = (
-    Correction("a file", "The file has a temporary name.", "/plan/options/config"),
+_TEMPORARY_FILE = Correction("a file", "The file has a temporary name.", "/plan/options/config")
+_PROTOCOLS_5_AND_6 = (
+    _TEMPORARY_FILE,
     *(
         Correction(request, _UNPINNED, f"/plan/{path}/stay_at_protocol")
         for request, paths in (_PLANS | _WITH_ALL_FLAGS).items()
@@ -64,8 +65,9 @@ INTERFACE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         for request, paths in (_PLANS | _WITH_ALL_FLAGS).items()
         for path in paths
     ),
-    "bc17e58": _SINCE_PROTOCOL_5,
-    "6a110e1": _SINCE_PROTOCOL_5,
+    "bc17e58": _PROTOCOLS_5_AND_6,
+    "6a110e1": _PROTOCOLS_5_AND_6,
+    "1d8676c": (_TEMPORARY_FILE,),
 }
 """Corrections of ``anchor.client`` signatures and command-line parsing, by release."""
 
@@ -121,6 +123,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         _RESTORE_ADVICE,
     ),
     "6a110e1": (Correction("node2: GET /", "The index names the version and /services.", "/body"),),
+    "1d8676c": (),
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""
 
@@ -142,6 +145,7 @@ OLD_CLI_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "48be48a": (*_ON_A_NEWER_BACKUP, _USERS),
     "bc17e58": (*_ON_A_NEWER_BACKUP, _USERS),
     "6a110e1": _ON_A_NEWER_BACKUP,
+    "1d8676c": (),
 }
 """Corrections of what a release's own subcommands do against a current cluster."""
 

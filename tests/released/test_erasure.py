@@ -4,10 +4,10 @@ import pytest
 
 from tests.cluster.processes import running_cluster
 from tests.cluster.storage.erasing import SECRET, compact, places, write
-from tests.released.versions import RELEASED
+from tests.released.versions import PROTOCOL_6
 
 
-@pytest.mark.parametrize("released", RELEASED[-1:], ids=str)
+@pytest.mark.parametrize("released", [PROTOCOL_6], ids=str)
 def test_a_member_that_cannot_erase_is_named(tmp_path, sources):
     with running_cluster(tmp_path, 2, sources=sources) as cluster:
         old, new = cluster.nodes

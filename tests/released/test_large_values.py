@@ -15,13 +15,12 @@ from tests.cluster.processes import running_cluster
 from tests.cluster.storage.erasing import SECRET, compact, write
 from tests.released.members import FLAGS, compact_log, protocols, replace
 from tests.released.running import restart, run_snapshot, run_subcommand, single_node, start
-from tests.released.versions import RELEASED, SINCE_PROTOCOL_5
+from tests.released.versions import PROTOCOL_6, RELEASED, SINCE_PROTOCOL_5
 from tests.storage.builders import opened
 from tests.storage.raw_files import files_with
 from tests.waiting import eventually
 
-only_newest = pytest.mark.parametrize("released", RELEASED[-1:], ids=str)
-SIZES = (5000, 20_000)  # The releases split only the second.
+SIZES = (5000, 20_000)  # Before protocol 7, only the second was split.
 
 
 def put_large(node, names, prefix=b""):
@@ -54,7 +53,7 @@ def assert_has_no_unused_body(node):
             assert {name for name, _ in items} - used == {BODY_PREFIX}
 
 
-@only_newest
+@pytest.mark.parametrize("released", [PROTOCOL_6, RELEASED[-1]], ids=str)
 def test_large_values_are_forwarded_and_replicated_between_versions(tmp_path, sources):
     with running_cluster(tmp_path, 2, sources=sources) as cluster:
         restart(cluster.nodes[0], None)
@@ -130,7 +129,7 @@ def test_large_values_of_both_formats_survive_backups_and_recovery(tmp_path, rel
             assert blob_files(node)
 
 
-@only_newest
+@pytest.mark.parametrize("released", [PROTOCOL_6], ids=str)
 def test_snapshots_have_blob_files_only_once_every_member_can_read_them(
     tmp_path, released, sources
 ):

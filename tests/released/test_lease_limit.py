@@ -7,7 +7,7 @@ import pytest
 from anchor.settings import NEWEST_PROTOCOL
 from tests.cluster.processes import running_cluster
 from tests.released.running import restart
-from tests.released.versions import RELEASED
+from tests.released.versions import PROTOCOL_6
 from tests.waiting import eventually
 
 
@@ -22,7 +22,7 @@ def leases(node):
     return {int(each["ID"]) for each in listed}
 
 
-@pytest.mark.parametrize("released", RELEASED[-1:], ids=str)
+@pytest.mark.parametrize("released", [PROTOCOL_6], ids=str)
 def test_members_evict_alike_until_the_upgrade_and_then_keep_stored_leases(tmp_path, sources):
     with running_cluster(tmp_path, 2, "--max-sessions=2", sources=sources) as cluster:
         new, old = cluster.nodes

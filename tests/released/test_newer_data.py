@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import pytest
+
 from anchor.settings import NEWEST_PROTOCOL
 from tests.released.running import run_snapshot, run_subcommand, single_node, start
+from tests.released.versions import RELEASED
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -20,6 +23,9 @@ def files_of(directory: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in paths if path.is_file()}
 
 
+@pytest.mark.parametrize(
+    "released", [each for each in RELEASED if each.protocol < NEWEST_PROTOCOL], ids=str
+)
 def test_a_release_refuses_an_upgraded_directory_and_its_backup(
     tmp_path: Path, released: Released, sources: Path
 ) -> None:

@@ -34,6 +34,8 @@ RELEASED = (
 )
 SINCE_PROTOCOL_5 = RELEASED[2:]
 """The releases with archives, a witness and ``anchor.testing``."""
+PROTOCOL_6 = RELEASED[3]
+"""The last release without erasure, blob files, expiring tokens and a strict session limit."""
 
 
 class NoHistoryError(Exception):
