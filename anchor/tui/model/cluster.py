@@ -80,7 +80,7 @@ class Member:
     is_voter: bool
     status: Status | None = None
     unreachable_seconds: float | None = None
-    """How long it has been unreachable; None while it responds."""
+    """How long it has been unreachable; None while it responds, or if no node has seen it."""
     peer: Peer | None = None
     """The member as the leader sees it."""
     lag: int | None = None
@@ -288,8 +288,8 @@ def _build_member(
     if is_fresh and status is not None:
         role, state = status.role, _state(status, lag)
     else:
-        since = sample.failing_since if sample else None
-        unreachable_seconds = 0.0 if since is None else now - since
+        since = sample.failing_since if sample else _last_contact_at(member_id, by_id)
+        unreachable_seconds = None if since is None else now - since
     return Member(
         id=member_id,
         role=role,
@@ -301,6 +301,16 @@ def _build_member(
         lag=lag,
         endpoint=sample.endpoint if sample else peer.http_address if peer else "",
     )
+
+
+def _last_contact_at(member_id: str, by_id: dict[str, Sample]) -> float | None:
+    """Return when any peer last had contact with a member, or None if none has had any."""
+    times = []
+    for sample in by_id.values():
+        peer = sample.status.peer(member_id) if sample.status else None
+        if peer is not None and peer.last_contact_ms is not None:
+            times.append(sample.received_at - peer.last_contact_ms / 1000)
+    return max(times, default=None)
 
 
 def _lag(reported: Status, member_id: str) -> int | None:

@@ -162,8 +162,8 @@ def state_text(member: Member) -> Text:
     style = GLYPHS[member.state][1]
     if member.state is MemberState.UP:
         return member.state.value, Style.FAINT
-    if member.state is MemberState.DOWN:
-        return f"down {or_unknown(format_short_duration, member.unreachable_seconds)}", style
+    if member.state is MemberState.DOWN and member.unreachable_seconds is not None:
+        return f"down {format_short_duration(member.unreachable_seconds)}", style
     return member.state.value, style
 
 

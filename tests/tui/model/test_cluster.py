@@ -16,6 +16,7 @@ from anchor.tui.model.cluster import (
     natural_sort_key,
 )
 from anchor.tui.model.status import parse_status
+from anchor.tui.views.overview import state_text
 from tests.tui.clusters import NOW, samples, status
 
 THREE = {"node1": 0, "node2": 0, "node3": 5000}
@@ -61,6 +62,23 @@ def test_a_dead_leader_is_not_shown_as_leader_although_peers_still_name_it() -> 
     assert member is not None
     assert member.state is MemberState.DOWN
     assert member.unreachable_seconds == pytest.approx(0.3)
+
+
+@pytest.mark.parametrize(
+    ("contacts_ms", "text"),
+    [((50_000, 40_000), "down 42 s"), ((None, 40_000), "down 42 s"), ((None, None), "down")],
+)
+def test_a_member_that_never_responded_is_down_since_its_last_contact_with_a_peer(
+    contacts_ms: tuple[int | None, ...], text: str
+) -> None:
+    polled = [Sample("c", failing_since=NOW, error="connection refused")]
+    for node_id, contact_ms in zip(("node1", "node2"), contacts_ms, strict=True):
+        report = status(node_id, "node1", {"node3": 0})
+        report["peers"][0] |= {"connected": False, "last_contact_ms": contact_ms}
+        polled.append(Sample(node_id, parse_status(report), NOW))
+    member = build_cluster(polled, NOW + 2).member("node3")
+    assert member is not None
+    assert state_text(member)[0] == text
 
 
 def test_a_member_that_only_its_peers_reach_is_up() -> None:
