@@ -10,6 +10,7 @@ import os
 import secrets
 import shutil
 import tempfile
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -26,7 +27,7 @@ from anchor.security.names import ANY_NODE, NODE_URI, USER_URI, escape_name
 from anchor.security.users import hash_token, new_token
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 ANY_NODE_DIRECTORY = "any-node"
 
@@ -139,6 +140,7 @@ def _load_ca(directory: Path) -> CertificateAuthority:
     paths = directory / names.CA_FILE, directory / names.CA_KEY_FILE
     try:
         ca = CertificateAuthority.load(KeyPair(*(path.read_bytes() for path in paths)))
+        ca.check_intact(_certificates_below(directory))
     except FileNotFoundError as error:
         raise PkiError(f"{error.filename} is missing; use the output of secure new") from None
     except ValueError as error:
@@ -149,6 +151,13 @@ def _load_ca(directory: Path) -> CertificateAuthority:
             "would reject what it signs; create a new CA in another directory with secure new"
         )
     return ca
+
+
+def _certificates_below(directory: Path) -> Iterator[x509.Certificate]:
+    """Yield the readable certificates in the subdirectories."""
+    for path in directory.glob("*/*.crt"):
+        with suppress(OSError, ValueError, *_DECODING_ERRORS):
+            yield x509.load_pem_x509_certificate(path.read_bytes())
 
 
 def ca_expiry_warning(directory: Path) -> str:
@@ -255,6 +264,33 @@ class CertificateAuthority:
             raise ValueError(str(error)) from None
         raise ValueError("the key is not that of the certificate")
 
+    def check_intact(self, issued: Iterable[x509.Certificate]) -> None:
+        """Raise ValueError if the CA's certificate is damaged, although it can be decoded.
+
+        A root's own signature covers all of it. Of an intermediate, only the name can be checked,
+        against the certificates that it has issued.
+        """
+        own = self._certificate
+        with suppress(InvalidSignature, UnsupportedAlgorithm, ValueError):
+            if self._is_root():
+                own.verify_directly_issued_by(own)
+            if all(each.issuer == own.subject for each in issued if self._has_signed(each)):
+                return
+        raise ValueError(
+            f"the CA certificate is damaged; restore {names.CA_FILE} from the copy in a "
+            "subdirectory"
+        )
+
+    def _is_root(self) -> bool:
+        """Only a root may omit the key identifier of its issuer (RFC 5280 §4.2.1.1)."""
+        own = self._certificate
+        try:
+            issuer = own.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
+        except x509.ExtensionNotFound:
+            return True
+        has_own_key = issuer.key_identifier == self._key_identifier().key_identifier
+        return has_own_key or own.issuer == own.subject
+
     @property
     def expires_at(self) -> datetime:
         """When the CA's own certificate expires, and with it every certificate that it signed."""
@@ -283,17 +319,9 @@ class CertificateAuthority:
         return self._issue(common_name, names, _USER_PURPOSES, now)
 
     def renew(self, old: x509.Certificate) -> KeyPair:
-        """Issue a certificate with the same names and purposes, and a new key.
-
-        Raises PkiError if the CA's name has changed, because no node would accept the result.
-        """
+        """Issue a certificate with the same names and purposes, and a new key."""
         subjects = old.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         purposes = old.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
-        if old.issuer != self._certificate.subject and self._has_signed(old):
-            raise PkiError(
-                f"the CA certificate is damaged: its name was {old.issuer.rfc4514_string()!r} when "
-                f"it last signed; restore {names.CA_FILE} from the copy in a subdirectory"
-            )
         name = str(old.subject.get_attributes_for_oid(NameOID.COMMON_NAME)[0].value)
         return self._issue(name, list(subjects), list(purposes), None)
 

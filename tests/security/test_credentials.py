@@ -323,13 +323,43 @@ def test_renewal_does_not_blame_a_node_for_a_damaged_ca(directory):
         pki_directory.renew(directory)
 
 
-def test_renewal_keeps_the_certificates_if_the_name_of_the_ca_is_damaged(directory):
+def assert_nothing_is_signed(directory, message):
     before = {path: path.read_bytes() for path in directory.glob("*/*")}
-    for _ in ("issuer", "subject"):
-        damage(directory / CA_FILE, b"anchor CA", b"aochor CA")
-    with pytest.raises(pki_directory.PkiError, match="the CA certificate is damaged"):
+    with pytest.raises(pki_directory.PkiError, match=message):
+        pki_directory.add(directory, {"added": ()}, ["added"])
+    with pytest.raises(pki_directory.PkiError, match=message):
         pki_directory.renew(directory)
     assert {path: path.read_bytes() for path in directory.glob("*/*")} == before
+
+
+def test_a_ca_with_a_damaged_name_signs_nothing(directory):
+    for _ in ("issuer", "subject"):
+        damage(directory / CA_FILE, b"anchor CA", b"aochor CA")
+        assert_nothing_is_signed(directory, "the CA certificate is damaged.*restore ca.crt")
+
+
+@pytest.mark.filterwarnings("ignore")  # cryptography warns about some malformed fields
+def test_a_ca_with_any_damaged_byte_signs_nothing(directory):
+    file = directory / CA_FILE
+    intact = ssl.PEM_cert_to_DER_cert(file.read_text())
+    for position in range(len(intact)):
+        damaged = bytearray(intact)
+        damaged[position] ^= 0x10
+        file.write_text(ssl.DER_cert_to_PEM_cert(damaged))
+        assert_nothing_is_signed(directory, "cannot be used")
+
+
+def test_an_intermediate_ca_signs_until_its_name_is_damaged(directory):
+    ca = Issued(directory, "intermediate", Issued(directory, "root"), is_ca=True)
+    (directory / CA_FILE).write_bytes(
+        x509.load_pem_x509_certificate(ca.file.read_bytes()).public_bytes(
+            serialization.Encoding.PEM
+        )
+    )
+    ca.file.with_suffix(".key").replace(directory / CA_KEY_FILE)
+    assert pki_directory.renew(directory)
+    damage(directory / CA_FILE, b"intermediate", b"intermediatf")
+    assert_nothing_is_signed(directory, "the CA certificate is damaged")
 
 
 @pytest.mark.parametrize("name", [CA_FILE, f"node1/{NODE_FILES[0]}"])
