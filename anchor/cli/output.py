@@ -39,6 +39,8 @@ def describe_error(error: ClientError) -> str:
     """Return the message for a request that a node rejected or the client could not send."""
     if not isinstance(error, Refused):
         return str(error)
+    if error.details.get("revoked"):
+        return f"authentication failed: {error.detail}"
     if error.code == "unauthenticated":
         return (
             "authentication failed: the request had no valid token and no certificate of a known "

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from weakref import WeakSet
 
 from anchor.security.permissions import ALL_PERMISSIONS, Permissions
-from anchor.security.users import Accounts, hash_token
+from anchor.security.users import Accounts, hash_token, token_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -149,6 +149,7 @@ class Caller:
 
     ``login`` has the user and the ``Accounts.login_basis`` of a login token that was once valid.
     After that token ``has_expired``, the caller serves only the requests that already have it.
+    So does a caller whose credentials were revoked, and ``revocation`` tells those requests why.
     """
 
     __slots__ = (
@@ -160,6 +161,7 @@ class Caller:
         "name",
         "permissions",
         "reads",
+        "revocation",
         "token",
         "token_hash",
         "version",
@@ -173,7 +175,8 @@ class Caller:
         self.token_hash = token_hash
         self.cert_user = cert_user  # the user named in its certificate
         self.name = ""
-        self.login: tuple[str, object] | None = None
+        self.login: tuple[str, tuple[str, bytes] | None] | None = None
+        self.revocation = ""
         self.has_expired = False
         self.identity = b""  # see ``Accounts.identity_of``
         self.version = -1
@@ -268,6 +271,8 @@ class AccessPolicy:
             caller.name, caller.identity = "", b""
             caller.set_permissions(ALL_PERMISSIONS)
             return
+        known_as = "" if caller.permissions is None else caller.name
+        basis = caller.login[1] if caller.login else None
         if caller.token_hash:
             token = accounts.tokens.get(caller.token_hash)
             if token is None:
@@ -283,6 +288,24 @@ class AccessPolicy:
                 return
         caller.identity = accounts.identity_of(caller.name)
         caller.set_permissions(accounts.permissions_of(caller.name))
+        if known_as and caller.permissions is None:
+            caller.has_expired = True
+            caller.revocation = _revocation(known_as, basis, caller.token_hash, accounts)
+
+
+def _revocation(
+    name: str, login_basis: tuple[str, bytes] | None, token_hash: bytes, accounts: Accounts
+) -> str:
+    """Return why credentials that were valid for this user no longer are."""
+    if name not in accounts.users:
+        return f"the user {name} was removed"
+    if login_basis is None:
+        cause = "has expired" if token_hash in accounts.tokens else "was revoked"
+        return f"the token {token_id(token_hash)} {cause}"
+    password_hash, _ = login_basis
+    if password_hash != accounts.users[name].password:
+        return f"the password of the user {name} was changed; log in with the new one"
+    return "authentication was enabled or disabled; log in again"
 
 
 def _login_user(caller: Caller, accounts: Accounts) -> str:

@@ -351,6 +351,13 @@ def verify_password(password: str, password_hash: str) -> bool:
     return hmac.compare_digest(actual.hex(), digest) and bool(password_hash)
 
 
+def is_same_password(password: str, password_hash: str) -> bool:
+    """Like ``verify_password``, but False if the hash may cover only a part of the password."""
+    if is_bcrypt_hash(password_hash) and len(password.encode()) >= _BCRYPT_PASSWORD_BYTES:
+        return False
+    return verify_password(password, password_hash)
+
+
 def is_bcrypt_hash(password_hash: str) -> bool:
     """Return whether this is a bcrypt hash that can be verified in reasonable time."""
     match = _BCRYPT_HASH.fullmatch(password_hash)

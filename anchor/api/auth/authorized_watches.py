@@ -124,7 +124,7 @@ class AuthorizedWatches(WatchHub):
             for watcher, (scope, encoder) in list(held.watchers.items()):
                 error: NodeError
                 if permissions is None:
-                    error = Unauthenticated("the caller's credentials are no longer valid")
+                    error = Unauthenticated(caller.revocation or "authentication is now required")
                 elif not permissions.may_read(watched_range(scope, encoder)):
                     error = Forbidden("read permission for this watch was revoked")
                 else:

@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from anchor.api.net.grpc_socket import GrpcSocket
     from anchor.fsm import KeyRange
     from anchor.node.store import Store
+    from anchor.security.access_policy import Caller
 
 
 # Bound once, because on the hot path the attribute lookup costs as much as the call.
@@ -183,8 +184,10 @@ class Authorizer:
     ) -> None:
         """Catch up with the leader and check again; raise NodeError if access is still denied."""
         caller = current_caller.get()
+        is_revoked = caller.permissions is None and caller.revocation
         try:
-            self.catch_up()
+            if not is_revoked:  # a revocation is final, even without a leader
+                self.catch_up()
         except NodeError as error:
             if caller.permissions is None:  # the original message may name members
                 raise type(error)("the caller cannot be authenticated now") from None
@@ -197,14 +200,7 @@ class Authorizer:
             self.access.refresh(caller)
         if caller.permissions is None:
             self.audit.record_denial(Unauthenticated.code, action or description)
-            if caller.cert_user and not caller.token_hash:
-                raise Unauthenticated(
-                    _UNKNOWN_CERTIFICATE_USER.format(shlex.quote(caller.cert_user))
-                )
-            token = self.access.accounts.tokens.get(caller.token_hash)
-            if token is not None and token.expires:
-                raise Unauthenticated(f"the token {token_id(caller.token_hash)} has expired")
-            raise Unauthenticated(NO_TOKEN)
+            raise Unauthenticated(self._why_unknown(caller))
         if not allows(caller.permissions, *key_ranges):
             self.audit.record_denial(
                 Forbidden.code, f"{description}, for {action}" if action else description
@@ -212,6 +208,16 @@ class Authorizer:
             name = f"the user {caller.name}" if caller.name else "a client without a token"
             permission = description.removeprefix("permission ")
             raise Forbidden(f"{name} has no permission {permission}")
+
+    def _why_unknown(self, caller: Caller) -> str:
+        if caller.revocation:
+            return caller.revocation
+        if caller.cert_user and not caller.token_hash:
+            return _UNKNOWN_CERTIFICATE_USER.format(shlex.quote(caller.cert_user))
+        token = self.access.accounts.tokens.get(caller.token_hash)
+        if token is not None and token.expires:
+            return f"the token {token_id(caller.token_hash)} has expired"
+        return NO_TOKEN
 
     def catch_up(self) -> None:
         """Wait until this node has applied all earlier commits; raises NodeError."""

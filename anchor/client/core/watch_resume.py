@@ -28,7 +28,7 @@ from anchor.client.connections import Request
 from anchor.client.core.responses import PARSE_ERRORS, is_transient, not_anchor, revision_of
 from anchor.client.core.retry import TimeBudget
 from anchor.client.entries import Change, change_of
-from anchor.client.errors import ClientError, Unreachable
+from anchor.client.errors import ClientError, Refused, Unreachable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -93,6 +93,7 @@ class ResumingWatch:
         self._used_endpoints: list[str] = []  # since the last line; the latest is last
         self._has_received_line = False  # on the current connection
         self._is_loss_reported = False
+        self._revocation = ""  # why the last stream lost its credentials; a new request is not told
         self._partial_line: list[bytes] = []  # the start of an incomplete line
         self._incomplete: list[Change] = []  # the changes of an incomplete revision
         self._ready: deque[Change | int] = deque()  # an int is a progress notification
@@ -202,6 +203,8 @@ class ResumingWatch:
         try:
             message = json.loads(line)
             if "error" in message:
+                if message["error"] == "unauthenticated":
+                    self._revocation = str(message.get("detail", ""))
                 return  # the stream ends; reconnecting succeeds or raises the error
             self._has_received_line = True
             if "key" in message:
@@ -232,7 +235,7 @@ class ResumingWatch:
         if not response.headers.get("X-Revision", "").isdecimal():
             response.stream.close()
             raise not_anchor(response)
-        self._stream = response.stream
+        self._stream, self._revocation = response.stream, ""
         endpoint = response.stream.endpoint
         others = [each for each in self._used_endpoints if each != endpoint]
         self._used_endpoints = [*others, endpoint]
@@ -259,6 +262,10 @@ class ResumingWatch:
             try:
                 self._response = await self._open()
             except ClientError as error:
+                if self._revocation and isinstance(error, Refused) and error.status == 401:
+                    revoked = Refused(error.code, self._revocation, error.status)
+                    revoked.details = {**error.details, "revoked": True}
+                    raise revoked from None
                 if not is_transient(error):
                     raise
                 if self._on_lost is not None and not self._is_loss_reported:

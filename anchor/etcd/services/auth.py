@@ -11,6 +11,7 @@ import time
 from base64 import b64decode
 from contextlib import ExitStack, suppress
 from dataclasses import replace
+from functools import cache
 from typing import TYPE_CHECKING, Protocol
 from weakref import WeakValueDictionary
 
@@ -38,6 +39,7 @@ from anchor.security.users import (
     hash_password,
     hash_token,
     is_bcrypt_hash,
+    is_same_password,
     login_token,
     token_record_name,
     verify_password,
@@ -211,12 +213,20 @@ class AuthService:
         return self._change(change)
 
     def user_change_password(self, request: pb.AuthUserChangePasswordRequest) -> pb.AuthResponse:
-        """Change a user's password, which invalidates logins with the old one."""
+        """Change a user's password, which revokes the logins, unless it is the same password."""
         password_hash = self._password_hash(request)
+
+        @cache  # the change is computed again after a conflict
+        def is_same(stored_hash: str) -> bool:
+            return bool(request.password) and self._run_in_thread(
+                request.name, is_same_password, request.password, stored_hash
+            )
 
         def change(user: User) -> User:
             # As in etcd, this succeeds without effect for a user added with ``no_password``.
-            return user if user.password == NO_PASSWORD else replace(user, password=password_hash)
+            if user.password == NO_PASSWORD or is_same(user.password):
+                return user
+            return replace(user, password=password_hash)
 
         return self._change_user(request.name, change)
 

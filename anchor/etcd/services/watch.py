@@ -26,7 +26,8 @@ from gevent.event import Event
 
 from anchor.client_limits import Holdings, LimitUse, client_name
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.error_mapping import cancel_reason, denial_to_etcd_error, to_etcd_error
+from anchor.etcd.error_mapping import cancel_reason, denial_to_etcd_error
+from anchor.etcd.errors import EtcdError
 from anchor.etcd.require_leader import UNREACHABLE_REVISION
 from anchor.etcd.services.watch_events import batch_at, parse_watch_request, scope_to_authorize
 from anchor.etcd.services.watcher import (
@@ -72,6 +73,15 @@ _RANGE_EMPTY = "mvcc: watcher range is empty"
 _DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream"
 _DENIED = "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
 _COMPACTED = "etcdserver: mvcc: required revision has been compacted"
+
+
+def _stream_error(cause: NodeError) -> EtcdError:
+    """Return the error that ends a stream, with the reason if its credentials were revoked."""
+    caller = current_caller.get()
+    error = denial_to_etcd_error(cause, caller.token)
+    if isinstance(cause, Unauthenticated) and caller.revocation:
+        return EtcdError(error.code, f"{error.text}: {caller.revocation}")
+    return error
 
 
 class WatchService:
@@ -346,7 +356,7 @@ class _WatchStream:
 
     def _fail(self, cause: Exception) -> None:
         """End the stream by raising the error in its greenlet."""
-        error = to_etcd_error(cause) if isinstance(cause, NodeError) else cause
+        error = _stream_error(cause) if isinstance(cause, NodeError) else cause
 
         def throw() -> None:
             if self._is_open:
@@ -476,7 +486,11 @@ class _WatchStream:
             )
         except NoLeader:
             return False
-        except (Forbidden, Unauthenticated):  # its permission was revoked
+        except Forbidden:
+            # etcd's Go client reports the error of a stream, but drops the reason for which a
+            # running watch is canceled. So the stream ends, unless other watches may continue.
+            if len(self._watchers) == 1:
+                raise
             self._cancel_with(watcher, pb.WatchResponse(cancel_reason=_DENIED))
             return True
         return watcher.is_synced

@@ -103,7 +103,8 @@ def test_an_expired_token_is_rejected_on_every_api_and_its_streams_end(cluster, 
         clock.set(31 * DAY)
         with pytest.raises(Refused, match="unauthenticated"):
             next(watch)
-        assert pb.WatchResponse.FromString(next(events)).canceled
+        with pytest.raises(grpc.RpcError, match=r"invalid auth token: the token \w+ has expired"):
+            next(events)
         assert waiter.exception().code() is grpc.StatusCode.UNAUTHENTICATED
         renewals.put(renewal.SerializeToString())
         with pytest.raises(grpc.RpcError, match="invalid auth token"):

@@ -225,7 +225,8 @@ def test_subcommands_and_their_commands_outlast_a_rotation(secret, tmp_path):
         new = secret.token["token"]
         client.put(name + "k", "1")
         assert shown(runner) == new
-        assert json.loads(shown(printer))["value"] == "1"
+        changes = (line for line in map(json.loads, printer.stdout) if "key" in line)
+        assert next(changes)["value"] == "1"  # a progress notification may precede it
         assert new in iter(lambda: shown(cron), "")
         for process in (*holders, waiter):
             assert (process.communicate("\n", timeout=60)[0], process.returncode) == (new + "\n", 0)

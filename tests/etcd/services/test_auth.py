@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import subprocess
+from base64 import b64encode
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 from unittest.mock import Mock
 
+import bcrypt
 import gevent
 import pytest
 from gevent.queue import Queue
@@ -102,6 +104,35 @@ def test_login_has_the_roles_permissions_until_the_password_changes(etcd: Etcd) 
     changed = pb.AuthUserChangePasswordRequest(name="ann", password=SECRET[::-1])
     etcd.administer("user_change_password", changed)
     assert etcd.api.authorizer.access.caller(token.encode()).permissions is None
+
+
+def hashed(password: str) -> dict[str, str]:
+    """Return the field that sets a password by its hash."""
+    password_hash = bcrypt.hashpw(password.encode(), bcrypt.gensalt(4))
+    return {"hashedPassword": b64encode(password_hash).decode()}
+
+
+def test_setting_the_same_password_keeps_the_logins(etcd: Etcd) -> None:
+    plain, by_hash = {"password": SECRET}, hashed(SECRET)
+    etcd.administer("user_add", pb.AuthUserAddRequest(name="ann"))
+    for first, again in ((plain, plain), (by_hash, by_hash), (by_hash, plain)):
+        etcd.administer(
+            "user_change_password", pb.AuthUserChangePasswordRequest(name="ann", **first)
+        )
+        token = etcd.log_in("ann", SECRET)
+        etcd.administer(
+            "user_change_password", pb.AuthUserChangePasswordRequest(name="ann", **again)
+        )
+        assert etcd.api.authorizer.access.caller(token.encode()).name == "ann"
+
+
+def test_a_password_that_differs_only_where_bcrypt_ignores_it_is_new(etcd: Etcd) -> None:
+    old = "x" * 72
+    etcd.administer("user_add", pb.AuthUserAddRequest(name="ann", **hashed(old)))
+    changed = pb.AuthUserChangePasswordRequest(name="ann", password=old + SECRET)
+    etcd.administer("user_change_password", changed)
+    with pytest.raises(EtcdError, match="authentication failed"):
+        etcd.log_in("ann", old)
 
 
 def test_deleted_user_cannot_renew_leases_on_an_open_stream(etcd: Etcd) -> None:
@@ -455,21 +486,48 @@ def test_watch_is_cancelled_without_read_permission(etcd: Etcd) -> None:
     result: Queue[Any] = Queue()
     stream = spawn_with_context(watch.watch, iter(requests.get, None), result.put)
     try:
-        for key, range_end in ((b"other/", b"other0"), (b"app/", b"app1"), (b"app/", b"app0")):
+        for key, range_end in (
+            (b"other/", b"other0"),
+            (b"app/", b"app1"),
+            (b"app/", b"app0"),
+            (b"app/kept", b""),
+        ):
             create = pb.WatchCreateRequest(key=key, range_end=range_end)
             requests.put(pb.WatchRequest(create_request=create))
-        responses = [result.get(timeout=60) for _ in range(3)]
-        assert [response.canceled for response in responses] == [True, True, False]
+        responses = [result.get(timeout=60) for _ in range(4)]
+        assert [response.canceled for response in responses] == [True, True, False, False]
         assert all("PermissionDenied" in response.cancel_reason for response in responses[:2])
         etcd.api.store.write(encode_put(b"app/k", b"seen"), b"app/k", 1)
         assert pb.WatchResponse.FromString(result.get(timeout=60)).events[0].kv.value == b"seen"
-        etcd.api.grant("reader", Permissions())
+        etcd.api.grant("reader", Permissions(reads=((b"app/ke", b"app/kf"),)))
         etcd.api.store.write(encode_put(b"app/k", b"not seen"), b"app/k", 1)
         ended = result.get(timeout=60)
         assert (ended.canceled, [*ended.events]) == (True, [])
         assert "PermissionDenied" in ended.cancel_reason
+        etcd.api.store.write(encode_put(b"app/kept", b"seen"), b"app/kept", 1)
+        assert pb.WatchResponse.FromString(result.get(timeout=60)).events[0].kv.key == b"app/kept"
     finally:
         stream.kill()
+
+
+def test_a_revoked_watch_ends_without_a_leader(etcd: Etcd, monkeypatch) -> None:
+    etcd.api.authorizer.authorize(b"reader", "")
+    watch = WatchService(ServiceContext(etcd.api.authorized_store, 60.0))
+    responses: Queue[Any] = Queue()
+
+    def serve() -> None:
+        request = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"app/k"))
+        try:
+            watch.watch(iter([request]), responses.put)
+        except EtcdError as error:
+            responses.put(error.text)
+
+    spawn_with_context(serve)
+    assert responses.get(timeout=60).created
+    monkeypatch.setattr(etcd.api.authorizer, "catch_up", Mock(side_effect=NoLeader("no leader")))
+    etcd.administer("user_delete", pb.AuthUserDeleteRequest(name="reader"))
+    etcd.api.store.write(encode_put(b"app/k", b"not seen"), b"app/k", 1)
+    assert responses.get(timeout=60).endswith("the user reader was removed")
 
 
 def test_a_change_of_access_verifies_the_caller_of_many_watches_once(etcd: Etcd, monkeypatch):
