@@ -125,6 +125,8 @@ class _Normalizer:
 
     def _normalize(self, value: Json, field: str) -> Json:
         if isinstance(value, dict) and field not in self._varying:
+            if {"reason", "effect"} <= value.keys():  # an error's reason is human-readable text
+                value = value | {"reason": _type_of(value["reason"], "reason")}
             return {
                 self._replace_names(str(name)): self._normalize(
                     each, field if field == "rows" else str(name)
