@@ -499,3 +499,18 @@ def test_a_new_store_has_nothing_to_compact() -> None:
     member = Member()
     member.execute()
     assert not member.machine.would_compact(Compact(revision=9))
+
+
+def test_consecutive_compactions_each_continue_after_the_one_before(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(history, "MAX_TRIMMED_RECORDS", 3)
+    member, limits = Member(), Compact(kept_bytes=1)
+    member.put(*[b"a"] * 8)
+    commands = member.machine.compactions(limits, 5)
+    assert [command.revision for command in commands] == [3, 6, 8]
+    assert member.machine.compactions(limits, 2) == commands[:2]
+    member.execute(*commands)
+    assert member.history_record_count() == 1
+    assert member.machine.history_bytes() > limits.kept_bytes
+    assert not member.machine.would_compact(limits)
