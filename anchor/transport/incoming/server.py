@@ -267,6 +267,8 @@ class PeerServer:
         self._authenticator.check_protocol(header, call.nodes)
         if isinstance(request, AdminRequest):  # from an older version
             return self._execute_admin_request(request, call)
+        if not request.incarnation:  # An operator's request, which only a member forwards.
+            self._authenticator.check_own_cluster(header, call.nodes)
         with self._membership_slot():
             response = self._handler.on_join(request, _time_left(call))
         if response.error_code in _IDENTITY_ERRORS:

@@ -166,6 +166,11 @@ def test_invalid_append_ends_its_stream_and_the_next_caller_is_served(
             channels.JOIN,
             codec.encode_join(codec.header("other", "z", 1, "", 0), JoinRequest("z", "", "")),
         ),
+        (  # A node outside the cluster sends an operator's request.
+            "FAILED_PRECONDITION",
+            channels.JOIN,
+            codec.encode_join(codec.header("", "z", 1, "", 0), JoinRequest("y", "y:1", "")),
+        ),
         ("UNIMPLEMENTED", "/anchor.v1.Peer/InstallSnapshot", b""),
         ("UNIMPLEMENTED", "/anchor.v1.Peer/Nothing", b""),
     ],
