@@ -102,7 +102,7 @@ class Connection:
         self.user = ""  # the user named in the client certificate
         self.client = client_name(None, self.host)  # for which it counts in the limits
         self.is_identified = False  # whether that is a user
-        self.is_on_probation = False  # see ``admission.py``
+        self.is_on_probation = False  # see ``probation.py``
         self.connections = connections
         self.awaited = "the request"
         self.deadline = NEVER

@@ -41,10 +41,10 @@ from anchor.api.http.responses import (
     serialize_response,
 )
 from anchor.api.http.target import KEY_PREFIX
-from anchor.api.net.admission import Admission, as_last_request
 from anchor.api.net.body_limits import try_reserve
 from anchor.api.net.connection import DISCONNECTED, NEVER, RECEIVE_BYTES, SMALL_BYTES, Connection
 from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
+from anchor.api.net.probation import ClientIdentifier, as_last_request
 from anchor.api.net.streaming import ChunkedBody
 from anchor.api.server.fallback import GunicornFallback, GunicornWorker
 from anchor.system.request_trace import (
@@ -103,7 +103,7 @@ class Dispatcher:
         self._gateway = context.gateway
         self.connections = connections
         self._limits = connections.limits
-        self.admission = Admission(connections, self._authorizer.access)
+        self.identifier = ClientIdentifier(connections, self._authorizer.access)
         self._sessions = context.sessions
         self._accounting = context.accounting
         self._grpc_server = grpc_server
@@ -177,7 +177,7 @@ class Dispatcher:
             if received is None:
                 received = b"" if tls is None else tls.accept(connection)
             if received is not None:
-                received = self.admission.read_head(connection, received)
+                received = self.identifier.read_head(connection, received)
             if received is None:
                 return
             if not connection.is_on_probation or received.startswith(HTTP2_PREFIX):

@@ -98,7 +98,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
             accounting.watch_limit,
         )
         self.dispatcher = Dispatcher(self, context, connections, self.grpc_server)
-        self.grpc_server.admits_call = self.dispatcher.admission.admits_call
+        self.grpc_server.admits_call = self.dispatcher.identifier.admits_call
         context.store.admin.limits.register(connections.use, self.grpc_server.stream_use)
         self.wsgi = partial(self.dispatcher.fallback.call_wsgi, application)
 

@@ -32,7 +32,7 @@ _AUTHORIZATION = re.compile(rb"\r\nauthorization:[ \t]*([^\r\n]*?)[ \t]*\r\n", r
 _HEAD_END = b"\r\n\r\n"
 
 
-class Admission:
+class ClientIdentifier:
     """Identifies the clients of connections."""
 
     def __init__(self, connections: Connections, access: AccessPolicy) -> None:
