@@ -278,6 +278,17 @@ groups:
           description: >-
             At the limit, only clients that hold few get more. Check whether this client leaks them.
 
+      - alert: AnchorOverloaded
+        expr: anchor_overload_heaviest_client > 100
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }} has refused requests that it could not serve in time. The
+            heaviest client is {{ $labels.client }}.
+          description: >-
+            Leases and light clients are still served. See what this client does with `top`.
+
       - alert: AnchorFilesRunOut
         expr: process_open_fds{job="anchor"} > 0.9 * process_max_fds{job="anchor"}
         for: 5m

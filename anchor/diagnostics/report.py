@@ -79,6 +79,7 @@ class Reporter:
             "alarms": sorted({alarm.kind for alarm in node.space.alarms}),
             "history": self._history(),
             "limits": [use._asdict() for use in node.limits.uses()],
+            "overload": (overload := node.limits.overload()) and overload._asdict(),
             "certificate": self._certificate(),
             "tokens": self._tokens(),
             "backup": self._backup(),

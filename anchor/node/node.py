@@ -546,7 +546,7 @@ class Node:
     def metrics(self) -> list[Family]:
         """The metrics: see :mod:`anchor.node.monitoring.metrics`."""
         with self.loop.read_guard:
-            return [*collect_metrics(self._view), *limit_metrics(self.limits.uses())]
+            return [*collect_metrics(self._view), *limit_metrics(self.limits)]
 
     # ----------------------------------------------------------------- replica.ReplicaHost
 

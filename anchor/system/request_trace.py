@@ -192,6 +192,14 @@ client_address: ContextVar[str] = ContextVar("client_address", default="")
 current_message: ContextVar[str] = ContextVar("message", default="")
 """The message that the client has attached to this request, for the history."""
 
+long_wait_listener: ContextVar[Callable[[], None] | None] = ContextVar("long_wait", default=None)
+
+
+def note_long_wait() -> None:
+    """Report that the current request waits for an event, so that others are admitted instead."""
+    if (listener := long_wait_listener.get()) is not None:
+        listener()
+
 
 def spawn_with_context(function: Callable[..., _T], *arguments: object) -> gevent.Greenlet[..., _T]:
     """Spawn a greenlet with a copy of the context variables, such as the authenticated user.

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from anchor.api.http.responses import bad_request, json_response, send
 from anchor.api.http.target import parse_duration
 from anchor.api.net.subscribers import Subscriber, Subscribers
+from anchor.system.request_trace import note_long_wait
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -36,6 +37,7 @@ def get_events(subscribers: Subscribers, req: falcon.Request, resp: falcon.Respo
     since = int(since_text)
     wait = req.get_param("wait", default="0")
     seconds = min(parse_duration(wait.encode(), "wait"), MAX_WAIT_SECONDS)
+    note_long_wait()
     resp.set_header("Cache-Control", "no-store")
     resp.set_header("Vary", "Accept")
     if "text/event-stream" in (req.get_header("Accept") or ""):

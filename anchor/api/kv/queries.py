@@ -20,6 +20,7 @@ from anchor.fsm import KEY_PREFIX
 from anchor.node.consistency import Consistency
 from anchor.node.requests.request import Read, execute
 from anchor.node.watch.fan_out import NullFormat, WatchScope
+from anchor.system.request_trace import note_long_wait
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -144,6 +145,7 @@ class LongPoll:
             if remaining <= 0 or has_hung_up(self._sock):
                 break
             del entry  # A waiting client holds no value.
+            note_long_wait()
             _ChangeWaiter(store, key, revision).wait(min(remaining, DISCONNECT_POLL_SECONDS))
             entry, revision = execute(store, Read(key, Consistency.STALE, timeout_seconds))
         return entry, revision

@@ -76,6 +76,7 @@ class Connection:
         "expired",
         "host",
         "in_callback",
+        "is_admitted",
         "is_identified",
         "is_on_probation",
         "is_tls",
@@ -116,6 +117,7 @@ class Connection:
         self.request_count = 0
         self.is_tls = False
         self.in_callback = False  # a callback is serving the request while the greenlet sleeps
+        self.is_admitted = False  # the event loop has passed that request through admission control
         self.submitted_at = 0.0  # when that request arrived, on the monotonic clock
         self.large_response: Response | None = None  # that a callback left to the greenlet
         self.trace: Trace | None = None  # of that response's request so far

@@ -46,6 +46,7 @@ from anchor.api.net.connection import DISCONNECTED, NEVER, RECEIVE_BYTES, SMALL_
 from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
 from anchor.api.net.probation import ClientIdentifier, as_last_request
 from anchor.api.net.streaming import ChunkedBody
+from anchor.api.server.admission import HttpAdmission
 from anchor.api.server.fallback import GunicornFallback, GunicornWorker
 from anchor.system.request_trace import (
     Trace,
@@ -53,6 +54,7 @@ from anchor.system.request_trace import (
     current_message,
     current_requester,
     current_trace,
+    long_wait_listener,
 )
 from anchor.system.yielding import yield_fairly, yield_to_loop
 
@@ -107,6 +109,9 @@ class Dispatcher:
         self._sessions = context.sessions
         self._accounting = context.accounting
         self._grpc_server = grpc_server
+        self._admission = HttpAdmission(
+            grpc_server.admission, context.accounting, self._submit_from_loop
+        )
         self._date_line = b""
 
     def _submit_from_loop(self, connection: Connection, data: bytes) -> bool:
@@ -126,7 +131,6 @@ class Dispatcher:
         request, encode = self._key_values.decode(
             method, target, options, lambda: data[head_bytes:], connection.host, message
         )
-        connection.submitted_at = self.connections.batch_started_at
         on_done = partial(self._respond_from_loop, connection, data, method, encode)
         return self._submit_as(token, connection.user, connection.host, request, on_done, message)
 
@@ -144,6 +148,7 @@ class Dispatcher:
             del response  # the greenlet may have to drop it while it waits
             connection.retry_on_greenlet(data)
             return
+        self._admission.release(connection)
         self._accounting.finish_callback(connection, data, response)
         close = not self._worker.alive
         payload = serialize_response(
@@ -155,7 +160,7 @@ class Dispatcher:
         """Refresh the Date header of all responses once a second (RFC 9110 §6.6.1), forever."""
         while True:
             self._date_line = f"Date: {formatdate(usegmt=True)}\r\n".encode()
-            self.fallback.date_line = self._date_line
+            self.fallback.date_line = self._admission.date_line = self._date_line
             gevent.sleep(1 - time.time() % 1)
 
     def serve(self, listener: socket.socket, client: socket.socket, address: object) -> None:
@@ -168,6 +173,7 @@ class Dispatcher:
         """Serve a connection. ``received`` is the request head if it carries an HTTP/2 stream."""
         client_address.set(connection.host)
         current_requester.set(connection)
+        long_wait_listener.set(partial(self._admission.release, connection))
         tls = self._tls_acceptor
         try:
             if not self.connections.admit(connection, connection.client):
@@ -191,6 +197,7 @@ class Dispatcher:
         except Exception as error:  # noqa: BLE001 - one connection must not harm the others
             _log.error("a connection failed unexpectedly: %r", error, exc_info=error)
         finally:
+            self._admission.release(connection)
             self.connections.discard(connection)
             connection.close()
 
@@ -219,7 +226,7 @@ class Dispatcher:
         if not buffer:
             connection.serving = False
             connection.deadline = self.connections.now + self._limits.idle_timeout
-            buffer = connection.recv_next(self._submit_from_loop)
+            buffer = connection.recv_next(self._admission.offer)
             if not buffer:
                 return None
             connection.serving = True
@@ -230,6 +237,8 @@ class Dispatcher:
         try:
             if connection.request_count % YIELD_EVERY_REQUESTS == 0:
                 yield_to_loop()
+            if not self._admission.wait(connection, buffer):
+                return self._admission.refuse(connection, buffer)
             try:
                 head = parse_head(buffer, self._limits.max_value_bytes)
             except IncompleteError:
@@ -242,6 +251,7 @@ class Dispatcher:
             raise
         finally:
             current_trace.set(None)
+            self._admission.release(connection)
             self._accounting.finish(connection, buffer, trace)
 
     def _serve_other(

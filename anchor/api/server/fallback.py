@@ -23,7 +23,7 @@ from anchor.api.net.body_limits import (
 )
 from anchor.api.net.connection import NEVER, Connection
 from anchor.api.net.streaming import StreamHandoff, streaming_head
-from anchor.system.request_trace import current_trace
+from anchor.system.request_trace import current_trace, note_long_wait
 
 if TYPE_CHECKING:
     import socket
@@ -219,6 +219,7 @@ class GunicornFallback:
         stream, body.stream = body.stream, None
         assert stream is not None  # noqa: S101 - narrows the type
         close = close or not stream.keep_alive
+        note_long_wait()
         try:
             head = streaming_head(*body.head, self.date_line, chunked=stream.chunked, close=close)
             connection.send(head)

@@ -21,6 +21,7 @@ from gevent.monkey import MonkeyPatchWarning
 from gevent.pool import Pool
 from gunicorn.workers.ggevent import GeventWorker
 
+from anchor.admission.control import AdmissionControl
 from anchor.api.net.connections import Connections
 from anchor.api.net.streaming import StreamHandoff
 from anchor.api.server.dispatch import Dispatcher
@@ -96,6 +97,10 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
             admit,
             fast_path,
             accounting.watch_limit,
+            AdmissionControl(
+                context.store.admin.limits.refusals,
+                lambda: context.store.state.leader_id is not None,
+            ),
         )
         self.dispatcher = Dispatcher(self, context, connections, self.grpc_server)
         self.grpc_server.admits_call = self.dispatcher.identifier.admits_call

@@ -32,6 +32,7 @@ CHECKS: Mapping[str, Callable[[Cluster], list[Finding]]] = {
     "quota": disks.check_quota,
     "history": history.check_history,
     "limits": clients.check_limits,
+    "overload": clients.check_overload,
     "round_trips": timing.check_round_trips,
     "clock_skew": timing.check_clocks,
     "settings": configuration.check_settings,

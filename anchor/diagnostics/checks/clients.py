@@ -1,9 +1,10 @@
-"""Checks the limits that clients share."""
+"""Checks the limits that clients share, and whether members have refused requests."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.admission.refusals import Overload
 from anchor.client_limits import LimitUse
 from anchor.diagnostics.deployments import client_command
 from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
@@ -25,6 +26,21 @@ def check_limits(cluster: Cluster) -> list[Finding]:
         for use, ids in members.items()
     ]
     return problems or passed("no limit on sessions, connections or watches is nearly reached")
+
+
+def check_overload(cluster: Cluster) -> list[Finding]:
+    """Warn about each member that has recently refused requests, and name the heaviest client."""
+    problems = []
+    for member_id, document in cluster.documents.items():
+        if fields := document.get("overload"):
+            overload = Overload(*(fields[name] for name in Overload._fields))
+            text = f"until {overload.seconds_ago:.0f} s ago, {member_id} {overload}"
+            advice = (
+                f"Make {overload.client} send less, and back off after errors. See what it does"
+            )
+            fix = Fix(advice, client_command(cluster, "top"))
+            problems.append(Finding(Result.WARN, text, [member_id], fix))
+    return problems or passed("no member has been overloaded in the last 5 minutes")
 
 
 def _fix(cluster: Cluster, use: LimitUse) -> Fix:

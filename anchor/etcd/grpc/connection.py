@@ -170,6 +170,7 @@ class Connection(ReceiveFlowControl):
         if call.is_running:
             self.responses.cancel(call)
         elif call.held_bytes or call.reserved_bytes:
+            call.message = None  # The call may still be queued for admission.
             self.release_request(call)
         if call.sent is not None:
             self.stop_sending(call)

@@ -12,8 +12,13 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import gevent
 from gevent import Greenlet, GreenletExit, get_hub, getcurrent
+from gevent.hub import Waiter
 from google.protobuf.message import Message
 
+from anchor.admission.control import AdmissionControl
+from anchor.admission.fair_queue import Ticket
+from anchor.admission.policy import latest_start
+from anchor.admission.priorities import priority_of_call
 from anchor.client_limits import Holdings, LimitUse
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.grpc import frames
@@ -27,7 +32,7 @@ from anchor.etcd.grpc.request_body import (
     RequestQueue,
     parse_request,
 )
-from anchor.etcd.grpc.resources import NodeResources
+from anchor.etcd.grpc.resources import TOO_MANY, NodeResources
 from anchor.etcd.grpc.writer import CHUNK_BYTES, is_read_only
 from anchor.etcd.methods import AUTH_METHODS, METHODS, WAITING_METHODS
 from anchor.etcd.require_leader import check_leader, require_leader
@@ -42,6 +47,7 @@ from anchor.system.request_trace import (
     current_message,
     current_requester,
     current_trace,
+    long_wait_listener,
     spawn_with_context,
     stream_reporter,
 )
@@ -69,6 +75,8 @@ _log = logging.getLogger("anchor.etcd")
 SWEEP_SECONDS = 0.4
 _REQUEST_ARRIVAL_SECONDS = 10.0  # for the request of a unary call to arrive
 _WATCH = "watch"
+# Other streams bypass admission control, because etcd's clients do not open them again if refused.
+_ADMITTED_STREAMS = WAITING_METHODS | {"range_stream"}
 _HTTP_HANDLER = Handler(
     Message.FromString,
     serve_http,
@@ -104,6 +112,7 @@ class GrpcServer:
         authenticate: Authenticate,
         fast_path: FastPathService | None = None,
         watch_limit: WatchLimit | None = None,
+        admission: AdmissionControl | None = None,
     ) -> None:
         """Create the server. ``fast_path`` serves the most common calls without a greenlet.
 
@@ -112,6 +121,7 @@ class GrpcServer:
         """
         self.resources = NodeResources()
         self.accounting = accounting
+        self.admission = admission or AdmissionControl()
         self._watch_limit = watch_limit
         self._open_streams: defaultdict[str, Holdings] = defaultdict(Holdings)  # by method name
         if watch_limit is not None:
@@ -204,7 +214,7 @@ class GrpcServer:
         # The clock lags by up to one sweep, so leave a margin: the client times out first.
         deadline = NEVER if timeout is None else self.now + timeout + 2 * SWEEP_SECONDS
         call = Call(handler, deadline, head.requires_leader, head.token, head.history_message)
-        call.started_at = connection.slice_started_at
+        call.started_at, call.timeout_seconds = connection.slice_started_at, timeout
         if not head.is_ordinary:
             call.assembler = RequestBody(head.content_length, head.encoding)
         connection.add_call(call, stream_id)
@@ -268,11 +278,36 @@ class GrpcServer:
         return fullest.use("grpc_streams", self._watch_limit.limit if self._watch_limit else 0)
 
     def dispatch(self, connection: Connection, call: Call, message: bytes) -> None:
-        """Execute a complete unary request.
+        """Execute a complete unary request, now or when admission control lets it.
 
         Call this on the event loop. It returns as soon as the handler finishes or blocks; a blocked
         handler continues in the background.
         """
+        now = monotonic()
+        # A large request may have used up its time in the queues for memory.
+        is_late = call.is_dispatched and now > latest_start(call.started_at, call.timeout_seconds)
+        if not is_late and self.admission.try_start(call, now):
+            self._start(connection, call, message)
+        else:
+            call.message = message
+            self._enqueue(connection, call, now, partial(self._on_decided, connection, call))
+
+    def _enqueue(
+        self, connection: Connection, call: Call, now: float, on_decided: Callable[[bool], None]
+    ) -> None:
+        start_by = latest_start(call.started_at, call.timeout_seconds)
+        name = call.handler.name
+        ticket = Ticket(call, connection.client.name, (connection, name), now, start_by, on_decided)
+        self.admission.enqueue(ticket, priority_of_call(name, call.message or b""))
+
+    def _on_decided(self, connection: Connection, call: Call, is_admitted: bool) -> None:  # noqa: FBT001 - a callback
+        message, call.message = call.message, None
+        if is_admitted and message is not None:
+            self._start(connection, call, message)
+        else:
+            connection.finish(call, Code.RESOURCE_EXHAUSTED, TOO_MANY)
+
+    def _start(self, connection: Connection, call: Call, message: bytes) -> None:
         connection.running_calls += 1
         call.uncounted = message
         submit = self._callback_handlers.get(call.handler.name)
@@ -309,6 +344,7 @@ class GrpcServer:
                 self.accounting.finish(connection.client.host, call, trace)
                 current_requester.set(None)
                 connection.running_calls -= 1
+                self.admission.release(call)
                 if call.held_bytes or call.reserved_bytes:
                     connection.release_request(call)
                 if call.response_bytes:
@@ -396,6 +432,8 @@ class GrpcServer:
     def _run_streaming(self, connection: Connection, call: Call, requests: RequestQueue) -> None:
         stream_reporter.set(partial(self.accounting.time, connection.client.host, call))
         try:
+            if call.handler.name in _ADMITTED_STREAMS:
+                self._await_admission(connection, call)
             self._identify(connection, call)
             call.uncounted = b""
             self.accounting.count(connection.client.host, call)
@@ -406,6 +444,17 @@ class GrpcServer:
             connection.finish(call, error.code, error.text)
         except (Exception, gevent.Timeout) as error:  # noqa: BLE001 - a failed call must not affect others
             self._on_unexpected_error(connection, call, error)
+        finally:
+            self.admission.release(call)
+
+    def _await_admission(self, connection: Connection, call: Call) -> None:
+        """Block until a streaming call may run. Raises EtcdError."""
+        long_wait_listener.set(partial(self.admission.release, call))
+        if not self.admission.try_start(call, now := monotonic()):
+            decision: Waiter[bool] = Waiter()
+            self._enqueue(connection, call, now, decision.switch)
+            if not decision.get():
+                raise EtcdError(Code.RESOURCE_EXHAUSTED, TOO_MANY)
 
     def _on_unexpected_error(
         self, connection: Connection, call: Call, error: BaseException
@@ -486,6 +535,7 @@ class _CallbackCall:
             trace = Trace.of_callback(call.started_at, call.upload_seconds)
             spawn_with_context(self._send, response, trace)
         connection.running_calls -= 1
+        self._server.admission.release(call)
 
     def _send(self, response: bytes, trace: Trace) -> None:
         connection, call = self._connection, self._call
@@ -499,6 +549,7 @@ class _CallbackCall:
     def fail(self, error: EtcdError) -> None:
         """End the call with an error."""
         self._connection.running_calls -= 1
+        self._server.admission.release(self._call)
         self._connection.finish(self._call, error.code, error.text)
         if self._call.is_running:
             self._connection.release_request(self._call)

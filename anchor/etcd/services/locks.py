@@ -29,7 +29,7 @@ from anchor.node.reads.context import ReadContext
 from anchor.node.watch.fan_out import WatchScope
 from anchor.replica.errors import Compacted, NodeError, NoLeader, Overloaded, RequestTimeout
 from anchor.settings import MAX_KEY_BYTES
-from anchor.system.request_trace import current_requester, spawn_with_context
+from anchor.system.request_trace import current_requester, note_long_wait, spawn_with_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -214,6 +214,7 @@ class Waiters:
                 is_queued = 0 < position.created <= written
                 if not (is_queued and position.predecessor):
                     break
+                note_long_wait()
                 self._queues.await_deletion((put.key, position.predecessor), position.revision)
         except BaseException:
             spawn_with_context(self._leave, prefix, put.key, write, size)

@@ -6,9 +6,12 @@ import logging
 import time
 from typing import TYPE_CHECKING
 
+from anchor.admission.refusals import Refusals
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from anchor.admission.refusals import Overload
     from anchor.client_limits import LimitUse
 
 _log = logging.getLogger("anchor.limits")
@@ -20,6 +23,8 @@ class LimitMonitor:
     """Knows every limit of :mod:`anchor.client_limits`. The code that enforces one registers it."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self.refusals = Refusals()  # by admission control, for lack of time
+        self._logged_refusals = 0
         self._clock = clock
         self._sources: list[Callable[[], LimitUse]] = []
         self._next_warning_at: dict[str, float] = {}
@@ -32,10 +37,22 @@ class LimitMonitor:
         """Return the current use of each limit."""
         return [source() for source in self._sources]
 
+    def overload(self) -> Overload | None:
+        """Return the recent refusals, if there were any."""
+        return self.refusals.recent(self._clock())
+
     def poll(self) -> None:
-        """Log the limits that are nearly reached. Call periodically."""
-        now = self._clock()
+        """Log refusals, and the limits that are nearly reached. Call periodically."""
         for use in self.uses():
-            if use.is_nearly_reached and now >= self._next_warning_at.get(use.name, now):
-                self._next_warning_at[use.name] = now + WARNING_SECONDS
+            if use.is_nearly_reached and self._may_warn(use.name):
                 _log.warning("%s; check whether it leaks them", use)
+        if self.refusals.total > self._logged_refusals and self._may_warn("overload"):
+            self._logged_refusals = self.refusals.total
+            _log.warning("this node has %s", self.overload())
+
+    def _may_warn(self, subject: str) -> bool:
+        now = self._clock()
+        if now < self._next_warning_at.get(subject, now):
+            return False
+        self._next_warning_at[subject] = now + WARNING_SECONDS
+        return True

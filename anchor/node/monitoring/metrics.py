@@ -18,9 +18,9 @@ from anchor.system.quorum import count_quorum, parse_witness
 from anchor.transport.rpc.connection import TRAFFIC
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator
 
-    from anchor.client_limits import LimitUse
+    from anchor.node.monitoring.limit_monitor import LimitMonitor
     from anchor.node.monitoring.view import NodeView
 
 Value: TypeAlias = float | Histogram
@@ -46,8 +46,13 @@ def collect_metrics(node: NodeView) -> list[Family]:
     return [values for section in sections for values in section(node)]
 
 
-def limit_metrics(uses: Sequence[LimitUse]) -> Iterator[Family]:
+def limit_metrics(monitor: LimitMonitor) -> Iterator[Family]:
     """Yield the use of the limits that clients share. Few clients ever become a label."""
+    uses, overload = monitor.uses(), monitor.overload()
+    yield family("overload_refusals_total", monitor.refusals.total)
+    yield family(
+        "overload_heaviest_client", {overload.client: overload.client_refused} if overload else {}
+    )
     yield family("limit_size", {use.name: use.limit for use in uses})
     yield family("limit_used", {use.name: use.used for use in uses})
     yield family(
@@ -417,6 +422,12 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
             "limit_largest_holder",
             "What the largest client holds; present only while 80% of the limit is in use.",
             "limit",
+            "client",
+        ),
+        _counter("overload_refusals_total", "Requests that could not be served in time."),
+        _gauge(
+            "overload_heaviest_client",
+            "The refusals of the client that got the most; present for 5 minutes after the last.",
             "client",
         ),
     ),

@@ -1,0 +1,117 @@
+"""Runs the admission policy on the event loop. A node on which no request waits has no timer."""
+
+from __future__ import annotations
+
+import logging
+from pathlib import Path
+from time import monotonic, thread_time
+from typing import TYPE_CHECKING, Any
+
+from gevent import get_hub
+
+from anchor.admission.policy import TICK_SECONDS, AdmissionPolicy
+from anchor.admission.priorities import Priority
+from anchor.admission.refusals import Refusals
+from anchor.system.yielding import MIN_SLEEP_SECONDS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from anchor.admission.fair_queue import Ticket
+    from anchor.system.request_trace import Requester
+
+_log = logging.getLogger("anchor.limits")
+
+SATURATED_SHARE = 0.7  # of the time, in which the event loop runs or waits for a core
+_SLICE_SECONDS = 0.01  # of starting and refusing; then the event loop polls its sockets
+_SCHEDULER_STATISTICS = Path("/proc/thread-self/schedstat")
+_EXEMPT, _URGENT = Priority.EXEMPT, Priority.URGENT
+
+
+def busy_seconds() -> float:
+    """Return how long this thread has run or, where the system reports it, waited for a core."""
+    try:
+        waited_ns = int(_SCHEDULER_STATISTICS.read_bytes().split()[1])
+    except OSError:
+        waited_ns = 0
+    return thread_time() + waited_ns / 1e9
+
+
+class AdmissionControl:
+    """Admits the client requests of one node. Urgent and ordinary ones have a policy each."""
+
+    def __init__(
+        self, refusals: Refusals | None = None, has_leader: Callable[[], bool] = lambda: True
+    ) -> None:
+        self._refusals = refusals or Refusals()
+        self._has_leader = has_leader
+        self._urgent, self._ordinary = self._policies = AdmissionPolicy(), AdmissionPolicy()
+        # While no request waits, priorities do not matter, and no request is classified.
+        self.try_start = self._ordinary.try_start
+        loop: Any = get_hub().loop
+        self._ticker = loop.timer(TICK_SECONDS, TICK_SECONDS)
+        self._next_iteration = loop.timer(MIN_SLEEP_SECONDS)
+        self._is_ticking = self._is_scheduled = False
+        self._measured_at = self._busy_seconds = 0.0
+
+    def enqueue(self, ticket: Ticket, priority: Priority) -> None:
+        """Let a request wait. Its callback is called later, on the event loop."""
+        if priority is _EXEMPT:
+            get_hub().loop.run_callback(ticket.on_decided, True)
+            return
+        policy = self._urgent if priority is _URGENT else self._ordinary
+        policy.enqueue(ticket)
+        if not self._is_ticking:
+            self._is_ticking = True
+            self._measured_at, self._busy_seconds = monotonic(), busy_seconds()
+            self._ticker.again(self._tick, update=True)
+        if not self._is_scheduled and (policy.refused or policy.can_start):
+            self._schedule()
+
+    def release(self, requester: Requester) -> None:
+        """Make room for a waiting request. This does nothing for one that is not running."""
+        self._ordinary.release(requester)
+        self._urgent.release(requester)
+        if self._is_ticking and not self._is_scheduled:
+            self._schedule()
+
+    def _schedule(self) -> None:
+        if any(policy.refused or policy.can_start for policy in self._policies):
+            self._is_scheduled = True
+            self._next_iteration.start(self._deliver)
+
+    def _deliver(self) -> None:
+        for policy in self._policies:
+            ends_at = monotonic() + _SLICE_SECONDS
+            while policy.can_start and (now := monotonic()) < ends_at:
+                if (ticket := policy.start_next(now)) is not None:
+                    _notify(ticket, is_admitted=True)
+            ends_at = monotonic() + _SLICE_SECONDS
+            while policy.refused and (now := monotonic()) < ends_at:
+                ticket = policy.refused.popleft()
+                if policy.is_overloaded or not ticket.requester.has_cancelled(others_wait=True):
+                    self._refusals.add(ticket.client, now)
+                _notify(ticket, is_admitted=False)
+        self._is_scheduled = False
+        self._schedule()
+
+    def _tick(self) -> None:
+        now, busy = monotonic(), busy_seconds()
+        is_saturated = busy - self._busy_seconds > SATURATED_SHARE * (now - self._measured_at)
+        self._measured_at, self._busy_seconds = now, busy
+        for policy in self._policies:
+            policy.tick(now, is_saturated=is_saturated, has_leader=self._has_leader())
+        self._is_ticking = not all(policy.is_at_rest for policy in self._policies)
+        if self._is_ticking:
+            self._ticker.again(self._tick, update=True)  # a late tick must not shorten the next
+        else:
+            self._ticker.stop()
+        if not self._is_scheduled:
+            self._schedule()
+
+
+def _notify(ticket: Ticket, *, is_admitted: bool) -> None:
+    try:
+        ticket.on_decided(is_admitted)
+    except Exception as error:  # noqa: BLE001 - one request must not affect others
+        _log.error("a request failed unexpectedly: %r", error, exc_info=error)

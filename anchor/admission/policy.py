@@ -1,0 +1,195 @@
+"""Decides which requests of one priority run, wait or are refused. Time is an argument.
+
+Theory of operation
+===================
+
+**How many run.** While the node is short of CPU time, the limit follows the number of requests that
+it completes in ``TARGET_SECONDS``, so each runs for about that long (Little's law). Otherwise the
+running requests wait for something else, such as a distant member, a disk or an election, and the
+limit grows until no request waits here. The exception is a node that works for clients that have
+gone: more requests would only lengthen some other queue.
+
+**How long the others wait.** A long queue is no fault in itself. A burst drains, and clients that
+wait for each response slow down. So a request waits for as long as its deadline allows. The node is
+*overloaded* only once waiting has stopped helping: requests keep expiring or losing their clients,
+or the queue is seconds old and still grows.
+
+**Which are refused.** An overloaded node refuses early, while the client still listens. As in
+FQ-CoDel (RFC 8290), a flow whose queue empties now and then sends less than its fair share, and is
+left alone. A flow whose queue never empties keeps only its newest requests. The overload ends when
+nothing has been refused for ``CALM_SECONDS``.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from itertools import islice, takewhile
+from typing import TYPE_CHECKING
+
+from anchor.admission.fair_queue import FairQueue
+
+if TYPE_CHECKING:
+    from anchor.admission.fair_queue import Flow, Ticket
+    from anchor.system.request_trace import Requester
+
+TICK_SECONDS = 0.05
+
+MIN_RUNNING, INITIAL_RUNNING, MAX_RUNNING = 16, 128, 4096
+TARGET_SECONDS = 0.1
+OVERDUE_SECONDS = 0.5  # a request that has run for this long no longer counts against the limit
+_SMOOTHING = 0.15  # per tick; requests complete in rounds, which can be several ticks apart
+_GROWTH, _OVERLOADED_GROWTH = 2.0, 1.1  # per tick
+_OVERDUE_SAMPLE, _MIN_WASTED = 64, 8
+
+MAX_WAITING = 50_000
+MAX_WAIT_SECONDS = 30.0
+RESPONSE_SECONDS = 0.3  # the part of a client's timeout that is left for running its request
+STANDING_SECONDS = 0.5  # a flow that is not empty for this long is heavy
+HEAVY_WAIT_SECONDS = 0.025
+OLD_QUEUE_SECONDS = 3.0
+CALM_SECONDS = 1.0
+_LOSS_SHARE = 0.05  # of the completed requests
+_LOSSY_TICKS = 3  # of the recent ones; a single client that exits causes fewer
+_RECENT_TICKS = 20
+_MIN_QUEUE_GROWTH = 1.1  # during the recent ticks
+
+
+def latest_start(arrived_at: float, timeout_seconds: float | None) -> float:
+    """Return until when a request may wait, given its client's timeout, if that is known."""
+    if timeout_seconds is None:
+        return math.inf
+    return arrived_at + max(timeout_seconds / 2, timeout_seconds - RESPONSE_SECONDS)
+
+
+class AdmissionPolicy:
+    """Call ``tick`` every ``TICK_SECONDS`` from the first ``enqueue`` until ``is_at_rest``.
+
+    The caller runs the tickets of ``start_next``, and takes and refuses those in ``refused``.
+    """
+
+    def __init__(self) -> None:
+        self.limit: float = INITIAL_RUNNING
+        self.is_overloaded = False
+        self.queue = FairQueue()
+        self.refused: deque[Ticket] = deque()
+        self._running: dict[Requester, float] = {}  # with the start of each, oldest first
+        self._overdue: set[Requester] = set()
+        self._ticked_at: float | None = None
+        self._refused_at = -math.inf
+        self._completed = self._lost = 0  # since the last tick
+        self._recent_losses: deque[bool] = deque(maxlen=_RECENT_TICKS)
+        self._recent_sizes: deque[int] = deque(maxlen=_RECENT_TICKS)
+
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether the policy needs no ticks."""
+        return self._ticked_at is None
+
+    @property
+    def can_start(self) -> bool:
+        """Whether a request waits, and there is room for it."""
+        return self.queue.size > 0 and len(self._running) < self.limit
+
+    def try_start(self, requester: Requester, now: float) -> bool:
+        """Count a new request as running, unless it has to wait."""
+        if self.queue.size or len(self._running) >= self.limit:
+            return False
+        self._running[requester] = now
+        return True
+
+    def release(self, requester: Requester) -> None:
+        """Stop counting a request. This does nothing if the request is not counted."""
+        if self._running.pop(requester, None) is not None:
+            self._completed += 1
+        else:
+            self._overdue.discard(requester)
+
+    def enqueue(self, ticket: Ticket) -> None:
+        """Let a request wait. In a full queue, it displaces the oldest one of its own flow."""
+        if self._ticked_at is None:
+            self._ticked_at, self._completed = ticket.arrived_at, 0
+        flow = self.queue.add(ticket)
+        if self.queue.size > MAX_WAITING:
+            self.is_overloaded = True
+            self._refuse(self.queue.take_from(flow))
+
+    def start_next(self, now: float) -> Ticket | None:
+        """Return the next ticket to run, or None if that is refused. This needs ``can_start``."""
+        ticket = self.queue.take_next()
+        # A client that closes its sending half looks as if it had gone, but does so at once.
+        has_waited = now - ticket.arrived_at > TARGET_SECONDS
+        if now > ticket.start_by or ticket.requester.has_cancelled(others_wait=has_waited):
+            self._refuse(ticket)
+            return None
+        self._running[ticket.requester] = now
+        return ticket
+
+    def _refuse(self, ticket: Ticket) -> None:
+        self._lost += 1
+        self.refused.append(ticket)
+
+    def tick(self, now: float, *, is_saturated: bool, has_leader: bool) -> None:
+        """Refuse what has waited for too long, and adjust the limit.
+
+        ``is_saturated`` says that the event loop has had no time to spare since the last tick.
+        """
+        if self._ticked_at is None or now <= self._ticked_at:
+            return
+        rate = self._completed / (now - self._ticked_at)
+        flows = self.queue.flows()
+        self._detect_overload(now, flows)
+        for flow in flows:
+            self._shed(flow, now)
+        self._mark_overdue(now)
+        if is_saturated or (has_leader and self._is_wasting_work()):
+            self._move_limit(rate * TARGET_SECONDS)
+        elif flows:
+            growth = _OVERLOADED_GROWTH if self.is_overloaded else _GROWTH
+            self.limit = min(self.limit * growth, MAX_RUNNING)
+        else:
+            self._move_limit(max(INITIAL_RUNNING, 2 * len(self._running)))
+        self._ticked_at = now
+        is_quiet = not (any(self._recent_sizes) or self.is_overloaded)
+        if is_quiet and len(self._running) < INITIAL_RUNNING / 2:
+            self._ticked_at, self.limit = None, INITIAL_RUNNING
+            self._recent_losses.clear()
+
+    def _detect_overload(self, now: float, flows: list[Flow]) -> None:
+        self._recent_losses.append(self._lost > max(1, _LOSS_SHARE * self._completed))
+        self._recent_sizes.append(self.queue.size)
+        if self._lost:
+            self._refused_at = now
+        self._completed = self._lost = 0
+        is_growing = self.queue.size > _MIN_QUEUE_GROWTH * self._recent_sizes[0] + self.limit
+        is_old = any(now - flow[0].arrived_at > OLD_QUEUE_SECONDS for flow in flows)
+        if sum(self._recent_losses) >= _LOSSY_TICKS or (is_growing and is_old):
+            self.is_overloaded = True
+        elif now - self._refused_at >= CALM_SECONDS:
+            self.is_overloaded = False
+
+    def _shed(self, flow: Flow, now: float) -> None:
+        if self.is_overloaded and now - flow.since > STANDING_SECONDS:
+            while len(flow) > 1 and now - flow[0].arrived_at > HEAVY_WAIT_SECONDS:
+                self._refuse(self.queue.take_from(flow))
+        max_wait = STANDING_SECONDS if self.is_overloaded else MAX_WAIT_SECONDS
+        while flow and _is_hopeless(flow[0], now, max_wait):
+            self._refuse(self.queue.take_from(flow))
+
+    def _mark_overdue(self, now: float) -> None:
+        running = self._running
+        for each in list(takewhile(lambda each: now - running[each] > OVERDUE_SECONDS, running)):
+            del running[each]
+            self._overdue.add(each)
+
+    def _is_wasting_work(self) -> bool:
+        sample = islice(self._overdue, _OVERDUE_SAMPLE)
+        return sum(each.has_cancelled(others_wait=True) for each in sample) >= _MIN_WASTED
+
+    def _move_limit(self, goal: float) -> None:
+        limit = self.limit + _SMOOTHING * (goal - self.limit)
+        self.limit = min(max(limit, MIN_RUNNING), MAX_RUNNING)
+
+
+def _is_hopeless(ticket: Ticket, now: float, max_wait_seconds: float) -> bool:
+    return now > ticket.start_by or now - ticket.arrived_at > max_wait_seconds

@@ -1,0 +1,139 @@
+"""Passes HTTP/1 requests through admission control (:mod:`anchor.admission`), before any parser.
+
+A client that loses its connection opens another, which costs more than most requests do. A refusal
+therefore keeps the connection open whenever the end of the request is certain and near.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from functools import partial
+from time import monotonic
+from typing import TYPE_CHECKING
+
+from gevent.hub import Waiter
+
+from anchor.admission.fair_queue import Ticket
+from anchor.admission.priorities import Priority, priority_of_request
+from anchor.api.etcd_gateway import GatewayError
+from anchor.api.http.responses import Problem, serialize_response
+from anchor.api.net.connection import NEVER, RECEIVE_BYTES, SMALL_BYTES
+from anchor.etcd.errors import Code, server_error
+from anchor.etcd.gateway.encoding import encode_error
+from anchor.system.request_trace import Queueing, Trace
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from anchor.admission.control import AdmissionControl
+    from anchor.api.net.accounting import HttpAccounting
+    from anchor.api.net.connection import Connection
+
+_REFUSAL = Problem(
+    503, "overloaded", "this node receives more requests than it can serve", retryable=True
+).to_response(None)
+_GATEWAY_REFUSAL = GatewayError(
+    server_error(Code.RESOURCE_EXHAUSTED, "too many requests"), encode_error
+).to_response(None)
+
+_OTHER_FIELDS = (
+    rb"(?>(?:(?![CTEcte](?i:ontent-length|ransfer-encoding|xpect|onnection(?!: keep-alive\r)))"
+    rb"[A-Za-z0-9-]++:[\t -~]*+\r\n)*)"
+)
+# The head of a request after which the connection stays open, and whose length is unambiguous.
+_PLAIN_HEAD = re.compile(
+    rb"[A-Z]++ [!-~]++ HTTP/1\.1\r\n%b(?:(?i:content-length): ([0-9]{1,9})\r\n%b)?\r\n"
+    % (_OTHER_FIELDS, _OTHER_FIELDS)
+)
+
+
+def request_length(data: bytes) -> int | None:
+    """Return the length of the request at the start of ``data``, or None if that needs a parser."""
+    head = _PLAIN_HEAD.match(data)
+    return None if head is None else head.end() + int(head[1] or 0)
+
+
+class HttpAdmission:
+    """``submit`` serves a request on the event loop, or returns False to leave it to a greenlet."""
+
+    def __init__(
+        self,
+        control: AdmissionControl,
+        accounting: HttpAccounting,
+        submit: Callable[[Connection, bytes], bool],
+    ) -> None:
+        self.date_line = b""  # the dispatcher keeps it current
+        self._control = control
+        self._accounting = accounting
+        self._submit = submit
+
+    def release(self, connection: Connection) -> None:
+        """Stop counting the connection's request as running."""
+        connection.is_admitted = False
+        self._control.release(connection)
+
+    def offer(self, connection: Connection, data: bytes) -> bool:
+        """Submit or queue a request on the event loop. False leaves it to its greenlet."""
+        now = connection.submitted_at = connection.connections.batch_started_at
+        if self._control.try_start(connection, now):
+            connection.is_admitted = True
+            return self._submit(connection, data)
+        priority = priority_of_request(data)
+        if priority is Priority.EXEMPT or request_length(data) != len(data):
+            return False
+        on_decided = partial(self._on_decided, connection, data)
+        self._control.enqueue(_ticket(connection, now, on_decided), priority)
+        return True
+
+    def _on_decided(self, connection: Connection, data: bytes, is_admitted: bool) -> None:  # noqa: FBT001 - a callback
+        if not is_admitted:
+            connection.finish_request(self._refusal(data, close=False), close=False)
+            return
+        connection.is_admitted = True
+        try:
+            is_submitted = self._submit(connection, data)
+        except Exception:  # noqa: BLE001 - the greenlet reports it
+            is_submitted = False
+        if not is_submitted:
+            connection.trace = Trace.of_callback(connection.submitted_at)
+            connection.retry_on_greenlet(data)
+
+    def wait(self, connection: Connection, buffer: bytes) -> bool:
+        """Block the connection's greenlet until its request may run. False means ``refuse``."""
+        priority, now = priority_of_request(buffer), monotonic()
+        if priority is Priority.EXEMPT:
+            self.release(connection)
+            return True
+        if connection.is_admitted or self._control.try_start(connection, now):
+            return True
+        connection.deadline = NEVER
+        decision: Waiter[bool] = Waiter()
+        self._control.enqueue(_ticket(connection, now, decision.switch), priority)
+        with Queueing():
+            return decision.get()
+
+    def refuse(self, connection: Connection, buffer: bytes) -> bytes | None:
+        """Refuse a request. Return the bytes that follow it, or None to close the connection."""
+        end = request_length(buffer)
+        if end is None or end > SMALL_BYTES:
+            connection.send(self._refusal(buffer, close=True))
+            return None
+        connection.awaited = "the body"
+        connection.set_timeout(connection.connections.limits.body_timeout)
+        while len(buffer) < end:
+            if not (more := connection.recv(RECEIVE_BYTES)):
+                return None
+            buffer += more
+        connection.send(self._refusal(buffer, close=False))
+        return buffer[end:]
+
+    def _refusal(self, request: bytes, *, close: bool) -> bytes:
+        response = _GATEWAY_REFUSAL if request.startswith(b"POST /v3") else _REFUSAL
+        self._accounting.count_status(response.status)
+        is_head = request.startswith(b"HEAD ")
+        return serialize_response(response, self.date_line, without_body=is_head, close=close)
+
+
+def _ticket(connection: Connection, now: float, on_decided: Callable[[bool], None]) -> Ticket:
+    return Ticket(connection, connection.client, connection.host, now, math.inf, on_decided)
