@@ -38,8 +38,7 @@ TICK_SECONDS = 0.05
 MIN_RUNNING, INITIAL_RUNNING, MAX_RUNNING = 16, 128, 4096
 TARGET_SECONDS = 0.1
 OVERDUE_SECONDS = 0.5  # a request that has run for this long no longer counts against the limit
-_SMOOTHING = 0.15  # per tick; requests complete in rounds, which can be several ticks apart
-_GROWTH, _OVERLOADED_GROWTH = 2.0, 1.1  # per tick
+_SMOOTHING = 0.25  # per tick; requests complete in rounds, which can be several ticks apart
 _OVERDUE_SAMPLE, _MIN_WASTED = 64, 8
 
 MAX_WAITING = 50_000
@@ -77,6 +76,7 @@ class AdmissionPolicy:
         self._overdue: set[Requester] = set()
         self._ticked_at: float | None = None
         self._refused_at = -math.inf
+        self._rate = 0.0  # completed requests per second
         self._completed = self._lost = 0  # since the last tick
         self._recent_losses: deque[bool] = deque(maxlen=_RECENT_TICKS)
         self._recent_sizes: deque[int] = deque(maxlen=_RECENT_TICKS)
@@ -109,17 +109,16 @@ class AdmissionPolicy:
         """Let a request wait. In a full queue, it displaces the oldest one of its own flow."""
         if self._ticked_at is None:
             self._ticked_at, self._completed = ticket.arrived_at, 0
+            self._rate = INITIAL_RUNNING / TARGET_SECONDS
         flow = self.queue.add(ticket)
-        if self.queue.size > MAX_WAITING:
+        if self.queue.size > MAX_WAITING and len(flow) > 1:
             self.is_overloaded = True
             self._refuse(self.queue.take_from(flow))
 
     def start_next(self, now: float) -> Ticket | None:
         """Return the next ticket to run, or None if that is refused. This needs ``can_start``."""
         ticket = self.queue.take_next()
-        # A client that closes its sending half looks as if it had gone, but does so at once.
-        has_waited = now - ticket.arrived_at > TARGET_SECONDS
-        if now > ticket.start_by or ticket.requester.has_cancelled(others_wait=has_waited):
+        if _is_futile(ticket, now):
             self._refuse(ticket)
             return None
         self._running[ticket.requester] = now
@@ -136,19 +135,15 @@ class AdmissionPolicy:
         """
         if self._ticked_at is None or now <= self._ticked_at:
             return
-        rate = self._completed / (now - self._ticked_at)
+        self._rate = _smoothed(self._rate, self._completed / (now - self._ticked_at))
         flows = self.queue.flows()
         self._detect_overload(now, flows)
         for flow in flows:
             self._shed(flow, now)
         self._mark_overdue(now)
-        if is_saturated or (has_leader and self._is_wasting_work()):
-            self._move_limit(rate * TARGET_SECONDS)
-        elif flows:
-            growth = _OVERLOADED_GROWTH if self.is_overloaded else _GROWTH
-            self.limit = min(self.limit * growth, MAX_RUNNING)
-        else:
-            self._move_limit(max(INITIAL_RUNNING, 2 * len(self._running)))
+        is_congested = is_saturated or (has_leader and self._is_wasting_work())
+        limit = self._next_limit(is_congested=is_congested, has_queue=bool(flows))
+        self.limit = min(max(limit, MIN_RUNNING), MAX_RUNNING)
         self._ticked_at = now
         is_quiet = not (any(self._recent_sizes) or self.is_overloaded)
         if is_quiet and len(self._running) < INITIAL_RUNNING / 2:
@@ -173,7 +168,7 @@ class AdmissionPolicy:
             while len(flow) > 1 and now - flow[0].arrived_at > HEAVY_WAIT_SECONDS:
                 self._refuse(self.queue.take_from(flow))
         max_wait = STANDING_SECONDS if self.is_overloaded else MAX_WAIT_SECONDS
-        while flow and _is_hopeless(flow[0], now, max_wait):
+        while flow and (now - flow[0].arrived_at > max_wait or _is_futile(flow[0], now)):
             self._refuse(self.queue.take_from(flow))
 
     def _mark_overdue(self, now: float) -> None:
@@ -186,10 +181,22 @@ class AdmissionPolicy:
         sample = islice(self._overdue, _OVERDUE_SAMPLE)
         return sum(each.has_cancelled(others_wait=True) for each in sample) >= _MIN_WASTED
 
-    def _move_limit(self, goal: float) -> None:
-        limit = self.limit + _SMOOTHING * (goal - self.limit)
-        self.limit = min(max(limit, MIN_RUNNING), MAX_RUNNING)
+    def _next_limit(self, *, is_congested: bool, has_queue: bool) -> float:
+        if is_congested:
+            return _smoothed(self.limit, self._rate * TARGET_SECONDS)
+        if not has_queue:
+            return _smoothed(self.limit, max(INITIAL_RUNNING, 2 * len(self._running)))
+        if self.is_overloaded:  # The supply of requests is endless, so the limit must not overshoot.
+            return max(self.limit + 1, _smoothed(self.limit, self._rate * RESPONSE_SECONDS))
+        return 2 * self.limit
 
 
-def _is_hopeless(ticket: Ticket, now: float, max_wait_seconds: float) -> bool:
-    return now > ticket.start_by or now - ticket.arrived_at > max_wait_seconds
+def _smoothed(old: float, new: float) -> float:
+    return old + _SMOOTHING * (new - old)
+
+
+def _is_futile(ticket: Ticket, now: float) -> bool:
+    """Return whether the client has gone, or would be gone before the response."""
+    # A client that closes only its sending half looks as if it had gone, but does so at once.
+    has_waited = now - ticket.arrived_at > TARGET_SECONDS
+    return now > ticket.start_by or ticket.requester.has_cancelled(others_wait=has_waited)

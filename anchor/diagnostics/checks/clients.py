@@ -35,9 +35,7 @@ def check_overload(cluster: Cluster) -> list[Finding]:
         if fields := document.get("overload"):
             overload = Overload(*(fields[name] for name in Overload._fields))
             text = f"until {overload.seconds_ago:.0f} s ago, {member_id} {overload}"
-            advice = (
-                f"Make {overload.client} send less, and back off after errors. See what it does"
-            )
+            advice = f"Make {overload.client} send less, or back off. See what it does"
             fix = Fix(advice, client_command(cluster, "top"))
             problems.append(Finding(Result.WARN, text, [member_id], fix))
     return problems or passed("no member has been overloaded in the last 5 minutes")

@@ -1,0 +1,155 @@
+package main
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand"
+	"net"
+	"net/http"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+)
+
+const (
+	prefix, prefixEnd = "read/", "read0"
+	prefixKeys        = 10
+	writtenKeys       = 1000
+)
+
+var (
+	value      = strings.Repeat("v", 256)
+	errRefused = errors.New("refused")
+)
+
+// A sender sends one request, and never retries it.
+type sender func(context.Context) error
+
+func randomKey() string { return fmt.Sprintf("written/%d", rand.Intn(writtenKeys)) }
+
+func dialer(source string) *net.Dialer {
+	result := &net.Dialer{Timeout: *timeout}
+	if source != "" {
+		result.LocalAddr = &net.TCPAddr{IP: net.ParseIP(source)}
+	}
+	return result
+}
+
+func connect(member, source string) pb.KVClient {
+	connection, err := grpc.Dial(member, grpc.WithBlock(),
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			return dialer(source).DialContext(ctx, "tcp", address)
+		}))
+	check(err)
+	return pb.NewKVClient(connection)
+}
+
+func grpcSender(member, source string) sender {
+	kv := connect(member, source)
+	read := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(prefixEnd)}
+	return func(ctx context.Context) (err error) {
+		put := &pb.PutRequest{Key: []byte(randomKey()), Value: []byte(value)}
+		switch *kind {
+		case "put":
+			_, err = kv.Put(ctx, put)
+		case "range":
+			_, err = kv.Range(ctx, read)
+		case "txn":
+			_, err = kv.Txn(ctx, &pb.TxnRequest{
+				Compare: []*pb.Compare{{Key: put.Key, Result: pb.Compare_LESS,
+					TargetUnion: &pb.Compare_Version{Version: 1e9}}},
+				Success: []*pb.RequestOp{
+					{Request: &pb.RequestOp_RequestPut{RequestPut: put}},
+					{Request: &pb.RequestOp_RequestRange{RequestRange: read}},
+				},
+			})
+		}
+		if status.Code(err) == codes.ResourceExhausted {
+			return errRefused
+		}
+		return err
+	}
+}
+
+func encode(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }
+
+func gatewayRequest() (method, path, body string) {
+	key := encode(randomKey())
+	put := `{"key":"` + key + `","value":"` + encode(value) + `"}`
+	read := `{"key":"` + encode(prefix) + `","range_end":"` + encode(prefixEnd) + `"}`
+	switch *kind {
+	case "put":
+		body = put
+	case "range":
+		body = read
+	case "txn":
+		body = `{"compare":[{"key":"` + key + `","result":"LESS","version":1000000000}],` +
+			`"success":[{"request_put":` + put + `},{"request_range":` + read + `}]}`
+	}
+	return "POST", "/v3/kv/" + *kind, body
+}
+
+// A transaction of anchor's own API cannot read a prefix, so it reads one key.
+func nativeRequest() (method, path, body string) {
+	key := randomKey()
+	switch *kind {
+	case "put":
+		return "PUT", "/kv/" + key, value
+	case "range":
+		return "GET", "/kv?prefix=" + prefix, ""
+	}
+	return "POST", "/txn", `{"if":[{"key":"` + key + `","version":{"<":1000000000}}],` +
+		`"then":[{"put":"` + key + `","value":"` + value + `"},{"get":"` + prefix + `0"}]}`
+}
+
+// An HTTP client opens a connection whenever it has no idle one, and closes one that times out.
+func httpSender(member, source string, build func() (string, string, string)) sender {
+	transport := &http.Transport{
+		DialContext:         dialer(source).DialContext,
+		MaxConnsPerHost:     *maxPool,
+		MaxIdleConnsPerHost: *maxPool,
+	}
+	return func(ctx context.Context) error {
+		method, path, body := build()
+		url := "http://" + member + path
+		request, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
+		check(err)
+		response, err := transport.RoundTrip(request)
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		_, err = io.Copy(io.Discard, response.Body)
+		switch response.StatusCode {
+		case http.StatusOK:
+			return err
+		case http.StatusTooManyRequests, http.StatusServiceUnavailable:
+			return errRefused
+		}
+		return errors.New(response.Status)
+	}
+}
+
+// senders returns clients that are spread over the members. The source address may be empty.
+func senders(count int, source string) (result []sender) {
+	for i := 0; i < count; i++ {
+		member := members[i%len(members)]
+		switch *api {
+		case "grpc":
+			result = append(result, grpcSender(member, source))
+		case "json":
+			result = append(result, httpSender(member, source, gatewayRequest))
+		case "http":
+			result = append(result, httpSender(member, source, nativeRequest))
+		}
+	}
+	return result
+}
