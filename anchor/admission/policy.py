@@ -35,9 +35,10 @@ if TYPE_CHECKING:
 
 TICK_SECONDS = 0.05
 
-MIN_RUNNING, INITIAL_RUNNING, MAX_RUNNING = 16, 128, 4096
+MIN_RUNNING, INITIAL_RUNNING, MAX_RUNNING = 8, 128, 4096
 TARGET_SECONDS = 0.1
 OVERDUE_SECONDS = 0.5  # a request that has run for this long no longer counts against the limit
+_SATURATED_FACTOR = 4  # on that time, because the request may then be waiting for the CPU
 _SMOOTHING = 0.25  # per tick; requests complete in rounds, which can be several ticks apart
 _OVERDUE_SAMPLE, _MIN_WASTED = 64, 8
 
@@ -140,7 +141,7 @@ class AdmissionPolicy:
         self._detect_overload(now, flows)
         for flow in flows:
             self._shed(flow, now)
-        self._mark_overdue(now)
+        self._mark_overdue(now - OVERDUE_SECONDS * (_SATURATED_FACTOR if is_saturated else 1))
         is_congested = is_saturated or (has_leader and self._is_wasting_work())
         limit = self._next_limit(is_congested=is_congested, has_queue=bool(flows))
         self.limit = min(max(limit, MIN_RUNNING), MAX_RUNNING)
@@ -171,9 +172,9 @@ class AdmissionPolicy:
         while flow and (now - flow[0].arrived_at > max_wait or _is_futile(flow[0], now)):
             self._refuse(self.queue.take_from(flow))
 
-    def _mark_overdue(self, now: float) -> None:
+    def _mark_overdue(self, started_before: float) -> None:
         running = self._running
-        for each in list(takewhile(lambda each: now - running[each] > OVERDUE_SECONDS, running)):
+        for each in list(takewhile(lambda each: running[each] < started_before, running)):
             del running[each]
             self._overdue.add(each)
 
@@ -186,7 +187,9 @@ class AdmissionPolicy:
             return _smoothed(self.limit, self._rate * TARGET_SECONDS)
         if not has_queue:
             return _smoothed(self.limit, max(INITIAL_RUNNING, 2 * len(self._running)))
-        if self.is_overloaded:  # The supply of requests is endless, so the limit must not overshoot.
+        if (
+            self.is_overloaded
+        ):  # Requests never run out, so the limit must not overshoot.
             return max(self.limit + 1, _smoothed(self.limit, self._rate * RESPONSE_SECONDS))
         return 2 * self.limit
 

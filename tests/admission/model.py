@@ -13,7 +13,7 @@ STEP = 0.005
 
 @dataclass
 class Sender:
-    """A client. It sends ``rate`` requests per second, or a new one after each if it ``repeats``."""
+    """Sends ``rate`` requests per second, or a new one after each if it ``repeats``."""
 
     name: str = "heavy"
     rate: float = 0
@@ -34,6 +34,8 @@ class Sender:
 
 
 class Request:
+    """A request whose client gives up after its timeout."""
+
     def __init__(self, node, sender):
         self.node, self.sender, self.sent_at = node, sender, node.now
 

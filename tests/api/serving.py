@@ -216,6 +216,11 @@ def _start_node() -> ApiStore:
     from tests.api.served_store import ServedStore  # noqa: PLC0415 - in the worker, after the fork
     from tests.api.users import with_test_users  # noqa: PLC0415
 
+    if "TEST_ONE_SLOT" in os.environ:
+        from anchor.admission import policy  # noqa: PLC0415
+
+        policy.MIN_RUNNING = policy.INITIAL_RUNNING = policy.MAX_RUNNING = 1
+        policy.OVERDUE_SECONDS, policy.MAX_WAIT_SECONDS = 1000, 0.3
     start_error = os.environ.get("TEST_START_ERROR")
     if start_error:
         raise RuntimeError(start_error)

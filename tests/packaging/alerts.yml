@@ -321,3 +321,20 @@ tests:
               summary: a is near its limit on connections, and 10.0.0.7 holds 500.
               description: >-
                 At the limit, only clients that hold few get more. Check whether this client leaks them.
+  - name: an overload names the heaviest client, and a few refusals do not
+    interval: 15s
+    input_series:
+      - series: 'anchor_overload_heaviest_client{job="anchor", instance="a", client="user ci"}'
+        values: "3x4 5000x6"
+    alert_rule_test:
+      - {eval_time: 1m, alertname: AnchorOverloaded}
+      - eval_time: 2m
+        alertname: AnchorOverloaded
+        exp_alerts:
+          - exp_labels: {severity: warning, job: anchor, instance: a, client: user ci}
+            exp_annotations:
+              summary: >-
+                a has refused requests that it could not serve in time. The heaviest client is
+                user ci.
+              description: >-
+                Leases and light clients are still served. See what this client does with `top`.

@@ -38,6 +38,8 @@ NOT_EXERCISED = {
     "anchor_limit_used",
     "anchor_log_lines_dropped",
     "anchor_network_snapshot_send_failures",
+    "anchor_overload_heaviest_client",  # these two: tests/diagnostics/doctor/test_overload.py
+    "anchor_overload_refusals",
     "anchor_server_dead_members_removed",
     "anchor_server_id",
     "anchor_server_is_learner",

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from anchor.admission.refusals import Overload
 from anchor.cli.parse.parser import parse_command_line
 from anchor.client_limits import LimitUse
 from anchor.diagnostics import doctor
@@ -73,6 +74,7 @@ PROBLEMS = [
     ("quota", "WARN", {"*.status.disk.quota_bytes": 1100 << 10}),
     ("history", "WARN", {"*.history": SHORT_HISTORY}),
     ("history", "WARN", {"node2.history": SHORT_HISTORY | {"is_disk_low": True, "key": None}}),
+    ("overload", "WARN", {"node2.overload": Overload(900, "user ci", 800, 3.0)._asdict()}),
     ("limits", "WARN", {"node2.limits": [LimitUse("connections", 9, 8, "::1", 7)._asdict()]}),
     ("round_trips", "WARN", {"node2.min_round_trip_seconds": {"node3": 0.21}}),
     ("round_trips", "FAIL", {"node2.min_round_trip_seconds": {"node3": 0.34}}),
