@@ -30,6 +30,7 @@ MIN_ROUND_BYTES = 32 << 10  # small writes keep their pipelining right up to the
 _ROOM_DIVISOR = 4  # a member has two lanes, and learns late what the others have written
 STEP_SECONDS = 0.002  # of measuring, on the event loop
 STARTUP_SECONDS = 0.5  # of measuring before the node serves; the rest follows in the background
+MAX_STARTUP_SECONDS = 5.0  # the same, if the data may exceed the quota
 
 
 class QuotaThrottle:
@@ -88,7 +89,8 @@ class QuotaUsage:
         self._sample = SizeSample(directory.state, quota_bytes)
         self._is_catching_up = False
         self.unmeasured_bytes = 0  # the most that writes before the last ``measure`` can still add
-        deadline = time.monotonic() + STARTUP_SECONDS
+        may_exceed = self._stored_bytes() >= quota_bytes
+        deadline = time.monotonic() + (MAX_STARTUP_SECONDS if may_exceed else STARTUP_SECONDS)
         while not self._sample.is_current and time.monotonic() < deadline:
             self._step()
 
@@ -100,9 +102,13 @@ class QuotaUsage:
         if not self._sample.is_current and not self._is_catching_up:
             self._is_catching_up = True
             self._spawn(self._catch_up)
+        return min(self._sample.size_bytes, self._stored_bytes())
+
+    def _stored_bytes(self) -> int:
+        """Return the size of the whole state, which is an upper bound for the data."""
         state = self._directory.state
         # In this order, a concurrent flush cannot hide its data from both terms.
-        return min(self._sample.size_bytes, state.memtable_bytes() + state.table_bytes())
+        return state.memtable_bytes() + state.table_bytes()
 
     def _step(self) -> None:
         if self._sample.state is not self._directory.state:  # A snapshot has replaced it.
