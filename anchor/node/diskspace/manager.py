@@ -10,7 +10,6 @@ import logging
 import time
 from contextlib import suppress
 from functools import partial
-from math import inf
 from typing import TYPE_CHECKING
 
 import gevent
@@ -102,10 +101,9 @@ class DiskSpaceManager:
         applied_index = self._machine.applied_index
         if self._directory_size.is_due(applied_index):
             self._spawn(self._directory_size.measure)
-        spare_bytes = space.quota_bytes - space.used_bytes if space.quota_bytes else inf
         if self._compactor.is_due(applied_index):
             self._spawn(lambda: self._compactor.free_space(applied_index))
-        elif self._compactor.is_history_due(spare_bytes):
+        elif self._compactor.is_history_due():
             self._spawn(self._compactor.compact_history_range)
         elif self.reclaimer.is_due():
             self._spawn(self.reclaimer.check)

@@ -216,7 +216,6 @@ def _write_count(state: Path, count: int) -> None:
 PAUSE_SECONDS = 2.0  # minimum interval between compactions
 HISTORY_THRESHOLD_BYTES = 32 << 20
 """The history's key range is compacted after this many bytes were removed from it."""
-MIN_HISTORY_THRESHOLD_BYTES = 1 << 20  # close to the quota
 MAX_RELOCATION_ATTEMPTS = 3
 """A concurrent compaction can move an old reference out of a relocation's reach."""
 
@@ -246,12 +245,12 @@ class StateCompactor:
         self._reclaimed_bytes = machine.trimmed_history()[0]
 
     def is_due(self, applied_index: int) -> bool:
-        """Return whether a compaction should run because writes are rejected or wait for it.
+        """Return whether a compaction should run because the disk is full or writes wait for it.
 
         Non-blocking.
         """
         return (
-            (self._space.rejects_writes or self._space.needs_compaction)
+            (self._space.is_full or self._space.needs_compaction)
             and not self.is_running
             and self._clock() >= self._due_at
             and self._compacted_index != applied_index
@@ -294,28 +293,22 @@ class StateCompactor:
                 max(PAUSE_SECONDS, ended_at - started_at), MAX_REST_SECONDS
             )
 
-    def uncompacted_bytes(self) -> int:
+    def _uncompacted_bytes(self) -> int:
         """Return how much has left the history since its range was last compacted."""
         return max(0, self._machine.trimmed_history()[0] - self._reclaimed_bytes)
 
     def dead_blob_bytes(self) -> int:
         """Estimate the dead values in the blob files, which RocksDB does not free by itself."""
         state = self._directory.state
-        uncounted_bytes = int(self.uncompacted_bytes() * state.compression_ratio())
+        uncounted_bytes = int(self._uncompacted_bytes() * state.compression_ratio())
         return min(state.garbage_bytes() + uncounted_bytes, state.blob_bytes())
 
-    def is_history_due(self, spare_bytes: float = float("inf")) -> bool:
-        """Return whether enough history was removed to compact its range. Checks every 2 s.
-
-        Less is enough if it exceeds ``spare_bytes`` below the quota, which needs an exact size.
-        """
+    def is_history_due(self) -> bool:
+        """Return whether enough history was removed to compact its range. Checks every 2 s."""
         if self.is_running or self._machine.revocations or self._clock() < self._history_check_at:
             return False
         self._history_check_at = self._clock() + PAUSE_SECONDS
-        threshold_bytes = min(
-            HISTORY_THRESHOLD_BYTES, max(spare_bytes, MIN_HISTORY_THRESHOLD_BYTES)
-        )
-        return self.uncompacted_bytes() >= threshold_bytes
+        return self._uncompacted_bytes() >= HISTORY_THRESHOLD_BYTES
 
     def compact_history_range(self) -> None:
         """Compact the key ranges of the removed history and its bodies. Blocks this greenlet."""

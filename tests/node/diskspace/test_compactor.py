@@ -26,7 +26,7 @@ class FakeDisk:
         self.has_stopped_compacting = False
         self.now = 0.0
         self.log: list[str] = []
-        self.space = SimpleNamespace(rejects_writes=True, needs_compaction=False)
+        self.space = SimpleNamespace(is_full=True, needs_compaction=False)
         self.directory = SimpleNamespace(
             slice_bytes=lambda: self.slices_that_fit and ORDINARY.slice_bytes,
             full_compaction_limit_bytes=lambda: self.spare_bytes,
@@ -86,13 +86,13 @@ def test_compaction_is_due_only_after_new_entries_and_a_pause() -> None:
     disk.now += PAUSE_SECONDS
     assert not disk.compactor.is_due(5)
     assert disk.compactor.is_due(6)
-    disk.space.rejects_writes = False
+    disk.space.is_full = False
     assert not disk.compactor.is_due(6)
 
 
 def test_compaction_frees_the_dead_values_that_writes_wait_for() -> None:
     disk = FakeDisk()
-    disk.space.rejects_writes, disk.space.needs_compaction = False, True
+    disk.space.is_full, disk.space.needs_compaction = False, True
     disk.removed_bytes += 40
     assert disk.compactor.dead_blob_bytes() == 7 + 20
     assert disk.compactor.is_due(5)
@@ -167,14 +167,11 @@ def test_history_range_is_compacted_after_enough_history_was_removed() -> None:
     assert not disk.compactor.is_history_due()
 
 
-def test_history_range_is_compacted_sooner_close_to_the_quota() -> None:
+def test_a_node_that_is_only_over_its_quota_does_not_compact() -> None:
+    """Dead data does not count against the quota, so a compaction would admit no write."""
     disk = FakeDisk()
-    disk.removed_bytes += HISTORY_THRESHOLD_BYTES // 4
-    assert not disk.compactor.is_history_due(HISTORY_THRESHOLD_BYTES // 2)
-    disk.now += PAUSE_SECONDS
-    assert disk.compactor.is_history_due(HISTORY_THRESHOLD_BYTES // 8)
-    disk.compactor.compact_history_range()
-    assert disk.compactor.uncompacted_bytes() == 0
+    disk.space.is_full, disk.space.rejects_writes = False, True
+    assert not disk.compactor.is_due(5)
 
 
 def test_space_is_freed_again_after_the_keys_of_a_large_lease_are_purged() -> None:
