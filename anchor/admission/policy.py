@@ -187,9 +187,7 @@ class AdmissionPolicy:
             return _smoothed(self.limit, self._rate * TARGET_SECONDS)
         if not has_queue:
             return _smoothed(self.limit, max(INITIAL_RUNNING, 2 * len(self._running)))
-        if (
-            self.is_overloaded
-        ):  # Requests never run out, so the limit must not overshoot.
+        if self.is_overloaded:  # Requests never run out, so the limit must not overshoot.
             return max(self.limit + 1, _smoothed(self.limit, self._rate * RESPONSE_SECONDS))
         return 2 * self.limit
 

@@ -74,14 +74,8 @@ class KeyReader:
         stored_key = b"k" + key
         if revision >= self.recent.since:
             # Undo the key's changes since that revision, if there are any.
-            replaced = [
-                previous
-                for changes in self.recent.after(revision, with_values=False)
-                for changed_at, each, _, previous in reversed(changes)
-                if each == stored_key and changed_at > revision
-            ]
-            if replaced:
-                return with_value(stored_key, replaced[-1], self._store.get)
+            if changes := self.recent.within(revision, stored_key, stored_key + b"\0"):
+                return with_value(stored_key, changes[-1][3], self._store.get)
             return self._live.get(stored_key)
         return self._history.get(stored_key, revision)
 
@@ -101,22 +95,20 @@ class KeyReader:
         records of the range, so that a scan can continue after them. With ``keys_only``, a record
         may end anywhere after its header.
         """
-        previous_records = self.previous_records(revision)
-        if previous_records is None:
+        if revision < self.recent.since:
             return None
         prefix = records.KEY_PREFIX
         start = prefix + key_range[0]
         end = END_OF_KEYS if key_range[1] is None else prefix + key_range[1]
 
         def iterate(prefix: bytes, start: bytes) -> Items:
-            if keys_only or limit >= MIN_SCAN_KEYS:
-                items = self._store.scan(start, keys_only=keys_only)
-            else:
-                items = self._store.iterate(prefix, start)
+            is_long = keys_only or limit >= MIN_SCAN_KEYS
+            items = self._store.read_range(prefix, start, end, is_long=is_long, keys_only=keys_only)
             if not self.revocations:
                 return items
             return without_revoked(items, self.revocations, SkipLimit(), end)
 
+        previous_records = self.recent.previous_records(revision, start, end)
         items = iterate_with_overlay(iterate, previous_records, prefix, start)
         found, size_bytes = [] if found is None else found, 0
         batches: list[Batch] = []
@@ -132,24 +124,13 @@ class KeyReader:
             return None
         return Batched(found, batches, size_bytes)
 
-    def previous_records(self, revision: int) -> dict[bytes, bytes | None] | None:
-        """Return the records at ``revision`` of all stored keys that have changed since.
-
-        Returns None if the revision is older than the recent changes. These may include revisions
-        that are compacted in the store.
-        """
-        return self.recent.previous_records(revision) if revision >= self.recent.since else None
-
     def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
         """Return the keys that changed at a revision, in order, with their previous records.
 
         That revision and the one before it must be readable.
         """
         if revision > self.recent.since:
-            for changes in self.recent.after(revision - 1):
-                if changes[0][0] <= revision:
-                    return [(key[1:], before) for at, key, _, before in changes if at == revision]
-            return []
+            return [(key[1:], before) for _, key, _, before in self.recent.at(revision)]
         entry = self._history.entry_after(revision - 1)
         changed = [] if entry is None else entry.changes
         return [

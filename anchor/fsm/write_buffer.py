@@ -7,6 +7,8 @@ once.
 
 from __future__ import annotations
 
+from bisect import bisect_left, insort
+from itertools import islice
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -24,6 +26,7 @@ class WriteBuffer:
     def __init__(self, store: StateStore) -> None:
         self._store = store
         self._changes: dict[bytes, bytes | None] = {}
+        self._sorted_keys: list[bytes] = []  # of the changes, as of the last ``read_range``
         self._size_bytes = 0
 
     def get(self, key: bytes) -> bytes | None:
@@ -53,10 +56,19 @@ class WriteBuffer:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
         return iterate_with_overlay(self._store.iterate, self._changes, prefix, start)
 
-    def scan(self, start: bytes, *, keys_only: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """Like ``iterate`` without a prefix, for reading many records once between two writes."""
-        items = self._store.scan(start, keys_only=keys_only)
-        return iterate_with_overlay(lambda *_: items, self._changes, b"", start)
+    def read_range(
+        self, prefix: bytes, start: bytes, end: bytes, *, is_long: bool, keys_only: bool
+    ) -> Items:
+        """Like ``iterate``, but without a visit to each change. The caller must stop at ``end``.
+
+        ``is_long`` uses ``StateStore.scan``, which reads many records once between two writes.
+        """
+        store, keys = self._store, self._sorted_keys
+        for key in islice(reversed(self._changes), len(self._changes) - len(keys)):
+            insort(keys, key)
+        changed_keys = keys[bisect_left(keys, start) : bisect_left(keys, end)]
+        items = store.scan(start, keys_only=keys_only) if is_long else store.iterate(prefix, start)
+        return _merge(items, self._changes, changed_keys) if changed_keys else items
 
     def changed(self, prefix: bytes) -> dict[bytes, bytes | None]:
         """Return the buffered changes to keys with ``prefix``."""
@@ -84,7 +96,7 @@ class WriteBuffer:
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
         """Atomically write the buffered changes and ``changes``. On failure nothing changes."""
         self._store.write({**self._changes, **changes} if self._changes else changes)
-        self._changes = {}
+        self._changes, self._sorted_keys = {}, []
         self._size_bytes = 0
 
 
@@ -96,12 +108,13 @@ def iterate_with_overlay(iterate: Iterate, changes: Changes, prefix: bytes, star
     """Iterate over ``prefix`` from ``start`` as if ``changes`` were applied; None is a deletion."""
     start = max(prefix, start)
     changed_keys = [key for key in changes if key.startswith(prefix) and key >= start]
+    changed_keys.sort()
     items = iterate(prefix, start)
     return _merge(items, changes, changed_keys) if changed_keys else items
 
 
 def _merge(items: Items, changes: Changes, changed_keys: list[bytes]) -> Items:
-    changed_keys.sort(reverse=True)
+    changed_keys.reverse()
     for key, record in items:
         while changed_keys and changed_keys[-1] < key:
             yield from _changed(changes, changed_keys.pop())

@@ -99,6 +99,8 @@ BULK_BYTES = 8 << 10
 BULK_SHARE = 7 / 8
 """Bulk writes may fill this share of the queue. The rest is reserved for small writes."""
 
+_MAX_COUNTED_WRITES = 128  # No batch policy waits for this many.
+
 
 @dataclass(slots=True, eq=False)
 class Batch:
@@ -161,6 +163,7 @@ class _Lane(deque[Batch]):
 
     def __init__(self) -> None:
         super().__init__()
+        self.deferred = 0  # this many batches at the front are known to be range transactions
         self.rounds = 0
         self.in_flight_bytes = 0  # including the values that the batches replace
 
@@ -328,6 +331,8 @@ class WriteQueue:
         for lane in (self._small, self._bulk):
             for batch in lane:
                 count += len(batch.commands)
+                if count >= _MAX_COUNTED_WRITES:
+                    return count
         return count
 
     def _has_capacity(self, lane: _Lane) -> bool:
@@ -338,23 +343,24 @@ class WriteQueue:
 
     def _new_round(self, lane: _Lane) -> Iterable[Batch]:
         taken: list[Batch] = []
-        deferred: list[Batch] = []
+        position = 0
         size_bytes = lane.in_flight_bytes
         in_flight = self._in_flight.values()
         has_range = bool(in_flight) and any(batch.is_range_transaction for batch in in_flight)
-        while lane:
-            batch = lane[0]
+        while position < len(lane):
+            batch = lane[position]
             if has_range and batch.is_range_transaction:
-                deferred.append(lane.popleft())
+                position = lane.deferred = max(position + 1, lane.deferred)
                 continue
             size_bytes += batch.size_bytes + batch.replaced_bytes
             if taken and size_bytes > self._round_bytes:
                 break
             has_range = has_range or batch.is_range_transaction
-            taken.append(lane.popleft())
+            taken.append(batch)
+            del lane[position]
+            if position < lane.deferred:
+                lane.deferred -= 1
             self._queued_bytes -= batch.size_bytes
-        if deferred:
-            lane.extendleft(reversed(deferred))
         if not taken:
             return taken
         self._round += 1
@@ -455,7 +461,9 @@ class WriteQueue:
         fresh = Batch(batch.is_bulk, batch.commands, batch.authors, batch.keys, batch.waiters)
         fresh.replaced_bytes, fresh.auth_revision = batch.replaced_bytes, batch.auth_revision
         fresh.size_bytes, fresh.has_single_waiter = batch.size_bytes, batch.has_single_waiter
-        self._lane_of(fresh).appendleft(fresh)
+        lane = self._lane_of(fresh)
+        lane.appendleft(fresh)
+        lane.deferred = 0
         self._queued_bytes += fresh.size_bytes
 
     def expire(self, now: float, leader_known: Callable[[], bool]) -> None:
@@ -498,6 +506,7 @@ class WriteQueue:
             waiting = [batch for batch in lane if batch.waiters]
             lane.clear()
             lane.extend(waiting)
+            lane.deferred = 0
 
     def _expire_in(self, batch: Batch, now: float, leader_known: Callable[[], bool]) -> int:
         if batch.has_single_waiter:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections import deque
+from collections import OrderedDict, deque
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -43,13 +43,13 @@ class FairLock:
     """
 
     def __init__(self) -> None:
-        self._queue: deque[Event] = deque()
+        self._queue: OrderedDict[Event, None] = OrderedDict()
 
     def __enter__(self) -> None:
         turn = Event()
-        self._queue.append(turn)
+        self._queue[turn] = None
         try:
-            if self._queue[0] is not turn:
+            if len(self._queue) > 1:
                 with Queueing():
                     turn.wait()
         except BaseException:
@@ -57,12 +57,12 @@ class FairLock:
             raise
 
     def __exit__(self, *_: object) -> None:
-        self._leave(self._queue[0])
+        self._leave(next(iter(self._queue)))
 
     def _leave(self, turn: Event) -> None:
-        self._queue.remove(turn)
+        del self._queue[turn]
         if self._queue:
-            self._queue[0].set()
+            next(iter(self._queue)).set()
 
 
 _yield_turn, _idle_turn = FairLock(), FairLock()

@@ -13,6 +13,7 @@ from anchor.replica.errors import (
 )
 from anchor.replica.writes import MAX_ROUND_BYTES, Batch, WriteQueue
 from tests.replica.replicas import Client, done
+from tests.work import executed_lines
 
 RESULT = Result(existed=False, create_index=1, mod_index=1, version=1)
 
@@ -379,3 +380,21 @@ def test_commands_without_a_key_share_a_batch() -> None:
         queue.add(b"open", None, Client(9.0))
     (batch,) = queue.take_due("leader")
     assert len(batch.commands) == 2
+
+
+def test_a_backlog_of_range_transactions_does_not_make_a_round_more_expensive() -> None:
+    def run_round(queue: WriteQueue) -> None:
+        client = put(queue, b"k")
+        transaction, write = queue.take_due("leader")
+        queue.applied(done(transaction))
+        queue.applied(done(write))
+        assert client.outcomes == [RESULT]
+
+    def cost(backlog: int) -> int:
+        queue = WriteQueue(7)
+        for _ in range(backlog):
+            queue.add_transaction(encode_put(b"a", b"v"), None, Client(10.0))
+        run_round(queue)
+        return executed_lines(run_round, queue)
+
+    assert cost(2000) < 1.5 * cost(200)

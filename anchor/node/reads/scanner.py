@@ -270,9 +270,7 @@ class RangeCounter:
     def _recent_net_deletions(self, start: bytes, end: bytes, revision: int) -> int:
         return sum(
             (after is None) - (before is None)
-            for changes in self._machine.recent.after(revision, with_values=False)
-            for changed_at, stored_key, after, before in changes
-            if changed_at > revision and start <= stored_key < end
+            for _, _, after, before in self._machine.recent.within(revision, start, end)
         )
 
     def _changed_keys(self, key_range: KeyRange, revision: int) -> ChangedKeys:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.fsm import BatchOutcome, decode_value
+from anchor.fsm import BatchOutcome, Result, decode_value
 from anchor.node.consistency import Consistency
 from anchor.node.requests.completions import CompletionQueue, PendingRequest, mark_sent, notify
 from anchor.node.requests.request import Read, Txn, Write, WriteAll
@@ -69,6 +69,7 @@ class RequestPipeline:
         self._apply_stall = apply_stall
         self._renewals = renewals
         self._metrics = metrics
+        self._open_transactions = 0
         # Separate queues, so that a lease renewal never waits behind reads of large values.
         self._completed_writes = CompletionQueue(self._complete_writes, loop.timeline.split_write)
         self._completed_reads = CompletionQueue(self._complete_reads, loop.timeline.split_read)
@@ -83,6 +84,10 @@ class RequestPipeline:
                 self._completed_reads.add((request, on_done, None, _as_outcome(error)))
             return
         pending = PendingRequest(request, on_done, self._completed_writes)
+        if type(request) is Txn:
+            if not self._open_transactions:
+                self._machine.recent.awaited_revision = self._machine.revision
+            self._open_transactions += 1
         try:
             if type(request) is Write and request.key is None:
                 self._try_renewal(request, pending)
@@ -147,6 +152,8 @@ class RequestPipeline:
             outcome, count = decided, 1
             if type(request) is WriteAll:
                 outcome, count = _batch_outcome(decided), len(request.commands)
+            elif type(request) is Txn:
+                self._end_transaction(outcome)
             if isinstance(outcome, NodeError):
                 metrics.write_failed(outcome, count)
             elif pending is not None:
@@ -154,6 +161,14 @@ class RequestPipeline:
             delivery.completion = completion
             notify(on_done, outcome)
         return 0
+
+    def _end_transaction(self, outcome: object) -> None:
+        """Keep only the changes that later responses read. They follow in revision order."""
+        self._open_transactions -= 1
+        if not self._open_transactions:
+            self._machine.recent.awaited_revision = None
+        elif type(outcome) is Result:
+            self._machine.recent.awaited_revision = outcome.revision - 1
 
     # ----------------------------------------------------------------- reads
 

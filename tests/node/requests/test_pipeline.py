@@ -10,7 +10,7 @@ import gevent
 import pytest
 from gevent.exceptions import BlockingSwitchOutError
 
-from anchor.fsm import Result, encode_delete, encode_put
+from anchor.fsm import Compact, Result, encode_command, encode_delete, encode_put
 from anchor.node.consistency import Consistency
 from anchor.node.requests.request import Read, Txn, Write, WriteAll, execute, wait_for
 from anchor.replica.errors import (
@@ -21,6 +21,7 @@ from anchor.replica.errors import (
     Stopping,
 )
 from tests.etcd.nodes import running_node
+from tests.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -148,3 +149,15 @@ def test_an_unexpected_error_completes_the_request(
     for request in (WRITE, Read(b"k", Consistency.LINEARIZABLE, TIMEOUT)):
         with gevent.Timeout(10):
             assert str(wait_for(node.store, request)) == "internal error; see the node's log"
+
+
+def test_the_revision_of_a_transaction_stays_in_memory_until_its_response(node: Node) -> None:
+    run_until(lambda: node.state.supports_history, TIMEOUT)
+    node.store.write(encode_command(Compact()), None, TIMEOUT)  # enables revisions
+    recent, margins = node.replica.machine.recent, []
+    txn = Txn(encode_put(b"k", bytes(1000)), frozenset([b"k"]), TIMEOUT)
+    for _ in range(300):
+        node.store.submit(txn, lambda result: margins.append(result.revision - recent.since))
+    run_until(lambda: len(margins) == 300, TIMEOUT)
+    assert min(margins) > 0
+    assert execute(node.store, WRITE).revision - recent.since < 100
