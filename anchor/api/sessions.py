@@ -30,7 +30,7 @@ from anchor.fsm import (
     Status,
     encode_command,
 )
-from anchor.fsm.commands import RANDOM_NUMBER_BIT, random_session_number
+from anchor.fsm.commands import RANDOM_NUMBER_BIT, random_session_number, session_id
 from anchor.fsm.mvcc.revision_bump import may_be_restored
 from anchor.node.consistency import Consistency
 from anchor.node.store import session_client
@@ -127,7 +127,10 @@ class Sessions:
         result = self._apply(KeepAlive(*session))
         if result.status is not Status.DONE:
             raise missing_session_error(session, self._store)
-        return json_response(_describe_session(session, result.ttl_ms))
+        content = _describe_session(session, result.ttl_ms)
+        if revisions := self._store.state.session_revisions(session_id(*session)):
+            content["mod_revisions"] = revisions
+        return json_response(content)
 
     def close(self, text: str) -> Response:
         """Close a session, succeeding if it has already ended; raises Problem or NodeError."""

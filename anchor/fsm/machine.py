@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from anchor.client_limits import LimitUse
     from anchor.fsm.commands import Compact
     from anchor.fsm.encoding.records import Expiry
-    from anchor.fsm.encoding.session_records import SessionInfo
+    from anchor.fsm.encoding.session_records import AttachedKeys, SessionInfo
     from anchor.fsm.mvcc.records import Change
     from anchor.fsm.store import Changes, StateStore
 
@@ -228,8 +228,12 @@ class StateMachine(KeyReader):
     def session_key_count(self, session: bytes) -> int:
         """Return the number of keys attached to a session ID, or 0 if there is no such session."""
         self._discard_prepared()
-        attached = self._sessions.attached_to(session)
+        attached = self.prepared_session_size(session)
         return 0 if attached is None else attached.keys
+
+    def prepared_session_size(self, session: bytes) -> AttachedKeys | None:
+        """Return the count and size of a session's keys, including prepared changes."""
+        return self._sessions.attached_to(session)
 
     def keys_of_session(
         self, session: bytes, start: bytes = b"", limit: int | None = None

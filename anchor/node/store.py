@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Protocol
 from anchor.client_limits import client_name
 from anchor.fsm import Compact, encode_command
 from anchor.node.consistency import Consistency
+from anchor.node.reads.session_keys import SessionKeys
 from anchor.node.requests.request import BlockingCalls
 from anchor.replica.leader_clock import SESSIONS_PROTOCOL
 from anchor.security.access_policy import current_caller
@@ -151,6 +152,7 @@ class NodeState:
         self._raft = deps.raft
         self._machine = deps.machine
         self._membership = membership
+        self._session_keys = SessionKeys(deps.machine)
         self.election_timeout_seconds = deps.election_timeout_seconds
         self.access_records: AccessRecords = deps.machine
         self.access_change_callbacks: list[Callable[[], None]] = []
@@ -241,6 +243,11 @@ class NodeState:
         """Estimate the seconds until a key with this expiry is deleted, unless it is renewed."""
         expires_at_ms = self._machine.expires_at_ms(expiry) or 0
         return max(0.0, expires_at_ms - self._loop.replica.clock.estimated_ms()) / 1000
+
+    def session_revisions(self, session: bytes) -> list[int]:
+        """Return the ``mod_revision`` of each key of a session, or none if it has too many."""
+        with self._loop.read_guard:
+            return self._session_keys.mod_revisions(session)
 
     def would_compact(self, command: Compact) -> bool:
         """Return whether the command would advance the compaction or remove old records."""

@@ -108,6 +108,28 @@ def test_each_keepalive_restarts_the_ttl(client: TestClient, store: NodeStore) -
     assert not response.json["retryable"]
 
 
+def test_a_keepalive_reports_the_revisions_of_the_attached_keys(client: TestClient) -> None:
+    session = open_session(client)
+
+    def put(key: str, owner: str = session, value: str = "v") -> int:
+        target = f"/kv/{key}?session={owner}"
+        response = client.simulate_put(target, body=value, extras={"RAW_URI": target})
+        return int(response.headers["X-Revision"])
+
+    def reported() -> object:
+        return client.simulate_post(f"/sessions/{session}/keepalive").json.get("mod_revisions")
+
+    b, a = put("b"), put("a")
+    assert reported() == [a, b]
+    assert [a, put("b")] == reported()
+    put("b", open_session(client))
+    assert [a, put("c")] == reported()
+    client.simulate_delete("/kv/c")
+    assert reported() == [a]
+    put("large", value="v" * 70_000)
+    assert reported() is None
+
+
 def test_a_write_in_a_session_also_renews_it(client: TestClient, store: NodeStore) -> None:
     session = open_session(client, '{"ttl_seconds": 10}')
     for sequence in range(1, 4):

@@ -196,7 +196,15 @@ PATHS = {
 
 SCHEMAS = {
     "Session": record(
-        {"session": common.session_id("The id, which is a secret."), "ttl_seconds": number()}
+        {
+            "session": common.session_id("The id, which is a secret."),
+            "ttl_seconds": number(),
+            "mod_revisions?": array(
+                count(),
+                description="After a keepalive: the `mod_revision` of each attached key, in key "
+                "order. It is omitted for no keys, and for more than 128 keys or 64 KiB.",
+            ),
+        }
     ),
     "ListedSession": record(
         {

@@ -265,5 +265,14 @@ async def open_session(
     return Session(session_id, granted_ttl, sent_at)
 
 
+async def renew_session(caller: Caller, session_id: str, budget: TimeBudget) -> object:
+    """Renew a session, and return the list of its keys' revisions. Raises ClientError.
+
+    Returns None if there are no keys or too many, and for a node up to 0.5.0.
+    """
+    response = await caller.call(Request("POST", f"/sessions/{session_id}/keepalive"), budget)
+    return json_object(response).get("mod_revisions")
+
+
 def _is_safe(session: Session) -> bool:
     return clock() - session.used_at < SAFE_FRACTION * session.ttl_seconds

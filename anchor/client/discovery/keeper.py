@@ -1,7 +1,8 @@
 """Keeps the keys of all registrations of one client that have the same TTL, on one session.
 
-The application only states a ``Wish``. Each round reads the keys, and writes a difference on the
-condition that the key has not changed since. Any failure is repaired by a later round.
+The application only states a ``Wish``. Each round renews the session. Unless the response shows
+that the keys are unchanged, it reads them, and writes a difference on the condition that the key
+has not changed since. Any failure is repaired by a later round.
 
 1. A new wish to be healthy takes the key from anyone. After that, a key on another's session is
    left alone, so two live registrations of one address do not fight.
@@ -28,7 +29,7 @@ from anchor.client.clock import clock
 from anchor.client.connections import Request, RetrySafety
 from anchor.client.core.arguments import message_headers
 from anchor.client.core.fork_safety import reset_after_fork
-from anchor.client.core.idempotent_writes import open_session
+from anchor.client.core.idempotent_writes import open_session, renew_session
 from anchor.client.core.responses import SESSION_LOST, is_transient, json_object, parsing
 from anchor.client.core.retry import TimeBudget
 from anchor.client.entries import bytes_of
@@ -77,6 +78,7 @@ class Claim:
     applied: Wish | None = None
     session: str = ""  # of the last attempt to put the key
     is_held: bool = False
+    mod_revision: int = 0  # of the key, when it last had the wanted value
     error: ClientError | None = None
 
 
@@ -228,8 +230,10 @@ class Keeper:
             else:
                 self._finish(step, is_held=False)
         if is_full:
-            if any(step.wish.value for step in steps):
-                await self._renew()
+            if any(step.wish.value for step in steps) and _are_intact(steps, await self._renew()):
+                for step in steps:
+                    step.claim.error = None
+                steps, self._is_overdue = [], False
             self._check_at = started_at + self._round_seconds
         steps.sort(key=lambda step: step.wish is step.claim.tried)  # new wishes first
         await self._in_batches(self._reconcile, steps)
@@ -284,6 +288,7 @@ class Keeper:
         elif is_own and number == self._session[:_NUMBER_DIGITS]:
             if bytes_of(found["value"], found.get("encoding", "utf-8")) != wish.value:
                 return True
+            claim.mod_revision = found["mod_revision"]
             self._finish(step, is_held=True)
         elif is_own or is_forced or not number:
             claim.is_held &= exists
@@ -307,8 +312,10 @@ class Keeper:
         body = json.dumps({"if": conditions, "then": operations}).encode()
         headers = _JSON | message_headers(steps[0].wish.message)
         request = Request("POST", "/txn", body, headers | {"Idempotency-Key": secrets.token_hex()})
-        if outcome_of(await self._caller.call(request, self._budget())).succeeded:
+        outcome = outcome_of(await self._caller.call(request, self._budget()))
+        if outcome.succeeded:
             for step in steps:
+                step.claim.mod_revision = outcome.revision
                 self._finish(step, is_held=step.wish.value is not None)
         else:
             self._check_soon()
@@ -335,13 +342,12 @@ class Keeper:
             self._unreported[claim] = error
         claim.error = error
 
-    async def _renew(self) -> None:
-        """Renew the session, or else open one."""
-        started_at = clock()
+    async def _renew(self) -> object:
+        """Renew the session and return the revisions of its keys, or else open one."""
+        started_at, revisions = clock(), None
         if self._session:
-            request = Request("POST", f"/sessions/{self._session}/keepalive")
             try:
-                await self._caller.call(request, self._budget())
+                revisions = await renew_session(self._caller, self._session, self._budget())
             except Refused as error:
                 if error.code not in SESSION_LOST and error.status != 403:
                     raise
@@ -353,6 +359,7 @@ class Keeper:
             self._own_numbers.append(self._session[:_NUMBER_DIGITS])
         self._renew_at = started_at + self._round_seconds
         self.expires_at = started_at + self._ttl_seconds
+        return revisions
 
     def _abandon_session(self) -> None:
         self._session, self._renew_at = "", -math.inf
@@ -365,6 +372,16 @@ class Keeper:
     def _budget(self) -> TimeBudget:
         seconds = min(max(self._ttl_seconds / 3, MIN_ATTEMPT_SECONDS), MAX_ATTEMPT_SECONDS)
         return TimeBudget.start(seconds, 0.0)
+
+
+def _are_intact(steps: list[_Step], revisions: object) -> bool:
+    """Return whether all wishes are applied, and the session has exactly the keys they wrote."""
+    wanted = sorted((step.claim for step in steps if step.wish.value), key=lambda each: each.key)
+    return (
+        all(step.wish is step.claim.applied for step in steps)
+        and all(claim.is_held for claim in wanted)
+        and revisions == [claim.mod_revision for claim in wanted]
+    )
 
 
 def _concerns_key(error: ClientError | None) -> bool:

@@ -14,7 +14,7 @@ import uuid
 from collections import Counter
 from contextlib import ExitStack
 from datetime import timedelta
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -156,7 +156,22 @@ def test_an_idle_registration_writes_nothing_and_leaves_nothing(node, admin, web
             one.wait_registered()
 
 
-def test_the_key_returns_after_it_was_deleted_or_overwritten(node, admin, web):
+def test_idle_registrations_only_renew(node, web, await_rounds, monkeypatch):
+    with Client(node.url) as client, monkeypatch.context() as patch:
+        kept, _, closed = (client.register(web, each, ttl=LONG) for each in (B, A, C))
+        closed.close()
+        await_rounds(kept)
+        patch.setattr(keeper, "_Read", reads := Mock(wraps=keeper._Read))
+        await_rounds(kept)
+        assert (reads.call_count, kept.is_registered) == (0, True)
+
+
+@pytest.mark.parametrize("has_revisions", [True, False])
+def test_the_key_returns_after_it_was_deleted_or_overwritten(
+    node, admin, web, monkeypatch, has_revisions
+):
+    if not has_revisions:  # as with a released node
+        monkeypatch.setattr(keeper, "renew_session", AsyncMock(return_value=None))
     with Client(node.url) as client, client.register(web, A, ttl=LONG) as one:
         key, value, session = one.key, admin.get(one.key), session_of(admin, one.key)
         for damage in (

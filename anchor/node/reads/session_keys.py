@@ -1,0 +1,50 @@
+"""The revisions of a session's keys, from which a client learns that they are unchanged.
+
+Every renewal reads them. Listing a session's keys scans the write buffer, so their names are
+cached. The names are still right if their number is, and each key is still attached.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from anchor.fsm.encoding.records import decode_value, session_of
+
+if TYPE_CHECKING:
+    from anchor.fsm import StateMachine
+
+MAX_KEYS, MAX_BYTES = 128, 64 << 10  # of one session
+_CACHE_BYTES = 8 << 20
+_OVERHEAD_BYTES = 250  # of a cached key
+
+
+class SessionKeys:
+    """Reads from the local state, without blocking."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        self._machine = machine
+        self._keys: dict[bytes, list[bytes]] = {}
+        self._size_bytes = 0
+
+    def mod_revisions(self, session: bytes) -> list[int]:
+        """Return a revision for each key in key order, or none if the session is too large."""
+        attached = self._machine.prepared_session_size(session)
+        if attached is None or not 0 < attached.keys <= MAX_KEYS or attached.size_bytes > MAX_BYTES:
+            return []
+        revisions = self._read(session, self._keys.get(session, []))
+        if len(revisions) == attached.keys:
+            return revisions
+        if self._size_bytes > _CACHE_BYTES:
+            self._keys, self._size_bytes = {}, 0
+        keys = self._keys[session] = self._machine.keys_of_session(session, limit=MAX_KEYS)
+        self._size_bytes += sum(len(key) + _OVERHEAD_BYTES for key in [session, *keys])
+        return self._read(session, keys)
+
+    def _read(self, session: bytes, keys: list[bytes]) -> list[int]:
+        revisions = []
+        for key in keys:
+            [record] = self._machine.get_records([key])
+            if record is None or session_of(record) != session:
+                return []
+            revisions.append(decode_value(record).mod_revision)
+        return revisions
