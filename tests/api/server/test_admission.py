@@ -28,7 +28,7 @@ def full():
 @system
 def test_a_refusal_is_retryable_and_keeps_the_connection(full):
     with full.client() as client:
-        problem = client.exchange(put("k", b"v")).problem()
+        problem = client.exchange(put("k", b"v")).problem
         assert (problem["code"], problem["effect"]) == ("overloaded", "none")
         assert (problem["retryable"], problem["leader"]) == (True, None)
         assert client.exchange(request("HEAD", "/kv/k"), head=True).status == 503
