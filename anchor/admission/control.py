@@ -56,10 +56,10 @@ class AdmissionControl:
 
     def enqueue(self, ticket: Ticket, priority: Priority) -> None:
         """Let a request wait. Its callback is called later, on the event loop."""
-        if priority is _EXEMPT:
+        policy = self._urgent if priority is _URGENT else self._ordinary
+        if priority is _EXEMPT or policy.try_overtake(ticket):
             get_hub().loop.run_callback(ticket.on_decided, True)
             return
-        policy = self._urgent if priority is _URGENT else self._ordinary
         policy.enqueue(ticket)
         if not self._is_ticking:
             self._is_ticking = True

@@ -30,13 +30,16 @@ from typing import TYPE_CHECKING
 from anchor.admission.fair_queue import FairQueue
 
 if TYPE_CHECKING:
+    from collections.abc import Hashable
+
     from anchor.admission.fair_queue import Flow, Ticket
     from anchor.system.request_trace import Requester
 
 TICK_SECONDS = 0.05
 
 MIN_RUNNING, INITIAL_RUNNING, MAX_RUNNING = 8, 128, 4096
-TARGET_SECONDS = 0.1
+RESERVED_RUNNING = 8  # beyond the limit, for light clients
+TARGET_SECONDS = 0.15
 OVERDUE_SECONDS = 0.5  # a request that has run for this long no longer counts against the limit
 _SATURATED_FACTOR = 4  # on that time, because the request may then be waiting for the CPU
 _SMOOTHING = 0.25  # per tick; requests complete in rounds, which can be several ticks apart
@@ -44,7 +47,7 @@ _OVERDUE_SAMPLE, _MIN_WASTED = 64, 8
 
 MAX_WAITING = 50_000
 MAX_WAIT_SECONDS = 30.0
-RESPONSE_SECONDS = 0.3  # the part of a client's timeout that is left for running its request
+RESPONSE_SECONDS = 0.4  # the part of a client's timeout that is left for running its request
 STANDING_SECONDS = 0.5  # a flow that is not empty for this long is heavy
 HEAVY_WAIT_SECONDS = 0.025
 OLD_QUEUE_SECONDS = 3.0
@@ -75,6 +78,7 @@ class AdmissionPolicy:
         self.refused: deque[Ticket] = deque()
         self._running: dict[Requester, float] = {}  # with the start of each, oldest first
         self._overdue: set[Requester] = set()
+        self._heavy: dict[Hashable, float] = {}  # flows, with the time of their last refusal
         self._ticked_at: float | None = None
         self._refused_at = -math.inf
         self._rate = 0.0  # completed requests per second
@@ -97,6 +101,19 @@ class AdmissionPolicy:
         if self.queue.size or len(self._running) >= self.limit:
             return False
         self._running[requester] = now
+        return True
+
+    def try_overtake(self, ticket: Ticket) -> bool:
+        """Count a request as running ahead of the queue, if its client or its flow is light."""
+        if ticket.flow in self._heavy or ticket.arrived_at > ticket.start_by:
+            return False
+        flows = self.queue.flows_of(ticket.client)
+        is_light = ticket.flow not in flows if self.is_overloaded else not flows
+        if not (is_light and self.queue.size):
+            return False
+        if len(self._running) >= self.limit + RESERVED_RUNNING:
+            return False
+        self._running[ticket.requester] = ticket.arrived_at
         return True
 
     def release(self, requester: Requester) -> None:
@@ -139,6 +156,7 @@ class AdmissionPolicy:
         self._rate = _smoothed(self._rate, self._completed / (now - self._ticked_at))
         flows = self.queue.flows()
         self._detect_overload(now, flows)
+        self._heavy = {key: at for key, at in self._heavy.items() if now - at < CALM_SECONDS}
         for flow in flows:
             self._shed(flow, now)
         self._mark_overdue(now - OVERDUE_SECONDS * (_SATURATED_FACTOR if is_saturated else 1))
@@ -165,8 +183,10 @@ class AdmissionPolicy:
             self.is_overloaded = False
 
     def _shed(self, flow: Flow, now: float) -> None:
-        if self.is_overloaded and now - flow.since > STANDING_SECONDS:
+        key = flow[0].flow
+        if self.is_overloaded and (key in self._heavy or now - flow.since > STANDING_SECONDS):
             while len(flow) > 1 and now - flow[0].arrived_at > HEAVY_WAIT_SECONDS:
+                self._heavy[key] = now
                 self._refuse(self.queue.take_from(flow))
         max_wait = STANDING_SECONDS if self.is_overloaded else MAX_WAIT_SECONDS
         while flow and (now - flow[0].arrived_at > max_wait or _is_futile(flow[0], now)):
@@ -184,11 +204,13 @@ class AdmissionPolicy:
 
     def _next_limit(self, *, is_congested: bool, has_queue: bool) -> float:
         if is_congested:
-            return _smoothed(self.limit, self._rate * TARGET_SECONDS)
+            # Without a queue, a low rate only shows that few requests arrive.
+            floor = MIN_RUNNING if has_queue else min(self.limit, INITIAL_RUNNING)
+            return _smoothed(self.limit, max(floor, self._rate * TARGET_SECONDS))
         if not has_queue:
             return _smoothed(self.limit, max(INITIAL_RUNNING, 2 * len(self._running)))
         if self.is_overloaded:  # Requests never run out, so the limit must not overshoot.
-            return max(self.limit + 1, _smoothed(self.limit, self._rate * RESPONSE_SECONDS))
+            return max(self.limit + 1, _smoothed(self.limit, self._rate * 2 * TARGET_SECONDS))
         return 2 * self.limit
 
 

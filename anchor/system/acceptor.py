@@ -30,10 +30,14 @@ class Acceptor(StreamServer):
 
     _warned_at = -_WARNING_INTERVAL_SECONDS
 
+    def accept(self) -> tuple[socket, Any]:
+        """Accept one connection, if there is one. Raises OSError."""
+        return super().do_read()
+
     def do_read(self) -> tuple[socket, Any]:
-        """Accept one connection, if there is one."""
+        """Call ``accept``, and make gevent back off if resources have run out."""
         try:
-            return super().do_read()
+            return self.accept()
         except OSError as error:
             if error.errno not in _EXHAUSTED_ERRORS:
                 raise

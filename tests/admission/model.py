@@ -62,12 +62,13 @@ class Node:
     def send(self, sender, count=1):
         for _ in range(count):
             request = Request(self, sender)
-            if self.policy.try_start(request, self.now):
-                self._running.append((self.now, request))
-                continue
             flow = id(sender), self._random.randrange(sender.flows)
             start_by = latest_start(self.now, sender.timeout if sender.states_timeout else None)
-            self.policy.enqueue(Ticket(request, sender.name, flow, self.now, start_by, None))
+            ticket = Ticket(request, sender.name, flow, self.now, start_by, None)
+            if self.policy.try_start(request, self.now) or self.policy.try_overtake(ticket):
+                self._running.append((self.now, request))
+            else:
+                self.policy.enqueue(ticket)
 
     def run(self, seconds, *senders):
         for _ in range(round(seconds / STEP)):

@@ -220,7 +220,7 @@ def _start_node() -> ApiStore:
         from anchor.admission import policy  # noqa: PLC0415
 
         policy.MIN_RUNNING = policy.INITIAL_RUNNING = policy.MAX_RUNNING = 1
-        policy.OVERDUE_SECONDS, policy.MAX_WAIT_SECONDS = 1000, 0.3
+        policy.RESERVED_RUNNING, policy.OVERDUE_SECONDS, policy.MAX_WAIT_SECONDS = 0, 1000, 0.3
     start_error = os.environ.get("TEST_START_ERROR")
     if start_error:
         raise RuntimeError(start_error)

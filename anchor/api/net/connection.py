@@ -38,6 +38,7 @@ NEVER = math.inf
 SMALL_BYTES = 64 << 10  # Bodies and responses up to this size need no reservation.
 _READ = 1  # the event loop's flag for "readable"
 _PEER_CLOSED = getattr(select, "POLLRDHUP", 0)  # Only Linux has it.
+_new_poll = get_original("select", "poll")
 _LINGER = struct.Struct("ii")  # struct linger: enabled, seconds
 
 
@@ -144,11 +145,8 @@ class Connection:
         A client that has closed only its sending half looks the same and may still want the
         response, so the end of its stream counts only if other requests wait. A reset always does.
         """
-        if self.sock.fileno() < 0:
-            return True
-        poll = get_original("select", "poll")()
-        poll.register(self.sock.fileno(), _PEER_CLOSED if others_wait else 0)
-        return bool(poll.poll(0))
+        descriptor = self.sock.fileno()
+        return descriptor < 0 or is_closed_by_peer(descriptor, or_half=others_wait)
 
     def start_tls(self, stream: TlsStream) -> None:
         """Send and receive through this TLS stream from now on."""
@@ -483,6 +481,13 @@ def _reserve(budget: Budget, size: int, timeout_seconds: float) -> None:
         raise Problem(503, "overloaded", detail, retryable=True)
 
 
+def is_closed_by_peer(descriptor: int, *, or_half: bool) -> bool:
+    """Return whether a connection is reset or, with ``or_half``, its peer has stopped sending."""
+    poll = _new_poll()
+    poll.register(descriptor, _PEER_CLOSED if or_half else 0)
+    return bool(poll.poll(0))
+
+
 def has_hung_up(sock: socket.socket | None) -> bool:
     """Return whether the client has closed the connection, or its sending half.
 
@@ -490,6 +495,6 @@ def has_hung_up(sock: socket.socket | None) -> bool:
     """
     if sock is None:
         return False
-    poll = get_original("select", "poll")()
+    poll = _new_poll()
     poll.register(sock.fileno(), select.POLLIN | _PEER_CLOSED)
     return any(events != select.POLLIN for _, events in poll.poll(0))

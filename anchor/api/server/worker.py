@@ -18,16 +18,15 @@ from typing import TYPE_CHECKING
 import gevent
 from gevent import events
 from gevent.monkey import MonkeyPatchWarning
-from gevent.pool import Pool
 from gunicorn.workers.ggevent import GeventWorker
 
 from anchor.admission.control import AdmissionControl
 from anchor.api.net.connections import Connections
+from anchor.api.net.listener import ClientListener
 from anchor.api.net.streaming import StreamHandoff
 from anchor.api.server.dispatch import Dispatcher
 from anchor.replica.errors import Stopping
 from anchor.system import aligned_timers, gc_tuning, permanent, supervisor
-from anchor.system.acceptor import Acceptor
 from anchor.system.process_exit import die_with_parent
 
 if TYPE_CHECKING:
@@ -38,8 +37,6 @@ _log = logging.getLogger("anchor.api")
 POLL_SECONDS = 0.2
 # The longest wait of a TLS handshake thread for the GIL while the event loop is busy.
 GIL_SWITCH_SECONDS = 0.001
-# Limits new TLS connections per loop iteration, so that existing clients are still served.
-MAX_ACCEPTS_PER_ITERATION = 16
 # The 5 s allowed for a shutdown: the time for pending requests before the node stops, the time for
 # the node itself, and the total.
 DRAIN_SECONDS = 0.5
@@ -116,29 +113,15 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         if self.app.security.tls_acceptor is not None:
             permanent.spawn(self.app.security.tls_acceptor.reload_forever)
             sys.setswitchinterval(GIL_SWITCH_SECONDS)
-        servers = self._accept()
+        [listener] = self.sockets
+        serve = partial(self.dispatcher.serve, listener)
+        server = ClientListener(listener, serve, self.app.limits.max_sockets)
+        server.start()
         while self.alive:
             self.notify()
             gevent.sleep(aligned_timers.until(POLL_SECONDS))
-        for server in servers:
-            server.close()
+        server.close()
         self._stop()
-
-    def _accept(self) -> list[Acceptor]:
-        """Start accepting connections."""
-        hold = self.dispatcher.serve
-        # A burst is accepted faster than it is rejected, and would use up the file descriptors.
-        # While the pool is full, new connections wait in the kernel.
-        pool = Pool(self.app.limits.max_sockets)
-        servers = [
-            Acceptor(listener, handle=partial(hold, listener), spawn=pool)
-            for listener in self.sockets
-        ]
-        for server in servers:
-            if self.app.security.tls_acceptor is not None:
-                server.max_accept = MAX_ACCEPTS_PER_ITERATION
-            server.start()
-        return servers
 
     def _stop(self) -> None:
         _log.info("shutdown requested")

@@ -302,9 +302,10 @@ class GrpcServer:
 
     def _on_decided(self, connection: Connection, call: Call, is_admitted: bool) -> None:  # noqa: FBT001 - a callback
         message, call.message = call.message, None
-        if is_admitted and message is not None:
+        if is_admitted and message is not None and not call.is_closed:
             self._start(connection, call, message)
         else:
+            self.admission.release(call)
             connection.finish(call, Code.RESOURCE_EXHAUSTED, TOO_MANY)
 
     def _start(self, connection: Connection, call: Call, message: bytes) -> None:

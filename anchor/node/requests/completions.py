@@ -26,6 +26,7 @@ _log = logging.getLogger("anchor.node")
 
 CHUNK_SIZE = 16  # completions; the reads among them share one storage lookup
 MAX_PER_ITERATION = 64  # completions; then the event loop polls its sockets
+MAX_ITERATION_SECONDS = 0.005  # likewise, because a callback may build an expensive response
 BYTES_PER_COMPLETION = 64 << 10  # this much data read counts as one more completion
 
 Completion: TypeAlias = "tuple[Any, OnDone, PendingRequest | None, Any]"
@@ -109,6 +110,7 @@ class CompletionQueue:
     def _run(self) -> None:
         """Deliver without a break, so that the responses to one connection share a system call."""
         queue, delivered = self._queue, 0
+        ends_at = monotonic() + MAX_ITERATION_SECONDS
         try:
             while queue and delivered < MAX_PER_ITERATION:
                 if len(queue) <= self._chunk_size:
@@ -119,6 +121,8 @@ class CompletionQueue:
                 extra = self._deliver(chunk) // BYTES_PER_COMPLETION
                 self._chunk_size = 1 if extra >= len(chunk) else CHUNK_SIZE  # large: one by one
                 delivered += len(chunk) + extra
+                if queue and monotonic() > ends_at:
+                    break
         finally:
             delivery.clear()
             if queue:

@@ -29,12 +29,17 @@ LIGHT_ADDRESS = "10.244.255.254"
 MEMBER_CORE, CLIENT_CORE = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
 
 
-def generate(program, cluster, **flags):
+def generate(command):
     """Run the load generator, and return its figures."""
-    flags |= {"endpoints": ",".join(cluster.endpoints()), "light-source": LIGHT_ADDRESS}
-    command = [program, *(f"-{name}={value}" for name, value in flags.items())]
-    environment = os.environ | {"GOGC": "off", "GOMEMLIMIT": "2GiB"}
-    return json.loads(subprocess.check_output(command, env=environment))
+    return json.loads(subprocess.check_output(command, env=os.environ | {"GOGC": "400"}))
+
+
+def offer(command, rate):
+    """Offer a rate. The other clients have their own process, which the heavy one cannot delay."""
+    pipes = dict.fromkeys(("stdin", "stdout"), subprocess.PIPE)
+    with subprocess.Popen([*command, f"-light-source={LIGHT_ADDRESS}"], **pipes) as bystanders:
+        bystanders.stdout.readline()
+        return generate([*command, f"-rate={rate}"]) | json.loads(bystanders.communicate()[0])
 
 
 def measure(program, store, row, options):
@@ -46,13 +51,14 @@ def measure(program, store, row, options):
         os.sched_setaffinity(0, {CLIENT_CORE})
         subprocess.run(["ip", "address", "replace", LIGHT_ADDRESS, "dev", BRIDGE], check=True)
         Path("/proc/sys/net/ipv4/tcp_tw_reuse").write_text("1")  # of the private network
-        found = generate(program, cluster, api=api, kind=kind, duration=f"{CAPACITY_SECONDS}s")
+        endpoints = ",".join(cluster.endpoints())
+        command = program, f"-endpoints={endpoints}", f"-api={api}", f"-kind={kind}"
+        found = generate([*command, f"-duration={CAPACITY_SECONDS}s"])
         for load in loads:
             seconds = options.seconds if load >= TABULATED_LOAD else options.seconds / 4
-            flags = {"rate": load * found["capacity"], "duration": f"{seconds}s"}
             term, leader = cluster.term(), {"LEADER": str(cluster.leader_first()[0].main_pid())}
             with subprocess.Popen(["sh", "-c", options.hook], env=os.environ | leader):
-                figures = generate(program, cluster, api=api, kind=kind, **flags)
+                figures = offer([*command, f"-duration={seconds}s"], load * found["capacity"])
             figures |= {"load": load, **found, "elections": cluster.term() - term}
             print(row, store.name, *(f"{n}={number(v)}" for n, v in figures.items()), flush=True)
             yield figures

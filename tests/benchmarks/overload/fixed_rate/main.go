@@ -1,8 +1,8 @@
 // A load generator whose clients do not slow down when the store does.
 //
 // Without -rate, it measures the capacity with clients that wait for each response. With -rate, it
-// offers that many requests per second, and then a low rate until the store has recovered. A light
-// client and the holders of leases run beside it. The result is printed as JSON.
+// offers that many requests per second, and then a low rate until the store has recovered. With
+// -light-source, it is a light client and the holders of leases. The result is printed as JSON.
 package main
 
 import (
@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"io"
 	"log"
 	"os"
 	"strings"
@@ -36,7 +37,6 @@ var (
 	rate        = flag.Float64("rate", 0, "requests per second")
 	duration    = flag.Duration("duration", 20*time.Second, "how long that rate is offered")
 	timeout     = flag.Duration("timeout", time.Second, "when a client gives up")
-	maxPool     = flag.Int("max-pool", 500, "the connections of each HTTP client")
 	lightSource = flag.String("light-source", "", "the address of the light client")
 	members     []string
 )
@@ -135,20 +135,29 @@ func recovery(clients []sender) float64 {
 	return failedAt().Sub(began).Seconds()
 }
 
+// bystanders runs the light client and the holders of leases, and waits for the end of the input.
+func bystanders() map[string]float64 {
+	var light tally
+	lost, clients := holdLeases(), senders(len(members), *lightSource)
+	fmt.Println("ready")
+	light.offer(clients, lightRate, *duration)
+	light.Wait()
+	io.Copy(io.Discard, os.Stdin)
+	return map[string]float64{
+		"light_percent": 100 * float64(light.served.Load()) / float64(light.sent.Load()),
+		"leases_lost":   float64(lost.Load()),
+	}
+}
+
 func overload(clients []sender) map[string]float64 {
-	var heavy, light tally
-	lost := holdLeases()
-	go light.offer(senders(len(members), *lightSource), lightRate, *duration)
+	var heavy tally
 	heavy.offer(clients, *rate, *duration)
 	recoverySeconds := recovery(clients)
 	heavy.Wait()
-	light.Wait()
 	return map[string]float64{
 		"offered":          float64(heavy.sent.Load()) / duration.Seconds(),
 		"served":           float64(heavy.served.Load()) / duration.Seconds(),
 		"refused":          float64(heavy.refused.Load()) / duration.Seconds(),
-		"light_percent":    100 * float64(light.served.Load()) / float64(light.sent.Load()),
-		"leases_lost":      float64(lost.Load()),
 		"recovery_seconds": recoverySeconds,
 	}
 }
@@ -157,13 +166,18 @@ func main() {
 	log.SetFlags(0)
 	flag.Parse()
 	members = strings.Split(*endpoints, ",")
+	output := json.NewEncoder(os.Stdout)
+	if *lightSource != "" {
+		check(output.Encode(bystanders()))
+		return
+	}
 	kv := connect(members[0], "")
 	for i := 0; i < prefixKeys; i++ {
 		put := &pb.PutRequest{Key: []byte(fmt.Sprint(prefix, i)), Value: []byte(value)}
 		_, err := kv.Put(context.Background(), put)
 		check(err)
 	}
-	clients, output := senders(heavyClients, ""), json.NewEncoder(os.Stdout)
+	clients := senders(heavyClients, "")
 	capacity(clients, time.Second/2) // to warm up
 	if *rate == 0 {
 		check(output.Encode(map[string]float64{"capacity": capacity(clients, *duration)}))

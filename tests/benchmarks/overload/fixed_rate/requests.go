@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -22,6 +23,8 @@ const (
 	prefix, prefixEnd = "read/", "read0"
 	prefixKeys        = 10
 	writtenKeys       = 1000
+
+	maxIdleConnections = 200
 )
 
 var (
@@ -35,7 +38,7 @@ type sender func(context.Context) error
 func randomKey() string { return fmt.Sprintf("written/%d", rand.Intn(writtenKeys)) }
 
 func dialer(source string) *net.Dialer {
-	result := &net.Dialer{Timeout: *timeout}
+	result := &net.Dialer{KeepAlive: -1}
 	if source != "" {
 		result.LocalAddr = &net.TCPAddr{IP: net.ParseIP(source)}
 	}
@@ -110,31 +113,62 @@ func nativeRequest() (method, path, body string) {
 		`"then":[{"put":"` + key + `","value":"` + value + `"},{"get":"` + prefix + `0"}]}`
 }
 
-// An HTTP client opens a connection whenever it has no idle one, and closes one that times out.
-func httpSender(member, source string, build func() (string, string, string)) sender {
-	transport := &http.Transport{
-		DialContext:         dialer(source).DialContext,
-		MaxConnsPerHost:     *maxPool,
-		MaxIdleConnsPerHost: *maxPool,
+type httpConnection struct {
+	net.Conn
+	reader *bufio.Reader
+}
+
+func (c *httpConnection) exchange(method, path, body string) (status int, err error) {
+	length := ""
+	if body != "" {
+		length = fmt.Sprintf("Content-Length: %d\r\n", len(body))
 	}
+	_, err = fmt.Fprintf(c, "%s %s HTTP/1.1\r\nHost: store\r\n%s\r\n%s", method, path, length, body)
+	if err != nil {
+		return 0, err
+	}
+	response, err := http.ReadResponse(c.reader, nil)
+	if err != nil {
+		return 0, err
+	}
+	_, err = io.Copy(io.Discard, response.Body)
+	return response.StatusCode, err
+}
+
+// An HTTP client opens a connection whenever it has no idle one, and closes one that times out.
+// Go's own transport does the same, but cannot open connections fast enough on one core.
+func httpSender(member, source string, build func() (string, string, string)) sender {
+	idle := make(chan *httpConnection, maxIdleConnections)
 	return func(ctx context.Context) error {
-		method, path, body := build()
-		url := "http://" + member + path
-		request, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
-		check(err)
-		response, err := transport.RoundTrip(request)
+		var connection *httpConnection
+		select {
+		case connection = <-idle:
+		default:
+			opened, err := dialer(source).DialContext(ctx, "tcp", member)
+			if err != nil {
+				return err
+			}
+			connection = &httpConnection{opened, bufio.NewReaderSize(opened, 2048)}
+		}
+		deadline, _ := ctx.Deadline()
+		connection.SetDeadline(deadline)
+		status, err := connection.exchange(build())
 		if err != nil {
+			connection.Close()
 			return err
 		}
-		defer response.Body.Close()
-		_, err = io.Copy(io.Discard, response.Body)
-		switch response.StatusCode {
+		select {
+		case idle <- connection:
+		default:
+			connection.Close()
+		}
+		switch status {
 		case http.StatusOK:
-			return err
+			return nil
 		case http.StatusTooManyRequests, http.StatusServiceUnavailable:
 			return errRefused
 		}
-		return errors.New(response.Status)
+		return errors.New(http.StatusText(status))
 	}
 }
 
