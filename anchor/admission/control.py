@@ -48,6 +48,7 @@ class AdmissionControl:
         self._urgent, self._ordinary = self._policies = AdmissionPolicy(), AdmissionPolicy()
         # While no request waits, priorities do not matter, and no request is classified.
         self.try_start = self._ordinary.try_start
+        self.count_loss = self._ordinary.count_loss
         loop: Any = get_hub().loop
         self._ticker = loop.timer(TICK_SECONDS, TICK_SECONDS)
         self._next_iteration = loop.timer(MIN_SLEEP_SECONDS)

@@ -1,7 +1,7 @@
 """The requests that wait for admission. Clients take turns, and so do the flows of each client.
 
 A *client* is a user, or else an address. A *flow* is one method on one gRPC connection. Over
-HTTP/1.1 it is all connections from one address, because each carries only one request at a time.
+HTTP/1.1 it is one kind of request from one address, because each connection carries only one.
 """
 
 from __future__ import annotations

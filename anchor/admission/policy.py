@@ -16,8 +16,8 @@ or the queue is seconds old and still grows.
 
 **Which are refused.** An overloaded node refuses early, while the client still listens. As in
 FQ-CoDel (RFC 8290), a flow whose queue empties now and then sends less than its fair share, and is
-left alone. A flow whose queue never empties keeps only its newest requests. The overload ends when
-nothing has been refused for ``CALM_SECONDS``.
+left alone; a few slots are reserved for such flows. A flow whose queue never empties is *heavy*,
+and keeps only its newest requests. The overload ends after ``CALM_SECONDS`` without a refusal.
 """
 
 from __future__ import annotations
@@ -37,9 +37,10 @@ if TYPE_CHECKING:
 
 TICK_SECONDS = 0.05
 
-MIN_RUNNING, INITIAL_RUNNING, MAX_RUNNING = 8, 128, 4096
-RESERVED_RUNNING = 8  # beyond the limit, for light clients
-TARGET_SECONDS = 0.15
+MIN_RUNNING, INITIAL_RUNNING, MAX_RUNNING = 12, 128, 4096
+RESERVED_RUNNING = 8  # for light clients; less than the lowest limit, so that the queue moves
+TARGET_SECONDS = 0.2
+_IDLE_TARGET_SECONDS = 0.3  # for an overloaded node that has CPU time to spare
 OVERDUE_SECONDS = 0.5  # a request that has run for this long no longer counts against the limit
 _SATURATED_FACTOR = 4  # on that time, because the request may then be waiting for the CPU
 _SMOOTHING = 0.25  # per tick; requests complete in rounds, which can be several ticks apart
@@ -77,6 +78,7 @@ class AdmissionPolicy:
         self.queue = FairQueue()
         self.refused: deque[Ticket] = deque()
         self._running: dict[Requester, float] = {}  # with the start of each, oldest first
+        self._overtakers: list[Requester] = []
         self._overdue: set[Requester] = set()
         self._heavy: dict[Hashable, float] = {}  # flows, with the time of their last refusal
         self._ticked_at: float | None = None
@@ -111,8 +113,11 @@ class AdmissionPolicy:
         is_light = ticket.flow not in flows if self.is_overloaded else not flows
         if not (is_light and self.queue.size):
             return False
-        if len(self._running) >= self.limit + RESERVED_RUNNING:
+        # The reserve is counted apart, because far more than a shrinking limit may be running.
+        self._overtakers = [each for each in self._overtakers if each in self._running]
+        if len(self._overtakers) >= RESERVED_RUNNING:
             return False
+        self._overtakers.append(ticket.requester)
         self._running[ticket.requester] = ticket.arrived_at
         return True
 
@@ -142,6 +147,10 @@ class AdmissionPolicy:
         self._running[ticket.requester] = now
         return ticket
 
+    def count_loss(self) -> None:
+        """Record that a client gave up before the node had read its request."""
+        self._lost += not self.is_at_rest
+
     def _refuse(self, ticket: Ticket) -> None:
         self._lost += 1
         self.refused.append(ticket)
@@ -167,6 +176,7 @@ class AdmissionPolicy:
         is_quiet = not (any(self._recent_sizes) or self.is_overloaded)
         if is_quiet and len(self._running) < INITIAL_RUNNING / 2:
             self._ticked_at, self.limit = None, INITIAL_RUNNING
+            self._heavy, self._overtakers = {}, []
             self._recent_losses.clear()
 
     def _detect_overload(self, now: float, flows: list[Flow]) -> None:
@@ -210,7 +220,7 @@ class AdmissionPolicy:
         if not has_queue:
             return _smoothed(self.limit, max(INITIAL_RUNNING, 2 * len(self._running)))
         if self.is_overloaded:  # Requests never run out, so the limit must not overshoot.
-            return max(self.limit + 1, _smoothed(self.limit, self._rate * 2 * TARGET_SECONDS))
+            return max(self.limit + 1, _smoothed(self.limit, self._rate * _IDLE_TARGET_SECONDS))
         return 2 * self.limit
 
 

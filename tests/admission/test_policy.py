@@ -108,6 +108,6 @@ def test_a_full_queue_displaces_the_requests_of_the_heaviest_client(monkeypatch)
     node, heavy, light = Node(), Sender(), Sender("light")
     node.send(heavy, 1000)
     assert node.policy.queue.size == 300
-    node.send(light)
+    node.send(light, policy.RESERVED_RUNNING + 1)
     node.run(1)
-    assert light.served == 1
+    assert light.served == policy.RESERVED_RUNNING + 1

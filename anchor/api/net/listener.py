@@ -43,10 +43,15 @@ class ClientListener(Acceptor):
     """
 
     def __init__(
-        self, listener: socket, serve: Callable[[socket, Any], None], max_sockets: int
+        self,
+        listener: socket,
+        serve: Callable[[socket, Any], None],
+        max_sockets: int,
+        on_abandoned: Callable[[], None],
     ) -> None:
         super().__init__(listener, serve)
         self._serve = serve
+        self._on_abandoned = on_abandoned
         self._kind = listener.family, listener.type, listener.proto
         self._free_sockets = max_sockets
         self._waiting: OrderedDict[object, deque[_Accepted]] = OrderedDict()  # by host
@@ -108,6 +113,7 @@ class ClientListener(Acceptor):
             return False
         _close(accepted.descriptor)
         self._on_closed()
+        self._on_abandoned()
         return True
 
     def _run(self, accepted: _Accepted) -> None:

@@ -37,6 +37,8 @@ _GATEWAY_REFUSAL = GatewayError(
     server_error(Code.RESOURCE_EXHAUSTED, "too many requests"), encode_error
 ).to_response(None)
 
+_KIND_BYTES = len(b"PUT /kv/")  # enough to tell most methods and routes apart
+
 _OTHER_FIELDS = (
     rb"(?>(?:(?![CTEcte](?i:ontent-length|ransfer-encoding|xpect|onnection(?!: keep-alive\r)))"
     rb"[A-Za-z0-9-]++:[\t -~]*+\r\n)*)"
@@ -83,7 +85,7 @@ class HttpAdmission:
         if priority is Priority.EXEMPT or request_length(data) != len(data):
             return False
         on_decided = partial(self._on_decided, connection, data)
-        self._control.enqueue(_ticket(connection, now, on_decided), priority)
+        self._control.enqueue(_ticket(connection, data, now, on_decided), priority)
         return True
 
     def _on_decided(self, connection: Connection, data: bytes, is_admitted: bool) -> None:  # noqa: FBT001 - a callback
@@ -109,7 +111,7 @@ class HttpAdmission:
             return True
         connection.deadline = NEVER
         decision: Waiter[bool] = Waiter()
-        self._control.enqueue(_ticket(connection, now, decision.switch), priority)
+        self._control.enqueue(_ticket(connection, buffer, now, decision.switch), priority)
         with Queueing():
             return decision.get()
 
@@ -135,5 +137,8 @@ class HttpAdmission:
         return serialize_response(response, self.date_line, without_body=is_head, close=close)
 
 
-def _ticket(connection: Connection, now: float, on_decided: Callable[[bool], None]) -> Ticket:
-    return Ticket(connection, connection.client, connection.host, now, math.inf, on_decided)
+def _ticket(
+    connection: Connection, data: bytes, now: float, on_decided: Callable[[bool], None]
+) -> Ticket:
+    flow = connection.client, connection.host, data[:_KIND_BYTES]
+    return Ticket(connection, connection.client, flow, now, math.inf, on_decided)

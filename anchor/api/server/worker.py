@@ -115,7 +115,9 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
             sys.setswitchinterval(GIL_SWITCH_SECONDS)
         [listener] = self.sockets
         serve = partial(self.dispatcher.serve, listener)
-        server = ClientListener(listener, serve, self.app.limits.max_sockets)
+        server = ClientListener(
+            listener, serve, self.app.limits.max_sockets, self.grpc_server.admission.count_loss
+        )
         server.start()
         while self.alive:
             self.notify()

@@ -1,0 +1,67 @@
+"""The order in which a backlog of real connections is set up."""
+
+from contextlib import ExitStack
+
+import gevent
+import pytest
+from gevent import socket
+from gevent.queue import Queue
+
+from anchor.api.net import listener
+from anchor.api.net.listener import SETUPS_PER_ITERATION, ClientListener
+
+
+class Port:
+    """A listening socket whose clients connect before it accepts any."""
+
+    def __init__(self, stack):
+        self.abandoned, self.iterations = [], []
+        self._stack = stack
+        self._socket = stack.enter_context(socket.socket())
+        self._socket.bind(("127.0.0.1", 0))
+        self._socket.listen(100)
+
+    def connect(self, host="127.0.0.1"):
+        client = socket.create_connection(self._socket.getsockname(), source_address=(host, 0))
+        return self._stack.enter_context(client)
+
+    def set_up(self, count, max_sockets=100):
+        """Return the addresses of the first connections that are served."""
+        served = Queue()
+
+        def serve(_client, address):
+            self.iterations.append(gevent.get_hub().loop.iteration)
+            served.put(address)
+
+        server = ClientListener(self._socket, serve, max_sockets, lambda: self.abandoned.append(1))
+        self._stack.callback(server.close)
+        server.start()
+        return [served.get(timeout=60) for _ in range(count)]
+
+
+@pytest.fixture
+def port(monkeypatch):
+    monkeypatch.setattr(listener, "BACKLOG_SECONDS", 1000)
+    with ExitStack() as stack:
+        yield Port(stack)
+
+
+def test_addresses_take_turns_and_the_event_loop_polls_in_between(port):
+    first, *others = (port.connect().getsockname() for _ in range(40))
+    light = port.connect("127.0.0.2").getsockname()
+    assert port.set_up(41) == [first, light, *others]
+    assert max(map(port.iterations.count, port.iterations)) <= SETUPS_PER_ITERATION
+
+
+def test_a_backlog_is_served_newest_first_without_its_closed_connections(port, monkeypatch):
+    monkeypatch.setattr(listener, "BACKLOG_SECONDS", -1)
+    clients = [port.connect() for _ in range(6)]
+    for client in clients[::2]:
+        client.close()
+    assert port.set_up(3) == [client.getsockname() for client in clients[::-2]]
+    assert len(port.abandoned) == 3
+
+
+def test_accepting_resumes_when_a_socket_is_free(port):
+    addresses = [port.connect().getsockname() for _ in range(5)]
+    assert port.set_up(5, max_sockets=2) == addresses
