@@ -24,6 +24,7 @@ from anchor.fsm.transaction import encode_counts
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import Compacted
+from anchor.system.request_trace import current_requester
 
 if TYPE_CHECKING:
     from anchor.fsm import Comparison
@@ -34,7 +35,7 @@ def evaluate_read_only(
     store: Store, transaction: Transaction, consistency: Consistency, timeout_seconds: float
 ) -> Result:
     """Return the result of a transaction that has no puts or deletes. Raises a NodeError."""
-    store.read(b"", consistency, timeout_seconds)
+    store.read(b"", consistency, timeout_seconds, current_requester.get())
     store.reads.authorize_reads(transaction)
     while True:
         context = ReadContext()

@@ -139,6 +139,10 @@ class ReadQueue:
         # A request that never gets a response must not block later ones.
         self._in_flight = {n: request for n, request in self._in_flight.items() if request.waiters}
 
+    def waiters(self) -> list[Pending]:
+        """Return the waiters of all reads."""
+        return [waiter for waiters in self._all_waiters() for waiter in waiters]
+
     def _all_waiters(self) -> list[list[Pending]]:
         in_flight = (request.waiters for request in self._in_flight.values())
         return [*self._queued.values(), *in_flight, *(entry[2] for entry in self._confirmed)]

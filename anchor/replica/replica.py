@@ -182,6 +182,9 @@ class Replica:
         self._access_version = machine.access_version
         # Called with the requests that stop queueing, because they now wait for Raft.
         self.on_dispatch: Callable[[Sequence[Pending]], None] = lambda _waiters: None
+        # Called in each sweep, and before a new leader gets the requests that have waited for it.
+        self.drop_abandoned: Callable[[], None] = lambda: None
+        self._dispatched_term = 0
         self.trusts_leases = True  # False if another voter could elect a leader within a lease
 
     # ----------------------------------------------------------------- inputs
@@ -207,14 +210,19 @@ class Replica:
 
         ``now`` must come from the same clock as the waiters' deadlines.
         """
-        self.writes.expire(now, self._leader_known)
-        self.reads.expire(now, self._leader_known)
+        self.drop_abandoned()
+        self.expire(now)
         self.back_pressure.measure()
         self.propose_expiry()
         self._propose_compaction()
         others = self.raft.configuration.voters - {self.raft.id}
         if self.raft.role is Role.LEADER and others and self._another_should_lead():
             give_up_leadership(self.raft)
+
+    def expire(self, now: float) -> None:
+        """Fail the requests whose deadline has passed."""
+        self.writes.expire(now, self._leader_known)
+        self.reads.expire(now, self._leader_known)
 
     def _another_should_lead(self) -> bool:
         """Whether this disk is much slower than those of a majority, or does not respond at all.
@@ -535,12 +543,16 @@ class Replica:
             self._access_version = self.machine.access_version
             self.writes.reauthorize_queued()
 
-    def _dispatch_queued(self) -> None:
+    def _dispatch_queued(self) -> None:  # noqa: C901 - the hot path, where calls cost time
         """Send the queued writes and reads to the leader: the local core or another node."""
         leader_id = self.raft.leader_id
         if leader_id is None or self._retry_after_tick:
             return
-        leader = (self.raft.term, leader_id)
+        term = self.raft.term
+        if term != self._dispatched_term:
+            self._dispatched_term = term
+            self.drop_abandoned()
+        leader = (term, leader_id)
         is_leader = leader_id == self.raft.id
         batches: Sequence[Batch] = ()
         if (

@@ -297,6 +297,10 @@ class WriteQueue:
             raise Overloaded("too many writes are waiting for this node; try again later")
         self._queued_bytes += size_bytes
 
+    def unsent_waiters(self) -> list[Pending]:
+        """Return the waiters of the queued writes, which no leader can apply."""
+        return [waiter for batch in self._queued for waiter in batch.waiters]
+
     def has_unsent(self, leader: Hashable) -> bool:
         """Return whether any batch is queued, or may have to be sent to ``leader`` again."""
         return bool(self._small or self._bulk or (self._in_flight and leader != self._sent_to))

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import re
+import socket
+import struct
+from contextlib import ExitStack, closing
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 import pytest
@@ -9,6 +14,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from tests.cluster.processes import running_cluster
+from tests.etcd.grpc.raw_client import DATA, END_HEADERS, END_STREAM, HEADERS, RawClient, frame
 from tests.etcd.servers import Stubs
 from tests.waiting import eventually
 
@@ -48,3 +54,45 @@ def test_only_serializable_reads_work_without_a_leader(tmp_path: Path) -> None:
             body = b'{"success": [{"request_range": {"key": "YQ==", "serializable": true}}]}'
             status, *rest = first.request("POST", "/v3/kv/txn", body)
             assert (status, "aGVyZQ==" in str(rest)) == (200, True)
+
+
+def test_only_deletions_outlast_their_clients_while_there_is_no_leader(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 2, "--request-timeout", "120s") as cluster, ExitStack() as stack:
+        first, other = cluster.nodes
+
+        def await_pending(count: int) -> None:
+            line = re.compile(rb"anchor_server_proposals_pending %d\b" % count)
+            eventually(f"{count} wait", lambda: line.search(first.request("GET", "/metrics")[2]))
+
+        def send(method: str, path: str, body: bytes = b"") -> socket.socket:
+            connection = stack.enter_context(closing(first.connection(60)))
+            connection.request("GET", "/livez")  # The first request does not take the fast path.
+            connection.getresponse().read()
+            connection.request(method, path, body)
+            return connection.sock
+
+        assert first.request("PUT", "/kv/released?ttl=1h", b"")[0] == 200
+        other.kill_and_wait()
+        eventually("no leader is known", lambda: not first.status()["leader_id"])
+        half_closed = send("PUT", "/kv/kept")
+        half_closed.shutdown(socket.SHUT_WR)
+        grpc = RawClient(SimpleNamespace(port=first.http_port))
+        for stream_id, prev_kv in (1, False), (3, True):
+            put = pb.PutRequest(key=b"a", prev_kv=prev_kv).SerializeToString()
+            grpc.send(frame(HEADERS, END_HEADERS, stream_id, grpc.block("/etcdserverpb.KV/Put")))
+            grpc.send(frame(DATA, END_STREAM, stream_id, len(put).to_bytes(5, "big") + put))
+        leaving = (
+            grpc.sock,
+            send("PUT", "/kv/a"),
+            send("POST", "/v3/kv/put", b'{"key": "YQ=="}'),
+            send("DELETE", "/kv/released"),
+        )
+        await_pending(6)
+        for each in leaving:
+            each.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            each.close()
+        await_pending(2)
+        other.start()
+        assert half_closed.recv(1024).startswith(b"HTTP/1.1 200")
+        await_pending(0)
+        assert [first.request("GET", f"/kv/{key}")[0] for key in ("a", "released")] == [404, 404]

@@ -135,9 +135,9 @@ class AuthorizedRequests:
         if not caller.name or caller.permissions is None:
             return False
         if isinstance(request, _COMMANDS):
-            command, keys, timeout_seconds, _ = request
+            command, keys, timeout_seconds, _, requester = request
             author = author_tag(caller.name, message)
-            request = make_tuple(type(request), (command, keys, timeout_seconds, author))
+            request = make_tuple(type(request), (command, keys, timeout_seconds, author, requester))
         context = _context_template(caller, host).copy()  # It cannot be entered twice at once.
         if self._is_known_allowed(caller, request):
             self._forward(context, request, on_done)

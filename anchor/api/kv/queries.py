@@ -20,7 +20,7 @@ from anchor.fsm import KEY_PREFIX
 from anchor.node.consistency import Consistency
 from anchor.node.requests.request import Read, execute
 from anchor.node.watch.fan_out import NullFormat, WatchScope
-from anchor.system.request_trace import note_long_wait
+from anchor.system.request_trace import current_requester, note_long_wait
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -137,7 +137,8 @@ class LongPoll:
                 store.reads.read_as_of(key, self._since, consistency, timeout_seconds)
             )
             consistency = Consistency.STALE
-        entry, revision = execute(store, Read(key, consistency, timeout_seconds))
+        read = Read(key, consistency, timeout_seconds, current_requester.get())
+        entry, revision = execute(store, read)
         if self._since is None:
             initial_index = _mod_index(entry)
         while not self._has_changed(initial_index, entry):

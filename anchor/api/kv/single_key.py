@@ -32,7 +32,7 @@ from anchor.fsm import Status, encode_delete, encode_lifetime, encode_put
 from anchor.node.consistency import Consistency
 from anchor.node.requests.request import Read, Write, author_tag, current_author, wait_for
 from anchor.replica.errors import CommitUnknown, NodeError, NoLeader, Unauthenticated
-from anchor.system.request_trace import current_message
+from anchor.system.request_trace import current_message, current_requester
 from anchor.system.text import counted
 
 if TYPE_CHECKING:
@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from anchor.api.limits import Limits
     from anchor.api.store import ApiStore
     from anchor.fsm import KeyValue, Lifetime, Result
+    from anchor.system.request_trace import Requester
 
 _log = logging.getLogger("anchor.api")
 
@@ -91,7 +92,13 @@ class SingleKeyHandler:
         try:
             consistency = parse_consistency(options[0])
             request, encode = self.decode(
-                method, target, options, read_body, current_author(), current_message.get()
+                method,
+                target,
+                options,
+                read_body,
+                current_author(),
+                current_message.get(),
+                current_requester.get(),
             )
         except Exception as error:  # noqa: BLE001 - every error becomes a response
             if consistency is not None and method in _READS:
@@ -107,6 +114,7 @@ class SingleKeyHandler:
         read_body: Callable[[], bytes],
         author: str,
         message: str,
+        requester: Requester | None,
     ) -> tuple[Read | Write, Encoder]:
         """Return the request to submit for a target in origin form, and its encoder.
 
@@ -122,7 +130,7 @@ class SingleKeyHandler:
                 as_json,
                 consistency,
             )
-            read = make_named_tuple(Read, (key, consistency, limits.request_timeout))
+            read = make_named_tuple(Read, (key, consistency, limits.request_timeout, requester))
             return read, partial(self._encode_read, key, read_options)
         is_put, expiry = method in _PUTS, None
         if not is_put and method != b"DELETE":
@@ -143,7 +151,7 @@ class SingleKeyHandler:
         if conditions is not None or expiry is not None:
             command = self._with_options(command, conditions, expiry)
         tag = author_tag(author, message)
-        write = make_named_tuple(Write, (command, key, limits.request_timeout, tag))
+        write = make_named_tuple(Write, (command, key, limits.request_timeout, tag, requester))
         return write, partial(self._encode_write, is_put, conditions, expiry)
 
     def _with_options(

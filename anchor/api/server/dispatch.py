@@ -129,7 +129,7 @@ class Dispatcher:
         if close or len(data) != head_bytes + body_bytes or not target.startswith(KEY_PREFIX):
             return False
         request, encode = self._key_values.decode(
-            method, target, options, lambda: data[head_bytes:], connection.host, message
+            method, target, options, lambda: data[head_bytes:], connection.host, message, connection
         )
         on_done = partial(self._respond_from_loop, connection, data, method, encode)
         return self._submit_as(token, connection.user, connection.host, request, on_done, message)

@@ -518,6 +518,15 @@ class _CallbackCall:
         self._connection = connection
         self._call = call
 
+    @property
+    def connection_id(self) -> int:
+        """A number that is the same for all calls of one connection."""
+        return id(self._connection)
+
+    def has_cancelled(self, *, others_wait: bool) -> bool:
+        """Return whether the call was cancelled, has timed out or has lost its connection."""
+        return self._call.has_cancelled(others_wait=others_wait)
+
     def origin(self) -> tuple[bytes | None, str, str, str]:
         """Return the client's token, the user of its certificate, its host and its message."""
         socket, call = self._connection.client, self._call

@@ -16,12 +16,12 @@ from typing import TYPE_CHECKING, Protocol
 from weakref import WeakValueDictionary
 
 from gevent import get_hub
-from gevent.lock import BoundedSemaphore
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.permissions import ROOT, permission_range, to_permissions
+from anchor.node.requests.cancellation import has_client_gone
 from anchor.replica.errors import NodeError
 from anchor.security.access_policy import current_caller
 from anchor.security.names import NAME_RULE, is_valid_name
@@ -44,6 +44,8 @@ from anchor.security.users import (
     token_record_name,
     verify_password,
 )
+from anchor.system.budget import Budget
+from anchor.system.request_trace import current_requester
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -52,6 +54,7 @@ if TYPE_CHECKING:
     from anchor.etcd.context import ServiceContext
     from anchor.fsm import KeyRange
     from anchor.security.users import Accounts
+    from anchor.system.request_trace import Requester
 
     _T = TypeVar("_T")
 
@@ -104,8 +107,8 @@ class AuthService:
     def __init__(self, context: ServiceContext, user_admin: UserAdmin) -> None:
         self._context = context
         self._user_admin = user_admin
-        self._hash_slots = BoundedSemaphore(MAX_CONCURRENT_LOGINS)
-        self._user_slots: WeakValueDictionary[str, BoundedSemaphore] = WeakValueDictionary()
+        self._hash_slots = Budget(MAX_CONCURRENT_LOGINS)
+        self._user_slots: WeakValueDictionary[str, Budget] = WeakValueDictionary()
 
     # --- Authentication ---
 
@@ -124,7 +127,9 @@ class AuthService:
         if accounts.token_user(hash_token(password.encode())) == name:
             return pb.AuthenticateResponse(header=self._context.header(), token=password)
         user = accounts.users.get(name, User())
-        if not self._run_in_thread(name, verify_password, password, user.password):
+        if not self._run_in_thread(
+            name, verify_password, password, user.password, requester=current_requester.get()
+        ):
             self._user_admin.audit_failed_login(name)
             raise server_error(
                 Code.INVALID_ARGUMENT, "authentication failed, invalid user ID or password"
@@ -385,18 +390,28 @@ class AuthService:
     def _ok_response(self) -> pb.AuthResponse:
         return pb.AuthResponse(header=self._context.header())
 
-    def _run_in_thread(self, name: str, function: Callable[..., _T], *arguments: str) -> _T:
+    def _run_in_thread(
+        self,
+        name: str,
+        function: Callable[..., _T],
+        *arguments: str,
+        requester: Requester | None = None,
+    ) -> _T:
         """Run a password hash in the thread pool, with limited concurrency.
 
         Each user name has its own queue first, so that a flood of logins delays other users little.
+        Nothing is hashed for a ``requester`` that has gone meanwhile.
         """
-        deadline = time.monotonic() + self._context.timeout_seconds
-        user_slots = self._user_slots.setdefault(name, BoundedSemaphore(MAX_CONCURRENT_LOGINS))
+        began = time.monotonic()
+        deadline = began + self._context.timeout_seconds
+        user_slots = self._user_slots.setdefault(name, Budget(MAX_CONCURRENT_LOGINS))
         with ExitStack() as held:
             for slots in (user_slots, self._hash_slots):
-                if not slots.acquire(timeout=max(0.0, deadline - time.monotonic())):
+                if not slots.reserve(1, deadline - time.monotonic()):
                     raise server_error(Code.RESOURCE_EXHAUSTED, "too many requests")
-                held.callback(slots.release)
+                held.callback(slots.release, 1)
+                if has_client_gone(requester, time.monotonic() - began, slots.waiting):
+                    raise server_error(Code.RESOURCE_EXHAUSTED, "too many requests")
             result: _T = get_hub().threadpool.apply(function, arguments)
             return result
 

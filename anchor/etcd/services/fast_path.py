@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
-from anchor.etcd.error_mapping import to_etcd_error
+from anchor.etcd.error_mapping import error_after_write, to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.responses.key_values import value_prefix
 from anchor.etcd.services.kv import abort_error
@@ -44,7 +44,7 @@ from anchor.node.reads.context import CHUNK_BYTES
 from anchor.node.requests.request import Read, Txn, Write, author_tag
 from anchor.replica.errors import NodeError
 from anchor.settings import MAX_KEY_BYTES
-from anchor.system.request_trace import current_trace
+from anchor.system.request_trace import Requester, current_requester, current_trace
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -63,7 +63,7 @@ _COUNT_ONE = pb.RangeResponse(count=1).SerializeToString()
 _LINEARIZABLE, _ABORTED = Consistency.LINEARIZABLE, Status.ABORTED
 
 
-class UnaryCall(Protocol):
+class UnaryCall(Requester, Protocol):
     """A call that waits for its response. It is ended by one of the last three methods."""
 
     def origin(self) -> tuple[bytes | None, str, str, str]:
@@ -111,7 +111,7 @@ class FastPathService:
         if not (0 < size < _SHORT_KEY_BYTES and message[0] == _KEY_TAG and message[1] == size):
             return False
         key = message[_HEADER_BYTES:]
-        request = make_tuple(Read, (key, _LINEARIZABLE, self._timeout))
+        request = make_tuple(Read, (key, _LINEARIZABLE, self._timeout, call))
         return self._submit(request, call, partial(self._on_read, call, key))
 
     def put(self, message: bytes, call: UnaryCall) -> bool:
@@ -136,7 +136,7 @@ class FastPathService:
             command = encode_put(key, put.value)
             if lifetime := lease_expiry(put.lease):
                 command += encode_lifetime(lifetime)
-        request = make_tuple(Write, (command, key, self._timeout, self._author_of(call)))
+        request = make_tuple(Write, (command, key, self._timeout, self._author_of(call), call))
         return self._submit(request, call, partial(self._on_written, call))
 
     def txn(self, message: bytes, call: UnaryCall) -> bool:
@@ -148,7 +148,7 @@ class FastPathService:
             return False
         if update := to_update_command(message):
             command, key, reads = update
-            fields = command, frozenset((key,)), self._timeout, self._author_of(call)
+            fields = command, frozenset((key,)), self._timeout, self._author_of(call), call
             on_updated = partial(self._on_updated, call, message, key if reads else None)
             return self._submit(make_tuple(Txn, fields), call, on_updated)
         try:
@@ -165,7 +165,7 @@ class FastPathService:
         ):
             return False  # Authorizing that may block.
         on_done = partial(self._on_transacted, call, message, request)
-        txn = Txn(encode_command(transaction), keys, self._timeout, self._author_of(call))
+        txn = Txn(encode_command(transaction), keys, self._timeout, self._author_of(call), call)
         return self._submit(txn, call, on_done)
 
     def _author_of(self, call: UnaryCall) -> bytes:
@@ -215,7 +215,7 @@ class FastPathService:
         elif (encoded := encode_without_records(request, outcome)) is not None:
             call.respond(self._member.encode_header(outcome.revision) + encoded)
         else:
-            call.run_on_greenlet(message, partial(self._read_results, copy_context(), outcome))
+            self._respond_with_records(call, message, outcome)
 
     def _on_updated(
         self, call: UnaryCall, message: bytes, read_key: bytes | None, outcome: Result | Exception
@@ -230,7 +230,7 @@ class FastPathService:
         elif read_key is None:
             call.respond(self._member.encode_header(outcome.revision))
         elif (response := self._encode_conflict(read_key, outcome.revision)) is None:
-            call.run_on_greenlet(message, partial(self._read_results, copy_context(), outcome))
+            self._respond_with_records(call, message, outcome)
         elif len(response) < _LARGE_BYTES:
             call.respond(response)
         else:
@@ -255,6 +255,12 @@ class FastPathService:
         # An element of ``responses``, and in it a ``response_range``.
         sizes = varint(1 + len(size) + len(read)), size
         return b"%b\x1a%b\x0a%b%b" % (self._member.encode_header(revision), *sizes, read)
+
+    def _respond_with_records(self, call: UnaryCall, message: bytes, result: Result) -> None:
+        if call.has_cancelled(others_wait=False):
+            call.fail(error_after_write())
+        else:
+            call.run_on_greenlet(message, partial(self._read_results, copy_context(), result))
 
     def _read_results(
         self, caller: Context, result: Result, request: pb.TxnRequest
@@ -281,7 +287,7 @@ def _respond_on_greenlet(call: UnaryCall, request: bytes, response: bytes) -> No
 def _adopt(caller: Context) -> None:
     """Continue as the caller. A reused greenlet still has the user of its previous call."""
     for variable, value in caller.items():
-        if variable is not current_trace:
+        if variable is not current_trace and variable is not current_requester:
             variable.set(value)
 
 

@@ -56,7 +56,7 @@ from anchor.node.read_only_txn import evaluate_read_only
 from anchor.node.reads.context import INLINE_BYTES, ReadContext
 from anchor.node.requests.request import Read, execute
 from anchor.replica.errors import Compacted, FutureRevision, NodeError
-from anchor.system.request_trace import note_keys
+from anchor.system.request_trace import current_requester, note_keys
 from anchor.system.yielding import yield_fairly
 
 if TYPE_CHECKING:
@@ -144,7 +144,8 @@ class KvService:
 
     def _get(self, key: bytes, consistency: Consistency) -> pb.RangeResponse | None:
         """Read one key, or return None if its value is large."""
-        found, revision = execute(self._store, Read(key, consistency, self._timeout))
+        read = Read(key, consistency, self._timeout, current_requester.get())
+        found, revision = execute(self._store, read)
         header = self._member.header(revision)
         if found is None:
             return pb.RangeResponse(header=header)
@@ -170,9 +171,9 @@ class KvService:
         Raises a NodeError.
         """
         store = self._store
-        store.read(b"", consistency, self._timeout)
+        store.read(b"", consistency, self._timeout, current_requester.get())
         if revision > store.state.revision and consistency is Consistency.STALE:
-            store.read(b"", Consistency.LINEARIZABLE, self._timeout)
+            store.read(b"", Consistency.LINEARIZABLE, self._timeout, current_requester.get())
         if revision > store.state.revision:
             raise FutureRevision("")
         if 0 < revision < store.state.compacted:

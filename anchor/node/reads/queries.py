@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from anchor.node.reads.listing import ListedSession
     from anchor.node.watch.fan_out import WatchHub
     from anchor.node.work_loop import WorkLoop
+    from anchor.system.request_trace import Requester
 
 _MAX_KEYS_AT_ONCE = 250  # of a session; more are read from a snapshot
 _PURGE_POLL_SECONDS = 0.01
@@ -58,7 +59,7 @@ class Reads:
         dependencies: NodeDependencies,
         scanner: Scanner,
         watches: WatchHub,
-        read: Callable[[bytes, Consistency, float], object],
+        read: Callable[[bytes, Consistency, float, Requester | None], object],
     ) -> None:
         self._read = read
         self._loop = loop
@@ -94,19 +95,22 @@ class Reads:
         with self._loop.read_guard:
             return self._machine.replaced_at(revision)
 
+    def _await_consistency(self, consistency: Consistency, timeout_seconds: float) -> None:
+        self._read(b"", consistency, timeout_seconds, current_requester.get())
+
     def _await_readable(
         self, revision: int, consistency: Consistency, timeout_seconds: float
     ) -> None:
         if revision:
             self._await_revision(revision, consistency, timeout_seconds)
         else:
-            self._read(b"", consistency, timeout_seconds)
+            self._await_consistency(consistency, timeout_seconds)
 
     def _catch_up(self, revision: int, consistency: Consistency, timeout_seconds: float) -> None:
         """Wait for the consistency, and for a revision that only the leader may have so far."""
-        self._read(b"", consistency, timeout_seconds)
+        self._await_consistency(consistency, timeout_seconds)
         if revision > self._machine.revision and consistency is not Consistency.LINEARIZABLE:
-            self._read(b"", Consistency.LINEARIZABLE, timeout_seconds)
+            self._await_consistency(Consistency.LINEARIZABLE, timeout_seconds)
 
     def _await_revision(
         self, revision: int, consistency: Consistency, timeout_seconds: float
@@ -178,7 +182,7 @@ class Reads:
         self, key_range: KeyRange, consistency: Consistency, timeout_seconds: float
     ) -> tuple[int, tuple[KeyRange, ...]]:
         """Return the current revision, and the parts of a range that the caller may ``scan``."""
-        self._read(b"", consistency, timeout_seconds)
+        self._await_consistency(consistency, timeout_seconds)
         return self._machine.revision, (key_range,)
 
     def scan(self, key_range: KeyRange, revision: int, context: ReadContext) -> Cursor:
@@ -227,13 +231,13 @@ class Reads:
         self, query: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
     ) -> LockPage:
         """List locks from one snapshot."""
-        self._read(b"", consistency, timeout_seconds)
+        self._await_consistency(consistency, timeout_seconds)
         with self._scanner.page() as snapshot:
             return page_of_locks(snapshot, query, limit, self._position())
 
     def lock_queue(self, name: bytes, timeout_seconds: float) -> QueueWatch:
         """Follow a lock's queue from its latest state on. The caller must close the result."""
-        self._read(b"", Consistency.LINEARIZABLE, timeout_seconds)
+        self._await_consistency(Consistency.LINEARIZABLE, timeout_seconds)
         return self._lock_queues.open(name)
 
     def entries(
@@ -263,7 +267,7 @@ class Reads:
 
     def backup(self, consistency: Consistency, timeout_seconds: float) -> BackupStream:
         """Start a backup of the whole state."""
-        self._read(b"", consistency, timeout_seconds)
+        self._await_consistency(consistency, timeout_seconds)
         self._await_purge()
         with self._reading_storage():
             return self._backups.begin()

@@ -60,6 +60,11 @@ class PendingRequest:
         """Whether there is an outcome."""
         return self._entry is None
 
+    @property
+    def request(self) -> Request | None:
+        """The request, until there is an outcome."""
+        return None if self._entry is None else self._entry[0]
+
     def resolve(self, outcome: object) -> None:
         """Queue the completion, unless there is one already, and drop the request's data."""
         entry, self._entry = self._entry, None

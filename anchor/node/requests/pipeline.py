@@ -17,12 +17,15 @@ import gevent
 
 from anchor.fsm import BatchOutcome, Result, decode_value
 from anchor.node.consistency import Consistency
+from anchor.node.requests import cancellation
 from anchor.node.requests.completions import CompletionQueue, PendingRequest, mark_sent, notify
 from anchor.node.requests.request import Read, Txn, Write, WriteAll
 from anchor.replica.errors import (
+    CommitUnknown,
     NodeError,
     PartialBatchError,
     PermissionsChanged,
+    RequestTimeout,
     Stalled,
     StalledWrite,
     WrongCluster,
@@ -45,6 +48,7 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.node")
 
 _STALE, _LEASE = Consistency.STALE, Consistency.LEASE
+_CLIENT_GONE = "the client cancelled the request or closed its connection"
 
 
 class RequestPipeline:
@@ -74,6 +78,7 @@ class RequestPipeline:
         self._completed_writes = CompletionQueue(self._complete_writes, loop.timeline.split_write)
         self._completed_reads = CompletionQueue(self._complete_reads, loop.timeline.split_read)
         self._replica.on_dispatch, self._machine.timeline = mark_sent, loop.timeline
+        self._replica.drop_abandoned = self._drop_abandoned
 
     def submit(self, request: Request, on_done: OnDone) -> None:
         """Start a request. ``on_done`` is called later with its result or a NodeError."""
@@ -95,6 +100,18 @@ class RequestPipeline:
                 self._start_write(request, pending)
         except Exception as error:  # noqa: BLE001 - as above
             pending.resolve(_as_outcome(error))
+
+    def _drop_abandoned(self) -> None:
+        """Time out the reads, and the writes that no leader has, whose clients have gone."""
+        replica, now, has_found = self._replica, time.monotonic(), False
+        waiters = [*replica.writes.unsent_waiters(), *replica.reads.waiters()]
+        for each in waiters:
+            if type(each) is PendingRequest and _is_abandoned(
+                each.request, now - each.started_at, len(waiters)
+            ):
+                each.deadline, has_found = now, True
+        if has_found:
+            replica.expire(now)
 
     # ----------------------------------------------------------------- writes
 
@@ -121,6 +138,8 @@ class RequestPipeline:
         if self._machine.access_version != access_version:
             # The write queue rejects outdated authorizations, but this write was not in it.
             raise PermissionsChanged("permissions changed meanwhile")
+        if _is_abandoned(request, time.monotonic() - pending.started_at, 1):
+            raise RequestTimeout(_CLIENT_GONE)
         self._admit_write(request, pending)
 
     def _admit_write(self, request: WriteRequest, pending: PendingRequest) -> None:
@@ -157,7 +176,12 @@ class RequestPipeline:
             if isinstance(outcome, NodeError):
                 metrics.write_failed(outcome, count)
             elif pending is not None:
-                metrics.writes.add(now - pending.started_at, count)
+                seconds = now - pending.started_at
+                metrics.writes.add(seconds, count)
+                # Only a transaction's response is expensive. A cancelled Lock needs its put's.
+                is_late_txn = seconds >= cancellation.MIN_WAIT_SECONDS and type(request) is Txn
+                if is_late_txn and _is_abandoned(request, seconds, len(completions)):
+                    outcome = CommitUnknown(_CLIENT_GONE)
             delivery.completion = completion
             notify(on_done, outcome)
         return 0
@@ -205,8 +229,10 @@ class RequestPipeline:
 
     def _look_up(self, completions: list[Completion]) -> tuple[list[object], int]:
         """Return the outcome of each read, and the total size of the records."""
+        began, oldest = time.monotonic(), completions[0][2]
+        if oldest is not None and began - oldest.started_at >= cancellation.MIN_WAIT_SECONDS:
+            _fail_abandoned_reads(completions, began)
         keys = [each[0].key for each in completions if each[3] is None]
-        began = time.monotonic()
         records = iter(self._machine.get_records(keys) if keys else ())
         now, revision, metrics = time.monotonic(), self._machine.revision, self._metrics
         outcomes: list[object] = []
@@ -227,6 +253,23 @@ class RequestPipeline:
                 metrics.count_immediate_read()
         delivery.lookup_seconds = now - began
         return outcomes, size_bytes
+
+
+def _is_abandoned(request: Request | None, waited_seconds: float, waiting: int) -> bool:
+    """Return whether a request's client has gone, and the request serves nobody else."""
+    if request is None or isinstance(request, WriteAll):
+        return False
+    if not cancellation.has_client_gone(request.requester, waited_seconds, waiting):
+        return False
+    return isinstance(request, Read) or cancellation.may_drop(request.command)
+
+
+def _fail_abandoned_reads(completions: list[Completion], now: float) -> None:
+    for position, (request, on_done, pending, error) in enumerate(completions):
+        if pending is None or error is not None:
+            continue
+        if _is_abandoned(request, now - pending.started_at, len(completions)):
+            completions[position] = request, on_done, pending, RequestTimeout(_CLIENT_GONE)
 
 
 def _run_step(step: Callable[..., None], request: WriteRequest, pending: PendingRequest) -> None:

@@ -2,6 +2,8 @@
 
 After ``CommitUnknown`` a write may or may not have been applied. Every other error guarantees that
 it was not, except for ``PartialBatchError``, which says how far a batch got.
+
+A request with a ``requester`` may fail early once that client has gone: see ``cancellation.py``.
 """
 
 from __future__ import annotations
@@ -17,13 +19,19 @@ from gevent.hub import Waiter
 
 from anchor.fsm import encode_author
 from anchor.security.access_policy import current_caller
-from anchor.system.request_trace import client_address, current_message, current_trace
+from anchor.system.request_trace import (
+    client_address,
+    current_message,
+    current_requester,
+    current_trace,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.fsm import KeyValue, Result, SessionResult
     from anchor.node.consistency import Consistency
+    from anchor.system.request_trace import Requester
 
 
 class Read(NamedTuple):
@@ -35,6 +43,7 @@ class Read(NamedTuple):
     key: bytes
     consistency: Consistency
     timeout_seconds: float
+    requester: Requester | None = None
 
 
 class Write(NamedTuple):
@@ -47,6 +56,7 @@ class Write(NamedTuple):
     key: bytes | None
     timeout_seconds: float
     author: bytes = b""  # from ``anchor.fsm.encode_author``
+    requester: Requester | None = None
 
 
 class Txn(NamedTuple):
@@ -56,6 +66,7 @@ class Txn(NamedTuple):
     keys: frozenset[bytes] | None
     timeout_seconds: float
     author: bytes = b""
+    requester: Requester | None = None
 
 
 class WriteAll(NamedTuple):
@@ -126,16 +137,25 @@ class BlockingCalls:
 
     submit: Submit
 
-    def read(self, key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
+    def read(
+        self,
+        key: bytes,
+        consistency: Consistency,
+        timeout_seconds: float,
+        requester: Requester | None = None,
+    ) -> KeyValue | None:
         """Read a key; return None if it does not exist. Even a stale read yields."""
-        found: KeyValue | None = execute(self, Read(key, consistency, timeout_seconds))[0]
+        request = Read(key, consistency, timeout_seconds, requester)
+        found: KeyValue | None = execute(self, request)[0]
         return found
 
     def write(
         self, command: bytes, key: bytes | None, timeout_seconds: float
     ) -> Result | SessionResult:
         """Apply a serialized command that writes one key, or none."""
-        request = Write(command, key, timeout_seconds, current_author_tag())
+        request = Write(
+            command, key, timeout_seconds, current_author_tag(), current_requester.get()
+        )
         result: Result | SessionResult = execute(self, request)
         return result
 
@@ -143,7 +163,7 @@ class BlockingCalls:
         self, command: bytes, keys: frozenset[bytes] | None, timeout_seconds: float
     ) -> Result | SessionResult:
         """Apply a serialized command that writes these keys; None means any key."""
-        request = Txn(command, keys, timeout_seconds, current_author_tag())
+        request = Txn(command, keys, timeout_seconds, current_author_tag(), current_requester.get())
         result: Result | SessionResult = execute(self, request)
         return result
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 from base64 import b64encode
+from contextvars import copy_context
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 from unittest.mock import Mock
@@ -31,7 +32,7 @@ from anchor.replica.errors import NoLeader
 from anchor.security.access_policy import CALL_REQUIREMENTS, NO_CALLER, current_caller
 from anchor.security.permissions import Permissions
 from anchor.security.users import USER, hash_password, verify_password
-from anchor.system.request_trace import spawn_with_context
+from anchor.system.request_trace import current_requester, spawn_with_context
 from tests.api.auth.secured_app import AFTER_AUTH_ENABLE, IN_BOTH_MODES, SecuredApp
 from tests.api.serving import serving
 from tests.api.stores import NodeStore, running_store
@@ -575,3 +576,14 @@ def test_a_flood_of_logins_does_not_queue_ahead_of_another_user(etcd: Etcd, monk
     gevent.joinall(logins, raise_error=True)
     assert checked.count("leaky") == 40
     assert checked.index("ann") < 35
+
+
+def test_no_password_is_hashed_for_a_client_that_has_gone(etcd: Etcd, monkeypatch) -> None:
+    verify = Mock(return_value=False)
+    monkeypatch.setattr("anchor.etcd.services.auth.verify_password", verify)
+    monkeypatch.setattr("anchor.node.requests.cancellation.MIN_WAIT_SECONDS", 0)
+    context = copy_context()
+    context.run(current_requester.set, SimpleNamespace(has_cancelled=lambda **_: True))
+    with pytest.raises(EtcdError, match="too many requests"):
+        context.run(etcd.log_in, "ann", "wrong")
+    assert not verify.called

@@ -30,6 +30,10 @@ class Call:
     def __init__(self) -> None:
         self.outcome: AsyncResult[bytes] = AsyncResult()
         self.retried = b""
+        self.is_cancelled = False
+
+    def has_cancelled(self, **_: bool) -> bool:
+        return self.is_cancelled
 
     def origin(self) -> tuple[bytes | None, str, str, str]:
         return None, "", "", ""
@@ -187,3 +191,13 @@ def test_node_errors_become_etcd_errors(
             call.wait()
         codes.append(error.value.code)
     assert codes == [Code.UNAVAILABLE, Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED]
+
+
+def test_no_response_is_built_for_a_cancelled_transaction(fast_path: FastPathService) -> None:
+    call, deletion = Call(), pb.DeleteRangeRequest(key=b"a", prev_kv=True)
+    request = pb.TxnRequest(success=[pb.RequestOp(request_delete_range=deletion)])
+    assert fast_path.txn(request.SerializeToString(), call)
+    call.is_cancelled = True
+    with pytest.raises(EtcdError):
+        call.wait()
+    assert not call.retried
