@@ -25,6 +25,7 @@ Guarantees
 - Each call has one deadline (``timeout`` seconds), however many endpoints it tries.
 - A read fails over to the next endpoint after any transient error: an unreachable endpoint, a
   missing leader or an overloaded node. Between rounds the client backs off with full jitter.
+  Under overload it pauses before each attempt.
 - Writes are retried too, and applied at most once: each carries a session ID and a sequence number,
   by which the cluster deduplicates it. Each concurrent write uses its own session. Sessions are
   opened on demand and deleted by ``close()``. With ``sessions=False``, meant for a program that

@@ -10,7 +10,7 @@ from __future__ import annotations
 import sys
 
 from anchor.client import connections, sync_io
-from anchor.client.core import lock_queue
+from anchor.client.core import backoff, lock_queue, retry
 
 _PREFIX = "anchor.client."
 
@@ -132,6 +132,8 @@ def install() -> None:
         if parent in sys.modules:  # the asyncio client may not be imported yet
             sys.modules[_PREFIX + old_path] = modules[_PREFIX + path]
             setattr(sys.modules[parent], name, modules[_PREFIX + path])
+    for name in ("BACKOFF_SECONDS", "MAX_BACKOFF_SECONDS"):
+        setattr(retry, name, getattr(backoff, name))
     for names in map(vars, modules.values()):
         names.update({old: names[new] for old, new in RENAMED.items() if new in names})
     vars(connections)["connect"] = sync_io.connect

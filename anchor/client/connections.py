@@ -143,6 +143,11 @@ class Request:
         return RetrySafety.UNSAFE
 
     @property
+    def is_renewal(self) -> bool:
+        """Whether this is a session's keepalive, which even an overloaded node serves."""
+        return self.path.startswith("/sessions/") and self.method == "POST"
+
+    @property
     def all_headers(self) -> dict[str, str]:
         """The headers to send, except for Host and the framing."""
         headers = {"Connection": "keep-alive", **self.headers}

@@ -16,8 +16,9 @@ from anchor.client.connections import (
     Request,
     Response,
 )
+from anchor.client.core.backoff import MAX_BACKOFF_SECONDS, OVERLOAD_SECONDS, Delays
 from anchor.client.core.resolver import LOOKUP_WAIT_SECONDS
-from anchor.client.core.responses import TryAgain, check_response, more_informative
+from anchor.client.core.responses import TryAgain, check_response, is_overload, more_informative
 from anchor.client.core.retry import ATTEMPT_FRACTION, CONNECT_SECONDS
 from anchor.client.errors import ClientError, Unreachable
 from anchor.client.sync_io import Download, describe_read_error
@@ -34,6 +35,7 @@ def open_download(client: Client, request: Request) -> Download:
     give_up_at = clock() + min(client.timeout, client.patience)
     last_error: ClientError | None = None
     paused_until = dict.fromkeys(client.endpoints, 0.0)
+    delays, overload_delays = Delays(RETRY_SECONDS, MAX_BACKOFF_SECONDS), Delays(*OVERLOAD_SECONDS)
     while True:
         is_resolving = False
         for endpoint in [each for each, until in paused_until.items() if until <= clock()]:
@@ -46,11 +48,19 @@ def open_download(client: Client, request: Request) -> Download:
             except TryAgain as retry:
                 last_error = more_informative(last_error, retry.error)
                 give_up_at, paused_until[endpoint] = deadline, clock() + retry.retry_after
+                if is_overload(retry.error):
+                    _pause(overload_delays, deadline, last_error)
         if is_resolving and clock() < deadline:
             continue
-        if last_error is not None and clock() + RETRY_SECONDS >= give_up_at:
-            raise last_error
-        time.sleep(RETRY_SECONDS)
+        if last_error is not None:
+            _pause(delays, give_up_at, last_error)
+
+
+def _pause(delays: Delays, deadline: float, error: ClientError) -> None:
+    """Back off, or raise the error if too little time remains for another attempt."""
+    if (remaining := deadline - clock()) <= RETRY_SECONDS:
+        raise error
+    time.sleep(min(delays.next(), remaining - RETRY_SECONDS / 2))
 
 
 def _start_download(client: Client, endpoint: str, request: Request, remaining: float) -> Download:

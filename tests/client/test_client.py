@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from anchor.api.http.target import path_form
 from anchor.client import Client, ClientError, CommitUnknown, NoLeader, Refused, Unreachable
 from anchor.client.connections import Request
-from anchor.client.core.retry import BACKOFF_SECONDS, MAX_BACKOFF_SECONDS
+from anchor.client.core.backoff import BACKOFF_SECONDS, MAX_BACKOFF_SECONDS
 from anchor.client.download import open_download
 from anchor.settings import split_address
 from tests.client.fakes import Act, FakeCluster, FakeNode, Reply, json_reply, problem

@@ -28,6 +28,7 @@ from anchor.cli.runner.run import EXITED, GRACE_SECONDS, Run
 from anchor.cli.runner.service import describe_start_error, shell_exit_code
 from anchor.client import Client, ClientError, Lock, Locked
 from anchor.client.clock import clock
+from anchor.client.core.backoff import OUTAGE_SECONDS, Delays
 from anchor.client.core.lock_protocol import TTL_SECONDS
 from anchor.client.core.responses import is_transient
 from anchor.system.text import printable
@@ -52,7 +53,6 @@ HOLDER_OPTIONS = (
 
 LOST = "lost"
 
-_RETRY_SECONDS = 1.0  # between campaigns while the cluster is unavailable
 _MIN_CHECK_SECONDS = 0.01  # between checks whether the lock is still held
 
 
@@ -124,7 +124,7 @@ class _LockRunner:
         outages are waited out indefinitely.
         """
         self._client.election(os.fsencode(self._plan.operands[0])).leader()
-        is_unavailable = False
+        is_unavailable, delays = False, Delays(*OUTAGE_SECONDS)
         while True:
             try:
                 code = self.run_once()
@@ -136,8 +136,9 @@ class _LockRunner:
                 if not is_unavailable:
                     print_error(f"{self._subject}: {printable(str(error), 300)}; retrying")
                 is_unavailable = True
-                time.sleep(_RETRY_SECONDS)
+                time.sleep(delays.next())
                 continue
+            delays.reset()
             is_unavailable = False
             if self._was_signaled or not self._was_lost:
                 return code

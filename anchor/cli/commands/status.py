@@ -23,6 +23,7 @@ from anchor.cli.output import (
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.routes import await_lookup, run_all
 from anchor.client import Client, ClientError, Unreachable
+from anchor.client.core.backoff import Delays
 from anchor.system.quorum import WitnessStatus, combine_witness, parse_witness
 
 if TYPE_CHECKING:
@@ -38,7 +39,7 @@ WAIT_OPTION = Option(
 PROBE_TIMEOUT_SECONDS = 1.0
 """The timeout for auxiliary requests, such as checking for a leader after a request timed out."""
 
-_READY_POLL_SECONDS = 0.1
+_READY_POLL_SECONDS = (0.1, 0.4)
 
 
 def status(client: Client, plan: RunSubcommand) -> int:
@@ -165,11 +166,12 @@ def ready(client: Client, plan: RunSubcommand) -> int:
     deadline = time.monotonic() + (plan.seconds("wait") or 0)
     run_all(partial(await_lookup, client, endpoint) for endpoint in client.endpoints)
     for endpoint in client.endpoints:
+        delays = Delays(*_READY_POLL_SECONDS)
         while failure := _readiness_failure(client, plan, endpoint):
             if time.monotonic() >= deadline:
                 reason, code = failure
                 return fail("ready", f"{endpoint}: {reason}", code)
-            time.sleep(_READY_POLL_SECONDS)
+            time.sleep(delays.next())
     return print_ok()
 
 

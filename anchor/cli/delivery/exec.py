@@ -22,7 +22,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.cli.delivery.formats import check_prefixes
-from anchor.cli.delivery.reconciler import CONNECT_SECONDS, Reconciler
+from anchor.cli.delivery.reconciler import Reconciler
 from anchor.cli.delivery.rollout import ROLLOUT_OPTIONS, check_rollout, rollout_of
 from anchor.cli.delivery.source import read_input
 from anchor.cli.delivery.target import Change, DeliveryError
@@ -35,6 +35,7 @@ from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.runner import service
 from anchor.cli.runner.run import Run, environment_of
 from anchor.client import ClientError
+from anchor.client.core.backoff import OUTAGE_SECONDS, Delays
 from anchor.client.core.responses import is_transient
 from anchor.system.text import printable
 
@@ -70,7 +71,7 @@ def run(client: Client, plan: RunSubcommand) -> int:
 
 
 def _read_when_available(client: Client, plan: RunSubcommand, subject: str) -> Input:
-    has_reported = False
+    has_reported, delays = False, Delays(*OUTAGE_SECONDS)
     while True:
         try:
             return read_input(client, [*map(os.fsencode, plan.operands)])
@@ -80,7 +81,7 @@ def _read_when_available(client: Client, plan: RunSubcommand, subject: str) -> I
             if not has_reported:
                 print_error(f"{subject}: {describe_error(error)}; waiting for the cluster")
             has_reported = True
-            time.sleep(CONNECT_SECONDS)
+            time.sleep(delays.next())
 
 
 def _variables(plan: RunSubcommand, keys: Input) -> dict[str, bytes]:

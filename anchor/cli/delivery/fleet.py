@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from anchor.client import ClientError, Key, Lock, Locked, Refused
 from anchor.client.connections import Request
+from anchor.client.core.backoff import jittered
 from anchor.client.core.idempotent_writes import open_session
 from anchor.client.core.lock_protocol import (
     RELEASE_SECONDS,
@@ -191,25 +192,29 @@ class Presence:
 
     def _run(self) -> None:
         reported = ""
+        period = RENEW_FRACTION * TTL_SECONDS
+        seconds = jittered(period)
         while True:
-            self._woken.wait(RENEW_FRACTION * TTL_SECONDS)
+            self._woken.wait(seconds)
             self._woken.clear()
             if self._is_closed:
                 return
             try:
                 self._publish()
-                reported = ""
+                reported, seconds = "", period
             except ClientError as error:
+                seconds = jittered(period)
                 if not is_transient(error) and str(error) != reported:
                     reported = str(error)
                     self.on_error(error)
 
     def _publish(self) -> None:
         is_new_session = self._renew()
+        timeout = min(self._client.timeout, RELEASE_SECONDS)  # The next renewal must be in time.
         number = 1
         while True:
             key = self._prefix + os.fsencode(self.host)
-            entry = self._client.entry(key)
+            entry = self._client.entry(key, timeout=timeout)
             found = _decode(Status, entry.value) if entry else None
             if self._has_joined and found and found.process != self._status.process:
                 number += 1
@@ -220,7 +225,7 @@ class Presence:
                 return
             is_unchanged = Key(key).mod_revision == (entry.mod_revision if entry else 0)
             put = {**Key(key).put(value), "session": self._session}
-            if self._client.txn([is_unchanged], [put]).succeeded:
+            if self._client.txn([is_unchanged], [put], timeout=timeout).succeeded:
                 return
 
     def _renew(self) -> bool:

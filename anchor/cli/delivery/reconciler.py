@@ -11,6 +11,7 @@ from anchor.cli.errors import print_error
 from anchor.cli.output import describe_error
 from anchor.client import ClientError
 from anchor.client.clock import clock
+from anchor.client.core.backoff import OUTAGE_SECONDS, Delays
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -23,7 +24,6 @@ QUIET_SECONDS, MAX_DELAY_SECONDS = 0.1, 2.0
 """A change is delivered once no other has followed for a moment, or else after the longer time."""
 
 MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 60.0
-CONNECT_SECONDS = 1.0  # between attempts while the cluster is unavailable
 RECHECK_SECONDS = 10.0  # between comparisons, which repair a target that another program changed
 
 
@@ -89,18 +89,21 @@ class Reconciler:
                 self._rollout.close()
 
     def _run(self) -> None:
-        retry_seconds = MIN_RETRY_SECONDS
+        outage_delays = Delays(*OUTAGE_SECONDS)
+        delivery_delays = Delays(MIN_RETRY_SECONDS, MAX_RETRY_SECONDS)
         while not self._is_closed:
             try:
                 self.step()
                 self._reported = ""
-                seconds, retry_seconds = RECHECK_SECONDS, MIN_RETRY_SECONDS
+                seconds = RECHECK_SECONDS
+                outage_delays.reset()
+                delivery_delays.reset()
             except ClientError as error:
                 self._report(error)
-                seconds = CONNECT_SECONDS
+                seconds = outage_delays.next()
             except DeliveryError as error:
                 self._report(error)
-                seconds, retry_seconds = retry_seconds, min(2 * retry_seconds, MAX_RETRY_SECONDS)
+                seconds = delivery_delays.next()
             if self._woken.wait(seconds):
                 self._await_quiet()
 

@@ -31,6 +31,7 @@ from anchor.cli.output import ERROR, OK, table, write, write_json
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.client import ClientError, Compacted
 from anchor.client.clock import clock
+from anchor.client.core.backoff import OUTAGE_SECONDS, Delays
 from anchor.client.core.responses import is_transient
 
 if TYPE_CHECKING:
@@ -68,16 +69,19 @@ def run(client: Client, plan: RunSubcommand) -> int:
 
 
 def _await_outcome(client: Client, root: bytes, deadline: float) -> list[Status]:
+    delays = Delays(*OUTAGE_SECONDS)
     while True:
         try:
             hosts = survey(client, root)
         except ClientError as error:
             if clock() >= deadline or not (is_transient(error) or isinstance(error, Compacted)):
                 raise
+            time.sleep(min(delays.next(), max(0.0, deadline - clock())))
         else:
             if clock() >= deadline or _state_of(hosts) != WAITING:
                 return hosts
-        time.sleep(_POLL_SECONDS)
+            delays.reset()
+            time.sleep(_POLL_SECONDS)
 
 
 def _state_of(hosts: list[Status]) -> str:

@@ -30,6 +30,7 @@ from anchor.cli.runner import service
 from anchor.cli.runner.run import EXITED, Run
 from anchor.client import ClientError
 from anchor.client.clock import clock
+from anchor.client.core.backoff import MAX_BACKOFF_SECONDS, Delays
 from anchor.client.core.credentials import VARIABLES
 from anchor.client.core.token_file import TokenFile
 from anchor.client.discovery.blocking import close_registrations
@@ -200,7 +201,7 @@ class _Supervisor:
 
     def _register(self) -> None:
         self._started.wait()
-        reported = ""
+        reported, delays = "", Delays(_POLL_SECONDS, MAX_BACKOFF_SECONDS)
         while self._registration is None:
             try:
                 self._registration = _open_registration(self._plan, self._report_error)
@@ -208,7 +209,7 @@ class _Supervisor:
                 if repr(error) != reported:
                     self._report_error(error)
                 reported = repr(error)
-                time.sleep(_POLL_SECONDS)
+                time.sleep(delays.next())
         if "check" in self._plan.options:
             self._run_checks(self._registration)
         elif not self._left.is_set():

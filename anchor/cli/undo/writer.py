@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from anchor.cli.errors import print_error
 from anchor.cli.undo.plan import State
 from anchor.client import Compacted, PreconditionFailed, Refused
+from anchor.client.core.backoff import MAX_BACKOFF_SECONDS, Delays
 from anchor.effects import Effect
 from anchor.reports.lines import show_key
 
@@ -68,13 +69,14 @@ class Writer:
     def _write_once_below_quota(self, on_progress: Callable[[int], None]) -> bool:
         """Write the rest, and give the node until the timeout to measure its data again."""
         deadline = time.monotonic() + self._client.timeout
+        delays = Delays(_QUOTA_POLL_SECONDS, MAX_BACKOFF_SECONDS)
         while True:
             try:
                 return self._write_pending(on_progress)
             except Refused as error:
                 if error.code != "quota_exceeded" or time.monotonic() >= deadline:
                     raise
-            time.sleep(_QUOTA_POLL_SECONDS)
+            time.sleep(delays.next())
 
     def _write_pending(
         self, on_progress: Callable[[int], None], *, only_deletions: bool = False

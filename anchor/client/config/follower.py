@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import logging
 import math
-import random
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from anchor.client.clock import clock
 from anchor.client.config.mirror import STEP_KEYS, sleep, tree_of
 from anchor.client.config.snapshot import EMPTY, ConfigUpdate, K, TreeBuilder, key_like
+from anchor.client.core.backoff import jittered
 from anchor.client.errors import ClientError, Compacted
 
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ class Follower:
             except ClientError as error:
                 self._mirror.record_error(error)
                 pause_seconds = RETRY_SECONDS
-            await sleep(self._mirror.runtime, random.uniform(0, pause_seconds))  # noqa: S311 - jitter
+            await sleep(self._mirror.runtime, jittered(pause_seconds))
 
     async def _follow(self) -> None:
         """Apply changes until ``reload`` is called. Raises ClientError."""
@@ -149,6 +149,7 @@ class Prober:
                 pass  # between two pages; the next probe reads a newer revision
             except ClientError as error:
                 mirror.record_error(error)
+                started_at = clock() - jittered(INTERVAL_SECONDS)  # randomizes the next probe
             await sleep(mirror.runtime, MIN_PAUSE_SECONDS)
 
     async def _probe(self, started_at: float, wanted_revision: int | None) -> None:

@@ -12,8 +12,9 @@ from anchor.client.errors import ClientError, Compacted
 
 if TYPE_CHECKING:
     from anchor.client.connections import Stream
+    from anchor.client.core.backoff import Backoff
     from anchor.client.core.lock_queue import LockQueue
-    from anchor.client.core.retry import Backoff, RetryingCaller
+    from anchor.client.core.retry import RetryingCaller
     from anchor.client.core.watch_resume import ResumingWatch
     from anchor.client.entries import Entry
 

@@ -31,7 +31,8 @@ from anchor.effects import Effect
 
 if TYPE_CHECKING:
     from anchor.client.connections import Response
-    from anchor.client.core.retry import Backoff, Caller, RetryingCaller
+    from anchor.client.core.backoff import Backoff
+    from anchor.client.core.retry import Caller, RetryingCaller
 
 DEDUPLICATION_PROTOCOL = 3
 """The first ``protocol_version`` with idempotency keys.

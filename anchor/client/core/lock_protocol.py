@@ -7,8 +7,9 @@ revision is the fencing token. It increases with each holder, even across a clus
 1. A waiter keeps one stream open, on which its node reports when its turn has come. It renews its
    session at each heartbeat of that stream and while it has none. It waits out outages, and loses
    its position only if the session has really ended.
-2. The holder renews the session with a read-only transaction that checks that the key exists.
-   Deleting the key therefore revokes the lock.
+2. The holder renews the session with a keepalive, which even an overloaded node serves. Unless the
+   response shows that the key is unchanged, a read-only transaction checks that it exists. Deleting
+   the key therefore revokes the lock.
 3. The holder trusts the lock for SAFE_FRACTION of the TTL, measured on its own clock from when it
    sent the last successful renewal. The cluster waits the full TTL and starts counting later, so
    the holder gives up before anyone else can get the lock.
@@ -32,7 +33,7 @@ from anchor.client.clock import clock
 from anchor.client.connections import Request
 from anchor.client.core.arguments import check_seconds, to_bytes
 from anchor.client.core.fork_safety import reset_after_fork
-from anchor.client.core.idempotent_writes import open_session
+from anchor.client.core.idempotent_writes import open_session, renew_session
 from anchor.client.core.lock_queue import GONE, HOLDING, WAITING, LockQueue, check_limit, limit_key
 from anchor.client.core.responses import SESSION_LOST, SessionLost, is_transient
 from anchor.client.core.retry import TimeBudget
@@ -42,8 +43,9 @@ from anchor.client.transactions import Key, outcome_of
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
+    from anchor.client.core.backoff import Backoff
     from anchor.client.core.idempotent_writes import Session
-    from anchor.client.core.retry import Backoff, Caller
+    from anchor.client.core.retry import Caller
     from anchor.client.transactions import Condition, Outcome
 
     Pace = Callable[[object, float, float], contextlib.AbstractAsyncContextManager[bool]]
@@ -250,13 +252,14 @@ class LockProtocol:
         except ClientError as error:
             if isinstance(error, Locked) or not is_transient(error):
                 raise
-        await backoff.pause()
+        await backoff.pause(self._waiter_budget(session).renew_at)
         return None
 
     def _waiter_budget(self, session: Session) -> TimeBudget:
         seconds = min(_REQUEST_FRACTION * session.ttl_seconds, self._queue.timeouts[0])
         urgent_at = session.used_at + _WAITER_URGENT_FRACTION * session.ttl_seconds
-        return replace(TimeBudget.start(seconds, seconds), urgent_at=urgent_at)
+        renew_at = session.used_at + _HEARTBEAT_FRACTION * session.ttl_seconds
+        return replace(TimeBudget.start(seconds, seconds), urgent_at=urgent_at, renew_at=renew_at)
 
     async def _keep_position(
         self, session: Session, deadline: float, backoff: Backoff, early_seconds: float = 0.0
@@ -331,6 +334,10 @@ class LockProtocol:
         budget = TimeBudget(clock(), deadline, deadline, urgent_at)
         transaction = {"if": [Key(self._queue_key(session)).version != 0]}
         try:
+            if await self._renew_unchanged(session, budget):
+                session.used_at = budget.started_at
+                return
+            budget = replace(budget, started_at=clock())
             outcome = await self._transact(transaction, session, budget)
         except ClientError as error:
             self.rejection = error if isinstance(error, Refused) else None
@@ -338,6 +345,16 @@ class LockProtocol:
         if not outcome.succeeded:
             self._drop_session(session)
             raise QueueEntryLost
+
+    async def _renew_unchanged(self, session: Session, budget: TimeBudget) -> bool:
+        """Return whether a keepalive confirms the keys. Raises ClientError at the deadline."""
+        revisions = [self.token, self.token] if self._limit > 1 else [self.token]
+        try:
+            return await renew_session(self._caller, session.id, budget) == revisions
+        except ClientError:
+            if clock() >= budget.deadline:
+                raise
+        return False
 
     def _drop_session(self, session: Session) -> None:
         if self._session is session:

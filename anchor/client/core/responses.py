@@ -123,6 +123,19 @@ def is_transient(error: ClientError) -> bool:
     return error.code in codes or _is_outage(error.status)
 
 
+def is_overload(error: ClientError) -> bool:
+    """Return whether a node has rejected the request for lack of capacity."""
+    return isinstance(error, Refused) and error.code == "overloaded"
+
+
+def may_be_stalled(error: ClientError) -> bool:
+    """Return whether a report of overload may be a fault of that node, such as a hung disk.
+
+    Admission control uses the same code, but never names the leader.
+    """
+    return isinstance(error, Refused) and bool(error.details.get("leader"))
+
+
 def is_session_limit(error: Refused) -> bool:
     """Return whether the cluster has no room for another session of this client."""
     return error.code == "overloaded" and error.details.get("limit") == "sessions"

@@ -10,6 +10,8 @@ any failure, by these rules:
 - A status from a node that has no leader, has no cluster yet or is in the wrong cluster is returned
   only if no other node has a better one.
 - An endpoint whose proxy has sent Retry-After gets no request of this client for that long.
+- After a report of overload, the call pauses before it tries any endpoint, since all nodes share
+  one leader. Renewals are exempt.
 - Once a write's outcome is unknown, only a response to that write resolves it. Another node's
   error, such as "no leader" or "too large", says nothing about the earlier attempt.
 
@@ -33,11 +35,14 @@ from anchor.client.connections import (
     Request,
     RetrySafety,
 )
+from anchor.client.core.backoff import OVERLOAD_SECONDS, Backoff, Delays
 from anchor.client.core.responses import (
     SessionLost,
     TryAgain,
     check_response,
+    is_overload,
     json_object,
+    may_be_stalled,
     more_informative,
     rejects_key_in_query,
 )
@@ -52,8 +57,8 @@ if TYPE_CHECKING:
     from anchor.client.connections import ConnectionPool, Response
     from anchor.client.endpoints import Endpoints
 
-BACKOFF_SECONDS = 0.05
-MAX_BACKOFF_SECONDS = 1.0
+OVERLOAD_MEMORY_SECONDS = 5.0
+"""For this long after a report of overload, a slow response is no reason for hedging."""
 
 CONNECT_SECONDS = 1.5
 """The connect timeout when there are other endpoints to try."""
@@ -106,6 +111,8 @@ class TimeBudget:
     """The deadline that applies while no endpoint accepts a connection."""
     urgent_at: float = math.inf
     """From then on the call retries quickly and ignores Retry-After, to save a lock."""
+    renew_at: float = math.inf
+    """The deadline that applies under overload, because the caller must then renew a session."""
 
     @classmethod
     def start(cls, seconds: float, connect_seconds: float) -> TimeBudget:
@@ -121,29 +128,6 @@ class TimeBudget:
     def allows_write(self) -> bool:
         """Whether enough time remains to start a write."""
         return self.remaining >= RESERVE_FRACTION * (self.deadline - self.started_at)
-
-
-class Backoff:
-    """Exponential backoff with full jitter: sleeps a random time up to a doubling bound."""
-
-    def __init__(
-        self, rng: random.Random, sleep: Callable[[float], Awaitable[None]], until: float
-    ) -> None:
-        self._rng = rng
-        self._sleep = sleep
-        self._until = until
-        self._bound = BACKOFF_SECONDS
-
-    @property
-    def is_over(self) -> bool:
-        """Whether the deadline has passed."""
-        return clock() >= self._until
-
-    async def pause(self) -> None:
-        """Sleep for the next delay, but not past the deadline."""
-        seconds = self._rng.uniform(0, self._bound)
-        self._bound = min(MAX_BACKOFF_SECONDS, 2 * self._bound)
-        await self._sleep(min(seconds, max(0.0, self._until - clock())))
 
 
 class Caller(Protocol):
@@ -180,12 +164,17 @@ class RetryingCaller:
         self._failed_discoveries = 0  # in a row
         self._responded_at: dict[str, float] = {}
         self._leaderless_at: dict[str, float] = {}  # when it last reported that it has no leader
+        self._overloaded_at = -math.inf
         self._paused: dict[str, tuple[float, ClientError]] = {}  # until when, and why
 
     def backoff(self, budget: TimeBudget) -> Backoff:
         """Return a new backoff for a call."""
         is_early = clock() < budget.urgent_at < budget.deadline
         return Backoff(self._rng, self._sleep, budget.urgent_at if is_early else budget.deadline)
+
+    def delays(self, first_seconds: float, max_seconds: float) -> Delays:
+        """Return delays from this caller's random generator."""
+        return Delays(first_seconds, max_seconds, self._rng)
 
     async def call(
         self, request: Request, budget: TimeBudget, last: Sequence[str] = ()
@@ -209,6 +198,7 @@ class RetryingCaller:
                     response = await self._attempt(endpoint, request, attempts)
                 except (TryAgain, Refused, SessionLost) as failure:
                     attempts.record_failure(failure, endpoint, started_at)
+                    await attempts.await_capacity(failure, self._rng, self._sleep)
                 else:
                     is_status = request.path == STATUS.path
                     if is_status and (deficiency := _deficiency(json_object(response))):
@@ -221,7 +211,8 @@ class RetryingCaller:
                 await self._on_success(endpoint, response, request, budget)
                 return response
             attempts.end_round()
-            if attempts.responded and attempts.responded[-1] not in self._paused:
+            may_discover = attempts.responded and not attempts.has_paused
+            if may_discover and attempts.responded[-1] not in self._paused:
                 await self._discover(attempts.responded[-1], REDISCOVERY_SECONDS, budget)
             await attempts.await_next_round(backoff)
             if backoff.is_over:
@@ -293,6 +284,8 @@ class RetryingCaller:
             delay = LATE_HEDGE_SECONDS
         elif self._responded_at.get(endpoint, -math.inf) > budget.started_at:
             delay = min(LATE_HEDGE_SECONDS, ATTEMPT_FRACTION * budget.remaining)
+        if not request.is_renewal:
+            delay = max(delay, self._overloaded_at + OVERLOAD_MEMORY_SECONDS - clock())
         return clock() + delay, budget.started_at + KEY_RETRY_SECONDS
 
     async def _on_silence(self, endpoint: str, hedge_from: float, hedge_until: float) -> bool:
@@ -336,12 +329,18 @@ class RetryingCaller:
             unreachable = error.to_unreachable()
             raise TryAgain(unreachable, connected=connected, outcome_unknown=is_write) from None
         attempts.responded.append(endpoint)
+        return self._check_response(endpoint, request, response)
+
+    def _check_response(self, endpoint: str, request: Request, response: Response) -> Response:
+        """Like ``check_response``, but also record what the response shows about the cluster."""
         self._responded_at[endpoint] = clock()
         if request.path.startswith("/kv/"):
             self._endpoints.record_leader(response.headers.get("X-Raft-Leader"))
         try:
             return check_response(request, response)
         except TryAgain as retry:
+            if is_overload(retry.error):
+                self._overloaded_at = clock()
             if retry.retry_after:
                 detail = f"a proxy has asked for a pause of {retry.retry_after:g} s"
                 reason = Refused(f"http_{response.status}", detail, response.status)
@@ -431,7 +430,9 @@ class _Attempts:
         self.excluded: set[str] = set()  # endpoints that would repeat their error
         self.responded: list[str] = []  # in this round
         self.is_resolving = False  # whether this round has left a DNS lookup running
+        self.has_paused = False  # in this round, because of overload
         self.budget = budget
+        self._overload_delays: Delays | None = None
         self._request = request
         self._last_error: ClientError | None = None
         self._deadline = budget.connect_deadline
@@ -464,12 +465,36 @@ class _Attempts:
             self._last_error = error
         self._deadline = self.budget.deadline
 
+    async def await_capacity(
+        self, failure: Exception, rng: random.Random, sleep: Callable[[float], Awaitable[None]]
+    ) -> None:
+        """Pause after a report of overload. Raises the final error if no time remains."""
+        if not (isinstance(failure, TryAgain) and is_overload(failure.error)):
+            return
+        budget = self.budget
+        if self._request.is_renewal or clock() >= budget.urgent_at:
+            return
+        if self._overload_delays is None:
+            self._overload_delays = Delays(*OVERLOAD_SECONDS, rng)
+            if may_be_stalled(failure.error):
+                return
+        deadline = min(budget.deadline, budget.renew_at)
+        seconds = min(
+            self._overload_delays.next(),
+            ATTEMPT_FRACTION * (budget.deadline - budget.started_at),  # allows one more attempt
+            min(deadline, budget.urgent_at) - clock(),
+        )
+        await sleep(max(0.0, seconds))
+        self.has_paused = True
+        self._check(deadline)
+
     async def await_next_round(self, backoff: Backoff) -> None:
         """Back off. Raises the final error if no time remains for another round."""
-        if self.responded or not self.is_resolving:  # Otherwise the lookup was the pause.
+        has_awaited_lookup = self.is_resolving and not self.responded
+        if not (self.has_paused or has_awaited_lookup):
             await backoff.pause()
         self._check(self.budget.deadline if self.is_resolving else self._deadline)
-        self.is_resolving = False
+        self.is_resolving = self.has_paused = False
         self.responded.clear()
 
     def _check(self, deadline: float) -> None:

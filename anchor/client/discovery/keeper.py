@@ -18,19 +18,25 @@ import contextlib
 import json
 import logging
 import math
-import random
 import secrets
 import threading
 from collections import defaultdict, deque
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.client.clock import clock
 from anchor.client.connections import Request, RetrySafety
 from anchor.client.core.arguments import message_headers
+from anchor.client.core.backoff import Delays, jittered
 from anchor.client.core.fork_safety import reset_after_fork
 from anchor.client.core.idempotent_writes import open_session, renew_session
-from anchor.client.core.responses import SESSION_LOST, is_transient, json_object, parsing
+from anchor.client.core.responses import (
+    SESSION_LOST,
+    is_overload,
+    is_transient,
+    json_object,
+    parsing,
+)
 from anchor.client.core.retry import TimeBudget
 from anchor.client.entries import bytes_of
 from anchor.client.errors import BadCredentials, ClientError, Refused
@@ -171,29 +177,36 @@ class Keeper:
         """Run rounds, through any error.
 
         Retries slow down to the rate of normal rounds. Otherwise thousands of clients would keep an
-        overloaded cluster from recovering.
+        overloaded cluster from recovering. The first period, also after a failure, has a random
+        length, so that hosts which start or recover together do not renew together.
         """
-        pause = 0.0
+        delays = Delays(RETRY_SECONDS, self._round_seconds)
+        is_first_period = True
         while not self.is_ended:
             await self.runtime.wait_until(lambda: self._has_news, self._check_at - clock())
             self._has_news = False
             try:
                 await self._round()
-                pause = 0.0
+                delays.reset()
+                if is_first_period:
+                    self._check_at = min(self._check_at, clock() + jittered(self._round_seconds))
+                is_first_period = False
             except Exception as cause:  # noqa: BLE001 - a lack of memory must not end it for good
                 error = cause if isinstance(cause, ClientError) else ClientError(repr(cause))
-                self._check_at = -math.inf
+                self._check_at, is_first_period = -math.inf, True
                 for claim in list(self._claims):
                     if claim.wish.value is not None or claim.wish is not claim.applied:
                         self._set_error(claim, error)
                 self.runtime.notify()
-                pause = max(2 * pause, RETRY_SECONDS) if is_transient(error) else math.inf
-                pause = min(pause, self._round_seconds)
-                seconds = pause * random.uniform(0.5, 1)  # noqa: S311 - jitter
-                await self.runtime.wait_until(lambda: self._has_news, seconds)
+                await self.runtime.wait_until(lambda: self._has_news, self._delay(error, delays))
             if not self._claims:
                 await self._end()
             self.runtime.notify()
+
+    def _delay(self, error: ClientError, delays: Delays) -> float:
+        if is_overload(error) and self._session and clock() < self.expires_at:
+            return self._renew_at - clock()  # The call has backed off, and renewals still work.
+        return delays.next() if is_transient(error) else jittered(self._round_seconds, 0.5)
 
     async def report(self) -> None:
         """Call ``on_error``, apart from ``keep``, so that a slow callback costs no session."""
@@ -371,7 +384,8 @@ class Keeper:
 
     def _budget(self) -> TimeBudget:
         seconds = min(max(self._ttl_seconds / 3, MIN_ATTEMPT_SECONDS), MAX_ATTEMPT_SECONDS)
-        return TimeBudget.start(seconds, 0.0)
+        renew_at = max(self._renew_at, clock() + self._round_seconds / 2)
+        return replace(TimeBudget.start(seconds, 0.0), renew_at=renew_at)
 
 
 def _are_intact(steps: list[_Step], revisions: object) -> bool:

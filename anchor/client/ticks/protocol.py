@@ -145,6 +145,7 @@ class TickProtocol:
 
     async def next(self, pause: Callable[[float], Awaitable[None]]) -> Tick | None:
         """Wait for a time that this process wins; None once closed. Raises permanent errors."""
+        delays = self._operations.delays(POLL_SECONDS, POLL_SECONDS)
         while not self.is_closed:
             period = self._current_period()
             if period.start == self._settled:
@@ -164,7 +165,7 @@ class TickProtocol:
                 if not self._is_unavailable:
                     self._log(WARNING, f"{error}; retrying")
                 self._is_unavailable = True
-                await pause(POLL_SECONDS)
+                await pause(delays.next())
         return None
 
     def _current_period(self) -> range:

@@ -10,6 +10,8 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.client import Client, ClientError, Refused
+from anchor.client.core.backoff import Delays
+from anchor.client.core.responses import is_overload
 from anchor.settings import split_address
 from anchor.tui.model.cluster import Cluster, Sample, ViewModel, build_cluster
 from anchor.tui.model.rates import ClusterRates
@@ -211,44 +213,46 @@ class Poller:
         self._client.close()
 
     def _poll_status(self) -> None:
-        failures = 0
+        delays = self._delays()
         while not self._stopped.is_set():
             try:
                 status = parse_status(
                     self._client.status(self.endpoint, timeout=STATUS_TIMEOUT_SECONDS)
                 )
             except ClientError as error:
-                failures += 1
+                seconds = delays.next()
                 self._reachable.clear()
                 self._callback(PollFailed(self.endpoint, time.monotonic(), str(error)))
             else:
-                failures = 0
+                delays.reset()
+                # Polls are aligned, so that a frame shows all nodes at one instant.
+                interval = self.interval_seconds
+                seconds = interval - time.monotonic() % interval
                 self._reachable.set()
                 self._callback(StatusReceived(self.endpoint, time.monotonic(), status))
-            self._poll_requested.wait(self._next_delay(failures))
+            self._poll_requested.wait(seconds)
             self._poll_requested.clear()
 
-    def _next_delay(self, failures: int) -> float:
-        """Return the delay. Polls are aligned, so that a frame shows all nodes at one instant."""
-        interval = self.interval_seconds
-        backoff = min(failures // 2, MAX_BACKOFF_INTERVALS - 1) * POLL_SECONDS
-        return interval - time.monotonic() % interval + backoff
+    def _delays(self) -> Delays:
+        return Delays(FAST_POLL_SECONDS, MAX_BACKOFF_INTERVALS * POLL_SECONDS)
 
     def _poll_events(self) -> None:
-        since = 0
+        since, delays = 0, self._delays()
         while not self._stopped.is_set():
             self._reachable.wait()
             if self._stopped.is_set():
                 return
             try:
                 response = self._client.events(self.endpoint, since, wait=LONG_POLL_SECONDS)
-            except Refused:
-                self._stopped.wait(NO_EVENTS_SECONDS)
+            except Refused as error:
+                self._stopped.wait(delays.next() if is_overload(error) else NO_EVENTS_SECONDS)
                 continue
             except ClientError:
                 self._reachable.clear()
                 self.poll_now()  # the node may be down, so check its status
+                self._stopped.wait(delays.next())
                 continue
+            delays.reset()
             events, since = parse_events(response, since)
             if events:
                 self._callback(EventsReceived(self.endpoint, events))

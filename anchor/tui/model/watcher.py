@@ -19,6 +19,7 @@ from urllib.parse import urlencode
 from anchor.client import Client, ClientError
 from anchor.client.clock import clock
 from anchor.client.connections import NotSent, Request
+from anchor.client.core.backoff import Delays
 from anchor.client.core.responses import PARSE_ERRORS
 from anchor.client.entries import bytes_of
 
@@ -67,6 +68,7 @@ class WatchThread:
         self.since = since
         self._callback = callback
         self._woke_at = 0.0
+        self._delays = Delays(RETRY_SECONDS, 4 * RETRY_SECONDS)
         self._stopped = threading.Event()
         self._socket: TimedSocket | None = None
         threading.Thread(target=self._run, daemon=True, name=f"{endpoint} watch").start()
@@ -79,14 +81,14 @@ class WatchThread:
 
     def _run(self) -> None:
         while not self._stopped.is_set():
-            pause_seconds = RETRY_SECONDS
+            pause_seconds = None
             try:
                 pause_seconds = self._read_stream()
             except TimeoutError:
                 self.since = None  # the revision may be from a cluster that was replaced
             except (OSError, NotSent, ClientError, http.client.HTTPException, *PARSE_ERRORS):
                 pass  # a broken connection, or not an anchor node; resume later
-            self._stopped.wait(pause_seconds)
+            self._stopped.wait(self._delays.next() if pause_seconds is None else pause_seconds)
 
     def _read_stream(self) -> float:
         """Read one watch stream, and return the seconds to wait before the next."""
@@ -109,6 +111,7 @@ class WatchThread:
                 return self._poll()
             if response.status != http.client.OK:
                 return self._retry_delay(json.loads(response.read(1 << 16)).get("code"))
+            self._delays.reset()
             if self.since is None:
                 self.since = int(response.headers["X-Revision"])
                 # Earlier changes were not observed.
@@ -150,7 +153,7 @@ class WatchThread:
         if code == "compacted" and self.since is not None:
             self.since = None
             return 0.0
-        return NO_WATCH_SECONDS if code == "upgrade_in_progress" else RETRY_SECONDS
+        return NO_WATCH_SECONDS if code == "upgrade_in_progress" else self._delays.next()
 
 
 def _read_deadline() -> float:

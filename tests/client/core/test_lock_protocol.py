@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client.connections import Request, Response
+from anchor.client.core.backoff import Backoff
 from anchor.client.core.lock_protocol import LockProtocol, LockQueue
 from anchor.client.core.responses import SessionLost
-from anchor.client.core.retry import Backoff
 from anchor.client.errors import Refused
 
 if TYPE_CHECKING:

@@ -38,6 +38,7 @@ from anchor.fsm import (
 )
 from anchor.node.consistency import Consistency
 from anchor.node.reads.listing import KeyPage, ReadPosition, page_of
+from anchor.node.reads.session_keys import SessionKeys
 from anchor.replica.errors import Compacted, NodeError
 from tests.raft.invariants import require
 from tests.simulation.workloads.http_stream import read_queue, state_of
@@ -155,7 +156,10 @@ class RequestHandler:
             assert isinstance(result, SessionResult)
             if result.status is not Status.DONE:
                 raise Problem(410, "session_expired", "nothing was done")
-            return ok()
+            if session.token % 4 == 0:  # as a released node responds
+                return json_response({})
+            keys = SessionKeys(self._node.replica.machine)
+            return json_response({"mod_revisions": keys.mod_revisions(session_id(*session))})
 
         self._build_response = build_response
         self._node.write(encode_command(KeepAlive(*session)), None, self)

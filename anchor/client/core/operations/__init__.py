@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from anchor.client.connections import ConnectionPool
+    from anchor.client.core.backoff import Delays
     from anchor.client.core.credentials import Credentials
     from anchor.client.errors import ClientError
 
@@ -126,6 +127,10 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
         """Return a watch for use in coroutines, which has not started yet."""
         query = {"prefix": prefix, "since": b"%d" % since}
         return ResumingWatch(self._caller, query, (self.timeout, self.patience), on_lost, on_quiet)
+
+    def delays(self, first_seconds: float, max_seconds: float) -> Delays:
+        """Return the delays for a loop that repeats failed calls."""
+        return self._caller.delays(first_seconds, max_seconds)
 
     def reading_through(
         self, connections: ConnectionPool, sleep: Callable[[float], Awaitable[None]]
