@@ -10,8 +10,8 @@ LOCKS = (
         "lock-ttl-from-response",
         "a holder counts the full TTL from the response instead of from its request",
         "client/core/lock_protocol.py",
-        "session.complete_write(sent_at)",
-        "session.complete_write(clock() + (1 - SAFE_FRACTION) * session.ttl_seconds)",
+        "budget):\n                session.used_at = budget.started_at",
+        "budget):\n                session.used_at = clock() + session.ttl_seconds / 3",
         Simulated(plans.LOCK_CONTENTION, "two lock holders"),
     ),
     Mutant(
