@@ -242,7 +242,8 @@ class TlsStream:
 #
 # A handshake takes 0.5 ms of CPU time or more. It runs in a small pool of native threads, so that
 # established connections do not wait for it. The caller's greenlet does the socket I/O and enforces
-# the timeout: shutting down the socket or killing the greenlet frees the handshake's slot.
+# the timeout: shutting down the socket or killing the greenlet frees the handshake's slot. Peers
+# have their own slots, so that thousands of reconnecting clients cannot keep the members apart.
 #
 # On an idle node, switching threads costs more than the computation. If no other handshake is
 # queued and the server's key is fast, the ClientHello is therefore processed inline.
@@ -270,7 +271,7 @@ class _HandshakePool:
     """
 
     def __init__(self) -> None:
-        self.slots = Semaphore(_MAX_QUEUED)
+        self.client_slots, self.peer_slots = Semaphore(_MAX_QUEUED), Semaphore(_MAX_QUEUED)
         self._pending: SimpleQueue[tuple[TlsHandshake, bytes, Waiter[_Outcome]]]
         self._pending = get_original("queue", "SimpleQueue")()
         self._done: deque[tuple[Waiter[_Outcome], _Outcome]] = deque()
@@ -290,7 +291,8 @@ class _HandshakePool:
         """
         if handshake.is_nearly_done(received):
             return handshake.step(received)
-        if not has_fast_key or not _HELLO.match(received) or self.slots.counter < _MAX_QUEUED:
+        has_queue = self.client_slots.counter < _MAX_QUEUED
+        if not has_fast_key or not _HELLO.match(received) or has_queue:
             return None
         started_at = time.perf_counter()
         if started_at < self._next_inline_at:
@@ -324,6 +326,11 @@ class _HandshakePool:
 
 
 _pools: list[_HandshakePool] = []
+
+
+def has_handshake_backlog() -> bool:
+    """Return whether a further client's handshake would have to wait for a slot."""
+    return any(pool.client_slots.locked() for pool in _pools)
 
 
 class TlsHandshake:
@@ -383,13 +390,14 @@ def _has_expired(certificate: Mapping[str, object]) -> bool:
     return not_after is not None and ssl.cert_time_to_seconds(str(not_after)) <= time.time()
 
 
-def run_handshake(
+def run_handshake(  # noqa: PLR0913 - the two ports differ in the last three
     sock: socket.socket,
     context: ssl.SSLContext,
     received: bytes = b"",
     is_cancelled: Callable[[], bool] = lambda: False,
     *,
     has_fast_key: bool = False,
+    is_peer: bool = False,
 ) -> TlsHandshake:
     """Run a handshake: as the server if bytes were already ``received``, else as the client.
 
@@ -404,7 +412,7 @@ def run_handshake(
         inline_result = pool.try_inline(handshake, received, has_fast_key=has_fast_key)
         if inline_result is None:
             # Thousands may arrive in one loop iteration; they do no work until they have a slot.
-            with pool.slots:
+            with pool.peer_slots if is_peer else pool.client_slots:
                 if is_cancelled():
                     raise TimeoutError
                 outgoing, outcome = pool.step(handshake, received)

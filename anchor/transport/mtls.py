@@ -103,7 +103,7 @@ class PeerTls:
             sock.sendall(_TLS_REQUIRED_HTTP_RESPONSE)
             return None
         current = self._credentials.current
-        tls_session = run_handshake(sock, current.for_nodes, received)
+        tls_session = run_handshake(sock, current.for_nodes, received, is_peer=True)
         nodes, rejection = _identify(current, tls_session)
         if rejection:
             self._reject(host, rejection)
@@ -125,7 +125,7 @@ class PeerTls:
         current = self._credentials.current
         try:
             with gevent.Timeout(HANDSHAKE_TIMEOUT_SECONDS, TimeoutError(TIMED_OUT)):
-                tls_session = run_handshake(sock, current.to_nodes)
+                tls_session = run_handshake(sock, current.to_nodes, is_peer=True)
         except OSError as error:
             if self._is_permissive and getattr(error, "reason", _NO_TLS) == _NO_TLS:
                 self._plaintext_until[address] = time.monotonic() + _PLAINTEXT_SECONDS

@@ -156,3 +156,18 @@ def test_a_single_hello_runs_inline_and_a_burst_runs_in_threads(
     assert steps.run(bob) == [[True, False]]
     steps.now += 10
     assert steps.run(anonymous, has_fast_key=False) == [[False, True]]
+
+
+def test_peers_connect_while_clients_hold_every_slot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    contexts = load(files_in(create_pki(tmp_path / "s", "node1") / "node1"), "node1")
+    pool = tls._HandshakePool()
+    monkeypatch.setattr(tls, "_pools", [pool])
+    while not tls.has_handshake_backlog():
+        pool.client_slots.acquire()
+    ours, theirs = green.socketpair()
+    with ours, theirs, gevent.Timeout(30):
+        dialer = gevent.spawn(run_handshake, theirs, contexts.to_nodes, is_peer=True)
+        accepted = run_handshake(ours, contexts.for_nodes, ours.recv(RECORD_BYTES), is_peer=True)
+        assert accepted.certificate == dialer.get().certificate

@@ -18,6 +18,7 @@ from gevent.monkey import get_original
 from gevent.socket import socket
 
 from anchor.api.net.connection import is_closed_by_peer
+from anchor.security.tls import has_handshake_backlog
 from anchor.system.acceptor import Acceptor
 from anchor.system.yielding import MIN_SLEEP_SECONDS
 
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 
 SETUPS_PER_ITERATION = 8
 BACKLOG_SECONDS = 0.5  # until then, a client that has closed only its sending half is served too
+_HANDSHAKE_POLL_SECONDS = 0.005
 _MAX_DROPS_PER_TURN = 32
 _close: Callable[[int], None] = get_original("os", "close")
 
@@ -91,6 +93,9 @@ class ClientListener(Acceptor):
         self.loop.run_callback(self._continue)
 
     def _continue(self) -> None:
+        if has_handshake_backlog():  # More would only use up their time limit in its queue.
+            gevent.spawn_later(_HANDSHAKE_POLL_SECONDS, self._continue)
+            return
         self._is_scheduled = bool(self._waiting)
         if self._is_scheduled:
             self._next_iteration.start(self._set_up)
