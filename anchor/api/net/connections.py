@@ -2,7 +2,7 @@
 
 A timer per request would cost more than the request itself. Each connection therefore has one
 deadline, set by plain assignment, and one greenlet checks all deadlines every
-:data:`SWEEP_SECONDS`.
+:data:`SWEEP_SECONDS`. With hundreds of connections it checks less often, but at least every second.
 
 The clock for deadlines advances by at most two sweep intervals at a time, so that time during which
 this process was paused does not count against its clients.
@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 STALLED_SECONDS = 3.0
 EXPIRY_BATCH_SIZE = 16  # expired connections closed before yielding to other requests
 PROBATION_SECONDS = 3.0  # for the TLS handshake and the first request
+_CONNECTIONS_PER_SKIP = 250
+_MAX_SKIPPED_SWEEPS = 4
 _CROWDED_SHARE = 0.75  # of max_connections; above it, idle connections are closed sooner
 _DISPLACING_RATIO = 2  # a client loses idle connections to one that holds this many times fewer
 _DISPLACING_SAMPLE = 256  # connections examined for that; a large client has its share of them
@@ -171,6 +173,9 @@ class Connections(ConnectionContext):
         """Sweep forever on the calling greenlet."""
         self._elapsed()
         while True:
+            for _ in range(min(len(self._open) // _CONNECTIONS_PER_SKIP, _MAX_SKIPPED_SWEEPS)):
+                gevent.sleep(aligned_timers.until(SWEEP_SECONDS))
+                self._advance_clock(self._elapsed())
             gevent.sleep(aligned_timers.until(SWEEP_SECONDS))
             self.sweep(self._elapsed())
 

@@ -106,6 +106,8 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
 
     def run(self) -> None:
         """Serve until signalled to stop."""
+        # Otherwise each connection's greenlets keep copies of the stacks that spawned them.
+        gevent.config.track_greenlet_tree = False
         gc_tuning.freeze_and_enable()
         permanent.spawn(self.dispatcher.connections.sweep_forever)
         permanent.spawn(self.dispatcher.refresh_date)

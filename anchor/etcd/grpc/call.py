@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 NEVER = math.inf
 EMPTY = memoryview(b"")
+KEEP_ALIVE = "lease_keep_alive"
 PLAIN_HTTP = "HTTP/2"  # the handler name of the requests that are not gRPC
 
 
@@ -67,6 +68,12 @@ class Call(Stream):
     is_ready: bool = False  # it is queued for sending
     sent_bytes: int = 0  # since the last sweep
     lag_seconds: float = 0.0  # how far its client is behind the minimum rate
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the call has no deadline, and no part of a request."""
+        has_request = self.held_bytes or self.reserved_bytes or self.awaits_memory
+        return self.deadline == self.message_deadline == NEVER and not has_request
 
     def has_cancelled(self, *, others_wait: bool) -> bool:  # noqa: ARG002 - cancellation is explicit in gRPC
         """Return whether the call was cancelled, has timed out or has lost its connection."""

@@ -24,7 +24,7 @@ from gevent import get_hub
 from gevent.event import Event
 
 from anchor.etcd.errors import Code
-from anchor.etcd.grpc.call import NEVER
+from anchor.etcd.grpc.call import KEEP_ALIVE, NEVER
 from anchor.etcd.grpc.flow_control import CONNECTION_WINDOW, STREAM_WINDOW, ReceiveFlowControl
 from anchor.etcd.grpc.frames import MAX_HEADER_BYTES, parse_request_headers
 from anchor.etcd.grpc.request_body import MAX_REQUEST_BYTES, TOO_LARGE
@@ -108,6 +108,7 @@ class Connection(ReceiveFlowControl):
             self.close()
             self._readable.close()
             self._resume_timer.close()
+            self._pings.close()
 
     def close(self, code: int = frames.NO_ERROR) -> None:
         """Send GOAWAY if possible and abort all calls. Idempotent, and never blocks."""
@@ -152,6 +153,8 @@ class Connection(ReceiveFlowControl):
         if call.handler.is_streaming:
             self.open_window(call, STREAM_WINDOW)
             self._streaming_calls += 1
+            if call.handler.name == KEEP_ALIVE:
+                self._pings.delay_seconds = RENEWING_DELAY_SECONDS
             if self._max_streams - self._streaming_calls < _MIN_UNARY_STREAMS:
                 self._max_streams = self._streaming_calls + MAX_STREAMS
                 self.write(frames.settings({frames.MAX_CONCURRENT_STREAMS: self._max_streams}))
@@ -216,6 +219,7 @@ class Connection(ReceiveFlowControl):
         self.resources.received_bytes += len(data)
         if self.blocked:
             self._pings.hurry()
+        self.resources.active_connections.add(self)
         self._is_corked = True
         self.slice_started_at = now = monotonic()
         self._slice_ends_at = now + YIELD_INTERVAL_SECONDS
@@ -349,15 +353,17 @@ class Connection(ReceiveFlowControl):
 
 PROBE_PAYLOAD = bytes((2, 4, 16, 16, 9, 14, 7, 7))  # grpc-go's internal/transport/bdp_estimator.go
 LONG_DELAY_SECONDS = 0.5
+RENEWING_DELAY_SECONDS = 30.0  # spans several renewals of a lease
 SHORT_DELAY_SECONDS = 0.02
 
 
 class PingResponder:
     """Passes the PING acknowledgements of one connection to ``write``."""
 
-    __slots__ = ("_delayed", "_is_hurried", "_timer", "_write")
+    __slots__ = ("_delayed", "_is_hurried", "_timer", "_write", "delay_seconds")
 
     def __init__(self, write: Callable[[bytes], None]) -> None:
+        self.delay_seconds = LONG_DELAY_SECONDS
         self._write = write
         self._delayed = b""
         self._is_hurried = False
@@ -369,7 +375,7 @@ class PingResponder:
             self._write(frame)
             return
         self._delayed, self._is_hurried = frame, False
-        self._start_timer(LONG_DELAY_SECONDS)
+        self._start_timer(self.delay_seconds)
 
     def hurry(self) -> None:
         """Shorten the delay of the outstanding probe, because the client's window is too small."""
@@ -377,6 +383,11 @@ class PingResponder:
             self._is_hurried = True
             self._timer.close()
             self._start_timer(SHORT_DELAY_SECONDS)
+
+    def close(self) -> None:
+        """Drop the delayed acknowledgement, whose timer would keep the connection in memory."""
+        if self._delayed:
+            self._timer.close()
 
     def _start_timer(self, seconds: float) -> None:
         self._timer = get_hub().loop.timer(seconds)

@@ -322,9 +322,15 @@ class ReceiveFlowControl(ResponseWriter):
         """Also end the calls that the client has stopped sending. ``seconds`` have passed."""
         super().end_stalled_calls(seconds)
         self._check_uploads(seconds)
-        self.resources.write_throttle.sweep(self.now)
         if self.http.initial_receive_window == NARROW_WINDOW and self._may_restore_windows():
             self.http.set_initial_window(STREAM_WINDOW)
+
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether a sweep has nothing to do until more input arrives or a response blocks."""
+        if self.blocked or self.http.initial_receive_window == NARROW_WINDOW:
+            return False
+        return all(call.is_idle for call in self.calls.values())
 
     def _may_restore_windows(self) -> bool:
         return self.held_bytes <= _FAIR_SHARE_BYTES and not self._budget.used

@@ -29,6 +29,8 @@ class NodeResources:
         self.express_request_bytes = 0
         # The connections that have the wide stream window, by the time of their last large message.
         self.wide_connections: WeakKeyDictionary[Any, float] = WeakKeyDictionary()
+        # Those with recent input, unsent responses or deadlines. The sweep skips the others.
+        self.active_connections: set[Any] = set()
         self.write_throttle = WriteThrottle()
         self.sending_time = TimeSlice()
         self.received_bytes = self.sent_bytes = 0  # since the start, for the metrics
@@ -82,7 +84,6 @@ class WriteThrottle:
         self._running: dict[Call, _Running] = {}
         self._queues: OrderedDict[CallOwner, OrderedDict[Call, bytes]] = OrderedDict()
         self._completions = 0
-        self._swept = 0.0
 
     def submit(self, owner: CallOwner, call: Call, message: bytes) -> None:
         """Start a write now or in its turn. This must run on the event loop."""
@@ -127,9 +128,6 @@ class WriteThrottle:
 
     def sweep(self, now: float) -> None:
         """Stop counting the transactions that have run for long."""
-        if now == self._swept:  # every connection calls this
-            return
-        self._swept = now
         for call, running in self._running.items():
             is_old = running.size_bytes and now - running.started > _TXN_SECONDS
             if is_old and call.handler.name == "txn":

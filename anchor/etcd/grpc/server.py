@@ -22,7 +22,7 @@ from anchor.admission.priorities import priority_of_call
 from anchor.client_limits import Holdings, LimitUse
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.grpc import frames
-from anchor.etcd.grpc.call import NEVER, PLAIN_HTTP, Call, Handler
+from anchor.etcd.grpc.call import KEEP_ALIVE, NEVER, PLAIN_HTTP, Call, Handler
 from anchor.etcd.grpc.connection import Connection
 from anchor.etcd.grpc.http_bridge import serve_http
 from anchor.etcd.grpc.request_body import (
@@ -161,6 +161,7 @@ class GrpcServer:
             connection.serve(received)
         finally:
             self._connections.discard(connection)
+            self.resources.active_connections.discard(connection)
 
     def stop(self) -> None:
         """Stop accepting calls, and end all streaming calls. This is idempotent."""
@@ -431,6 +432,9 @@ class GrpcServer:
             self.resources.sending_time.wait()
 
     def _run_streaming(self, connection: Connection, call: Call, requests: RequestQueue) -> None:
+        if call.handler.name == KEEP_ALIVE:  # Renewals are scheduled by their connection.
+            call.connection_id = id(connection)
+            current_requester.set(call)
         stream_reporter.set(partial(self.accounting.time, connection.client.host, call))
         try:
             if call.handler.name in _ADMITTED_STREAMS:
@@ -486,11 +490,14 @@ class GrpcServer:
     def sweep(self, seconds: float) -> None:
         """Advance the clock by ``seconds``, and end calls that have expired or stalled."""
         self.now += seconds
-        for connection in [each for each in self._connections if each.calls]:
+        self.resources.write_throttle.sweep(self.now)
+        for connection in list(self.resources.active_connections):
             for call in list(connection.calls.values()):
                 if min(call.deadline, call.message_deadline) <= self.now:
                     connection.finish(call, *_deadline_status(call))
             connection.end_stalled_calls(seconds)
+            if connection.is_at_rest:
+                self.resources.active_connections.discard(connection)
 
 
 class _StreamSender:

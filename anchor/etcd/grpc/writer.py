@@ -261,6 +261,7 @@ class ResponseWriter:
             sent.clear()
             call.unsent = memoryview(data)
             self.blocked.add(call)
+            self.resources.active_connections.add(self)
             self.on_window_opened(call)
             with Sending():
                 sent.wait()
