@@ -31,6 +31,7 @@ from anchor.fsm import (
     encode_command,
 )
 from anchor.fsm.commands import RANDOM_NUMBER_BIT, random_session_number, session_id
+from anchor.fsm.encoding.commands import encode_renewal
 from anchor.fsm.mvcc.revision_bump import may_be_restored
 from anchor.node.consistency import Consistency
 from anchor.node.store import session_client
@@ -152,7 +153,9 @@ class Sessions:
 
     def _apply(self, command: OpenSession | KeepAlive | CloseSession) -> SessionResult:
         require_sessions(self._store, self._limits.request_timeout)
-        encoded = encode_command(command)
+        encoded = (
+            encode_renewal(*command) if type(command) is KeepAlive else encode_command(command)
+        )
         result = self._store.write(encoded, None, self._limits.request_timeout)
         if not isinstance(result, SessionResult):
             raise TypeError(f"unexpected result of a session command: {result}")

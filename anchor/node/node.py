@@ -156,7 +156,11 @@ class Node:
         self.loop, self._machine = loop, deps.machine
         self._wan_pipelining = WanPipelining(self.replica, deps.transport, policies)
         self.forwarding = Forwarding(
-            self.replica, deps.transport, lambda: self.space.needs_cleanup, shared_rounds.add
+            self.replica,
+            deps.transport,
+            lambda: self.space.needs_cleanup,
+            shared_rounds.add,
+            loop.wake,
         )
         self._leader_probe = LeaderProbe(deps.raft, deps.transport)
         self._follower_probe = FollowerProbe(
@@ -620,6 +624,7 @@ class Node:
             # Time that has already passed must not count against timeouts that this message resets.
             self.loop.advance_clock()
             self.replica.receive(message)
+            self.forwarding.renewals.on_raft_message()
             self.loop.step()
         except InvalidMessage:
             raise

@@ -41,6 +41,7 @@ class LeaderClock:
         self._machine = machine
         self._tick_ms = tick_ms
         self._max_step_ticks = raft.options.election_timeout_ticks
+        self.election_timeout_ms = tick_ms * raft.options.election_timeout_ticks
         self._term = 0  # the term in which the clock is running
         self._now_ms = 0.0
         self._is_running = False

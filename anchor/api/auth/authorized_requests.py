@@ -36,6 +36,7 @@ from anchor.fsm import (
     write_options_offset,
 )
 from anchor.fsm.commands import make_tuple
+from anchor.fsm.encoding.commands import decode_renewal, encode_renewal
 from anchor.fsm.encoding.updates import plain_update_key
 from anchor.node.requests.request import Read, Txn, Write, WriteAll, author_tag, execute
 from anchor.replica.errors import PermissionsChanged
@@ -108,6 +109,9 @@ class AuthorizedRequests:
         """
         if self._access.is_open or self._is_known_allowed(_get_caller(), request):
             self._forward(copy_context(), request, on_done)
+        elif (renewal := self._allowed_renewal(_get_caller(), request)) is not None:
+            run: Callable[..., None] = copy_context().run
+            self._store.submit(renewal, partial(run, self._complete_renewal, request, on_done))
         else:
             _spawn(partial(self._authorize_and_submit, request, on_done))
 
@@ -174,6 +178,23 @@ class AuthorizedRequests:
             has_no_options
             or self._ownership.is_known_allowed(caller, command[write_options_offset(command) :])
         )
+
+    def _allowed_renewal(self, caller: Caller, request: Request) -> Write | None:
+        """Return the request as it may be submitted, if it renews a session of the caller."""
+        if not isinstance(request, Write) or request.key is not None:
+            return None
+        command = decode_renewal(request.command)
+        if command is None or caller.version != self._records.access_version:
+            return None
+        renewal = self._ownership.own_renewal(caller, command)
+        return None if renewal is None else request._replace(command=encode_renewal(*renewal))
+
+    def _complete_renewal(self, request: Request, on_done: OnDone, outcome: object) -> None:
+        """Complete a renewal, unless the local state that allowed it was stale."""
+        if isinstance(outcome, PermissionsChanged) or failed_on_missing_session(outcome):
+            _spawn(partial(self._authorize_and_submit, request, on_done, is_retry=True))
+        else:
+            on_done(outcome)
 
     def _forward(self, context: Context, request: Request, on_done: OnDone) -> None:
         version = self._records.access_version

@@ -109,6 +109,25 @@ class SessionOwnership:
             self._allowed[session] = caller.identity, caller.version, monotonic() + RECHECK_SECONDS
         return is_allowed
 
+    def own_renewal(self, caller: Caller, command: KeepAlive) -> KeepAlive | None:
+        """Return a renewal with the session's full id, if local state suffices to allow it.
+
+        The caller's permissions must be current.
+        """
+        if caller.permissions is None:
+            return None
+        if caller.permissions.administers:
+            return command
+        try:
+            own = _find_session(self._store, session_id(*command))
+            if own is None or not own.owner or own.owner != caller.identity:
+                return None
+            if not _has_keys_only_in(self._store, own.id, caller.permissions.writes):
+                return None
+        except NodeError:
+            return None  # The full check reports it.
+        return KeepAlive(command.session, int.from_bytes(own.id[_NUMBER_BYTES:], "big"))
+
     def begin_request(self) -> RequestCheck:
         """Start checking a request of the current caller."""
         return RequestCheck(self._store, self._authorizer)

@@ -14,20 +14,18 @@ from __future__ import annotations
 
 import math
 import os
-import time
-from typing import TYPE_CHECKING, TypeAlias
-
-from gevent.queue import Queue
+from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
-from anchor.etcd.errors import Code, EtcdError, server_error
+from anchor.etcd.errors import Code, server_error
 from anchor.etcd.responses.large import Keys, LargeResponse, PartialMessage, collect_keys
+from anchor.etcd.services.keep_alive import KeepAliveStream, Outcome
 from anchor.fsm import (
+    ANY_TOKEN,
     MAX_TTL_MS,
     CloseSession,
     Expiry,
-    KeepAlive,
     Lifetime,
     OpenSession,
     SessionResult,
@@ -36,29 +34,22 @@ from anchor.fsm import (
     session_id,
 )
 from anchor.fsm.commands import random_session_number
+from anchor.fsm.encoding.commands import encode_renewal
 from anchor.node.consistency import Consistency
 from anchor.node.diskspace.alarms import NOSPACE
 from anchor.node.reads.context import ReadContext
+from anchor.node.requests.request import Write
 from anchor.node.store import session_client
 from anchor.replica.errors import NodeError, NotSessionOwner
-from anchor.system.request_trace import Trace, current_trace, spawn_with_context, stream_reporter
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-
-    import gevent
 
     from anchor.etcd.context import ServiceContext
     from anchor.etcd.responses.key_values import Record
     from anchor.etcd.responses.large import Position
 
 MAX_TTL_SECONDS = MAX_TTL_MS // 1000
-
-MAX_CONCURRENT_RENEWALS = 100
-"""Concurrent renewals per keepalive stream. They are written in one batch."""
-
-Renewal: TypeAlias = "gevent.Greenlet[..., pb.LeaseKeepAliveResponse | EtcdError] | Exception"
-"""A renewal in progress, or the error that ended the stream of requests."""
 
 
 def lease_expiry(lease: int) -> Lifetime | None:
@@ -129,48 +120,10 @@ class LeaseService:
         requests: Iterator[pb.LeaseKeepAliveRequest],
         send: Callable[[pb.LeaseKeepAliveResponse], None],
     ) -> None:
-        """Renew the requested leases concurrently, and respond in request order.
+        """Renew the requested leases concurrently, and respond in request order."""
+        KeepAliveStream(self.renew, send).serve(requests)
 
-        A client renews all its leases on one stream. With thousands of them, sequential renewals
-        would let the last ones expire.
-        """
-        renewals: Queue[Renewal | None] = Queue(MAX_CONCURRENT_RENEWALS)
-        reader = spawn_with_context(self._start_renewals, requests, renewals)
-        try:
-            while (renewal := renewals.get()) is not None:
-                response = renewal if isinstance(renewal, Exception) else renewal.get()
-                if isinstance(response, Exception):
-                    raise response
-                send(response)
-        finally:
-            reader.kill(block=False)  # renewals in progress finish on their own
-
-    def _start_renewals(
-        self, requests: Iterator[pb.LeaseKeepAliveRequest], renewals: Queue[Renewal | None]
-    ) -> None:
-        try:
-            for request in requests:
-                renewals.put(spawn_with_context(self._try_to_renew, request))
-        except Exception as error:  # noqa: BLE001 - any error ends the call
-            renewals.put(error)
-        renewals.put(None)
-
-    def _try_to_renew(
-        self, request: pb.LeaseKeepAliveRequest
-    ) -> pb.LeaseKeepAliveResponse | EtcdError:
-        report, trace, code = stream_reporter.get(), Trace(time.monotonic()), Code.OK
-        if report is not None:  # Over JSON, the renewals are part of a request that has a trace.
-            current_trace.set(trace)
-        try:
-            return self.renew(request)
-        except EtcdError as error:
-            code = error.code
-            return error
-        finally:
-            if report is not None:
-                report(trace, code)
-
-    def renew(self, request: pb.LeaseKeepAliveRequest) -> pb.LeaseKeepAliveResponse:
+    def renew(self, lease: int, on_done: Callable[[Outcome], None]) -> None:
         """Reset a lease's TTL. An unknown lease gets a TTL of 0.
 
         So does another user's lease, because an error would end the stream and stop the renewal of
@@ -178,9 +131,19 @@ class LeaseService:
         """
         # Take the header first, so that an expiry right after the renewal has a later revision.
         self._context.require_revisions()
-        header = self._context.header()
-        ttl_ms = self._execute(KeepAlive(_session_number(request.ID))).ttl_ms
-        return pb.LeaseKeepAliveResponse(header=header, ID=request.ID, TTL=ttl_ms // 1000)
+        header = self._context.encode_header()
+
+        def respond(outcome: SessionResult | Exception) -> None:
+            if isinstance(outcome, SessionResult | NotSessionOwner):
+                response = pb.LeaseKeepAliveResponse.FromString(header)
+                response.ID = lease
+                response.TTL = outcome.ttl_ms // 1000 if isinstance(outcome, SessionResult) else 0
+                on_done(response)
+            else:
+                on_done(to_etcd_error(outcome) if isinstance(outcome, NodeError) else outcome)
+
+        command = encode_renewal(_session_number(lease), ANY_TOKEN)
+        self._store.submit(Write(command, None, self._context.timeout_seconds), respond)
 
     def time_to_live(
         self, request: pb.LeaseTimeToLiveRequest
@@ -232,14 +195,12 @@ class LeaseService:
         statuses = [pb.LeaseStatus(ID=lease) for lease in leases]
         return pb.LeaseLeasesResponse(header=self._context.header(), leases=statuses)
 
-    def _execute(self, command: OpenSession | KeepAlive | CloseSession) -> SessionResult:
+    def _execute(self, command: OpenSession | CloseSession) -> SessionResult:
         """Replicate and apply a command. Raises an EtcdError if it failed or may have failed."""
         self._context.require_revisions()
         try:
             result = self._store.write(encode_command(command), None, self._context.timeout_seconds)
         except NodeError as error:
-            if isinstance(error, NotSessionOwner) and isinstance(command, KeepAlive):
-                return SessionResult(command.session, 0, Status.NO_SESSION)
             raise to_etcd_error(error) from None
         if not isinstance(result, SessionResult):
             raise TypeError(f"unexpected result of a session command: {result}")

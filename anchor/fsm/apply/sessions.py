@@ -181,7 +181,7 @@ class Sessions:
         session = self._by_id.get(full_id)
         if session is None:
             return SessionResult(command.session, 0, Status.NO_SESSION)
-        used = Session._make(session)._replace(used_ms=context.clock_ms, used_index=context.index)
+        used = Session(session[0], context.clock_ms, context.index, *session[3:])
         self._use(full_id, used, context)
         self._mark_as_lease(full_id)
         return SessionResult(command.session, used.ttl_ms)
@@ -278,7 +278,7 @@ class Sessions:
         full_id = self.id_of(command.session)
         if full_id is None:
             return command
-        return command._replace(token=int.from_bytes(full_id[NUMBER_BYTES:], "big"))
+        return type(command)(command.session, int.from_bytes(full_id[NUMBER_BYTES:], "big"))
 
     def with_full_id(self, lifetime: Lifetime | None) -> Lifetime | None:
         """Fill in the token of a lifetime that names its session only by number."""

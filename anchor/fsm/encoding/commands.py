@@ -5,6 +5,7 @@ Common writes use the hand-written codec in :mod:`anchor.fsm.encoding.fast_path`
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.fsm.commands import (
@@ -125,6 +126,24 @@ def decode_command(command: bytes) -> Command:
     return command_from_message(_Command.FromString(command))
 
 
+# A node sees the same renewal every few seconds, with cold CPU caches.
+_CACHED_RENEWALS = 10_000
+_KEEP_ALIVE_TAG = b"\x22"
+_decode_cached = lru_cache(_CACHED_RENEWALS)(decode_command)
+
+
+@lru_cache(_CACHED_RENEWALS)
+def encode_renewal(session: int, token: int) -> bytes:
+    """Encode a ``KeepAlive``."""
+    return encode_command(KeepAlive(session, token))
+
+
+def decode_renewal(command: bytes) -> KeepAlive | None:
+    """Decode a command that this node has encoded, or return None if it is no ``KeepAlive``."""
+    decoded = _decode_cached(command) if command.startswith(_KEEP_ALIVE_TAG) else None
+    return decoded if isinstance(decoded, KeepAlive) else None
+
+
 def takes_space(command: bytes) -> bool:
     """Return whether an encoded command may store a value, and so needs disk space."""
     if command[0] in (PUT_TAG, DELETE_TAG):
@@ -157,6 +176,9 @@ def command_from_message(command: _Command) -> Command:
     if operation == "set_access":
         changes = tuple((each.name, each.record) for each in command.set_access.changes)
         return SetAccess(command.set_access.version, changes)
+    if operation == "keep_alive":  # too frequent for the generic conversion
+        renewal = command.keep_alive
+        return KeepAlive(renewal.session, renewal.token)
     kind = _PLAIN_COMMANDS.get(operation)
     if kind is None:
         raise MalformedPayloadError("the batch has an operation this version does not know")

@@ -29,6 +29,7 @@ from anchor.node.reads.listing import (
 )
 from anchor.node.reads.lock_queues import LockQueues, QueueWatch
 from anchor.node.reads.scanner import Cursor, Scanner
+from anchor.node.reads.session_keys import SessionKeys
 from anchor.replica.errors import Compacted, FutureRevision
 from anchor.system.request_trace import Queueing, current_requester
 
@@ -65,6 +66,7 @@ class Reads:
         self._loop = loop
         self._machine = dependencies.machine
         self._backups = Downloads(dependencies.directory, dependencies.version)
+        self._session_keys = SessionKeys(self._machine)
         self._scanner = scanner
         self._lock_queues = LockQueues(watches, self.scan)
 
@@ -225,7 +227,7 @@ class Reads:
     def first_key_of_session(self, session: bytes, start: bytes) -> bytes | None:
         """Return the first key from ``start`` on that is attached to a session, or None."""
         with self._loop.read_guard:
-            return next(iter(self._machine.keys_of_session(session, start, 1)), None)
+            return self._session_keys.first(session, start)
 
     def locks(
         self, query: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.fsm.apply.sessions import NUMBER_BYTES
 from anchor.fsm.encoding.records import decode_value, session_of
 
 if TYPE_CHECKING:
     from anchor.fsm import StateMachine
 
 MAX_KEYS, MAX_BYTES = 128, 64 << 10  # of one session
+_FEW_KEYS = 4  # with more, a seek is cheaper than reading them
 _CACHE_BYTES = 8 << 20
 _OVERHEAD_BYTES = 250  # of a cached key
 
@@ -39,6 +41,18 @@ class SessionKeys:
         keys = self._keys[session] = self._machine.keys_of_session(session, limit=MAX_KEYS)
         self._size_bytes += sum(len(key) + _OVERHEAD_BYTES for key in [session, *keys])
         return self._read(session, keys)
+
+    def first(self, session: bytes, start: bytes) -> bytes | None:
+        """Return the first key from ``start`` on, or None. Permissions depend on the result."""
+        # This also discards prepared changes, so that the count below is that of the applied state.
+        if self._machine.session(int.from_bytes(session[:NUMBER_BYTES], "big")) is None:
+            return None
+        attached = self._machine.prepared_session_size(session)
+        if attached is None or not attached.keys:
+            return None
+        if attached.keys <= _FEW_KEYS and self.mod_revisions(session):
+            return next((key for key in self._keys[session] if key >= start), None)
+        return next(iter(self._machine.keys_of_session(session, start, 1)), None)
 
     def _read(self, session: bytes, keys: list[bytes]) -> list[int]:
         revisions = []

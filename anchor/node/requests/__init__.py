@@ -12,6 +12,7 @@ greenlet uses the blocking wrappers beside those types, which submit and wait, a
 author. ``group_commit.py`` decides when the next round of writes or reads starts, and
 ``cancellation.py`` which requests are dropped once their client has gone.
 
-On a follower, ``forwarding.py`` sends writes and read-index requests to the leader, and
-``renewals.py`` lets lease renewals bypass the local disk.
+On a follower, ``forwarding.py`` sends writes and read-index requests to the leader.
+``renewals.py`` lets lease renewals bypass the write queue and the local disk, and share the rounds
+that ``renewal_policy.py`` lets them wait for.
 """

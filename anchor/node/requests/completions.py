@@ -96,7 +96,9 @@ class CompletionQueue:
         self,
         deliver: Callable[[list[Completion]], int],
         split: Callable[[float, float, float], WaitStages],
+        max_per_iteration: int = MAX_PER_ITERATION,
     ) -> None:
+        self._max_per_iteration = max_per_iteration
         self.split = split
         self._deliver = deliver
         self._queue: deque[Completion] = deque()
@@ -117,7 +119,7 @@ class CompletionQueue:
         queue, delivered = self._queue, 0
         ends_at = monotonic() + MAX_ITERATION_SECONDS
         try:
-            while queue and delivered < MAX_PER_ITERATION:
+            while queue and delivered < self._max_per_iteration:
                 if len(queue) <= self._chunk_size:
                     chunk = list(queue)
                     queue.clear()

@@ -11,6 +11,8 @@ from collections import OrderedDict
 from functools import partial
 from typing import TYPE_CHECKING
 
+from gevent import get_hub
+
 from anchor.fsm import FsmError, check_batch, may_delay
 from anchor.node.requests.renewals import RenewalReport, Renewals
 from anchor.raft import NoSpace, NotLeader, RejectedError
@@ -47,11 +49,14 @@ class Forwarding:
         transport: Transport,
         is_behind: Callable[[], bool] = lambda: False,
         schedule: Callable[[str, int, int, Callable[[], None]], None] = _propose_now,
+        wake: Callable[[], None] = lambda: None,
     ) -> None:
         """``is_behind`` returns whether local writes are waiting for disk space to be reclaimed.
 
         ``schedule`` decides when forwarded writes are proposed: see ``SharedRounds.add``.
+        ``wake`` makes the replica run soon.
         """
+        self._wake = wake
         self._schedule = schedule
         self._is_behind = is_behind
         self._replica = replica
@@ -110,6 +115,8 @@ class Forwarding:
             self._read_requests[self._number] = read_number
 
     def _renew(self, leader_id: str, batch: bytes, access_version: int) -> int | None:
+        if leader_id == self._replica.raft.id:
+            return self._renew_as_leader(leader_id, batch, access_version)
         try:
             stream = self._open(leader_id)
             self._number += 1
@@ -173,12 +180,23 @@ class Forwarding:
         except FsmError as error:
             self._transport.reject(request.sender, str(error))
             return
+        propose = partial(self._propose_for, request, reply)
         if request.renewals:
-            self._propose_for(request, reply)
+            self.renewals.share_round(propose)
         else:
-            size_bytes = sum(map(len, request.batches))
-            propose = partial(self._propose_for, request, reply)
-            self._schedule(request.sender, writes, size_bytes, propose)
+            self._schedule(request.sender, writes, sum(map(len, request.batches)), propose)
+
+    def _renew_as_leader(self, own_id: str, batch: bytes, access_version: int) -> int:
+        def reply(response: ForwardResponse) -> None:
+            # Deferred, because a rejection precedes the return of the request's number.
+            respond = partial(self.renewals.on_response, response.request_id, response.ttls_ms)
+            get_hub().loop.run_callback(respond)
+
+        self._number += 1
+        request = ForwardRequest(own_id, self._number, (batch,), access_version, renewals=True)
+        self._propose_for(request, reply)
+        self._wake()
+        return request.request_id
 
     def _propose_for(
         self, request: ForwardRequest, reply: Callable[[ForwardResponse], None]
@@ -187,9 +205,9 @@ class Forwarding:
             if self._is_behind() and may_delay(request.batches):
                 reply(self._rejection(request.request_id, "overloaded"))  # the follower retries
                 return
-            proposed = self._replica.propose_for(
-                request.sender, request.batches, request.auth_version
-            )
+            # The sender of renewals does not wait to apply them, so it needs no commit notice.
+            waiting_id = "" if request.renewals else request.sender
+            proposed = self._replica.propose_for(waiting_id, request.batches, request.auth_version)
             if request.renewals and request.batches:
                 self._report_renewals(request, proposed, reply)
         except NotLeader:

@@ -16,10 +16,12 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.fsm import BatchOutcome, Result, decode_value
+from anchor.fsm.encoding.commands import decode_renewal
 from anchor.node.consistency import Consistency
 from anchor.node.requests import cancellation
 from anchor.node.requests.completions import CompletionQueue, PendingRequest, mark_sent, notify
 from anchor.node.requests.request import Read, Txn, Write, WriteAll
+from anchor.raft import Role
 from anchor.replica.errors import (
     CommitUnknown,
     NodeError,
@@ -49,6 +51,8 @@ _log = logging.getLogger("anchor.node")
 
 _STALE, _LEASE = Consistency.STALE, Consistency.LEASE
 _CLIENT_GONE = "the client cancelled the request or closed its connection"
+# One iteration of the event loop can read a renewal from each connection. Responses must keep up.
+_RENEWALS_PER_ITERATION = 1000
 
 
 class RequestPipeline:
@@ -74,7 +78,10 @@ class RequestPipeline:
         self._renewals = renewals
         self._metrics = metrics
         self._open_transactions = 0
-        # Separate queues, so that a lease renewal never waits behind reads of large values.
+        # Separate queues, so that a lease renewal never waits behind writes or large reads.
+        self._completed_renewals = CompletionQueue(
+            self._complete_writes, loop.timeline.split_write, _RENEWALS_PER_ITERATION
+        )
         self._completed_writes = CompletionQueue(self._complete_writes, loop.timeline.split_write)
         self._completed_reads = CompletionQueue(self._complete_reads, loop.timeline.split_read)
         self._replica.on_dispatch, self._machine.timeline = mark_sent, loop.timeline
@@ -94,8 +101,13 @@ class RequestPipeline:
                 self._machine.recent.awaited_revision = self._machine.revision
             self._open_transactions += 1
         try:
-            if type(request) is Write and request.key is None:
-                self._try_renewal(request, pending)
+            if (
+                type(request) is Write
+                and request.key is None
+                and (renewal := decode_renewal(request.command))
+            ):
+                pending = PendingRequest(request, on_done, self._completed_renewals)
+                self._start_renewal(request, renewal.session, pending)
             else:
                 self._start_write(request, pending)
         except Exception as error:  # noqa: BLE001 - as above
@@ -115,12 +127,13 @@ class RequestPipeline:
 
     # ----------------------------------------------------------------- writes
 
-    def _try_renewal(self, request: Write, pending: PendingRequest) -> None:
+    def _start_renewal(self, request: Write, session: int, pending: PendingRequest) -> None:
+        if self._replica.raft.role is Role.LEADER:
+            self._check_write(request)
+        else:  # The state of a follower's disk does not matter.
+            self._loop.check_serving()
         fall_back = partial(_run_step, self._start_write, request, pending)
-        if not (
-            self._loop.is_serving and self._renewals.renew(request.command, pending, fall_back)
-        ):
-            fall_back()
+        self._renewals.renew(request.command, session, pending, fall_back)
 
     def _start_write(self, request: WriteRequest, pending: PendingRequest) -> None:
         if self._space.needs_cleanup:

@@ -1,17 +1,25 @@
-"""Renews sessions and leases from the leader's result, without waiting for this node's disk.
+"""Renews sessions and leases in shared rounds, and completes them from the leader's result.
 
-An ordinary write completes when the node that received it applies it. If that node is slow or
-stalled, a healthy client would lose its lease. So a follower sends renewals past its write queue,
-as a batch of their own, and the leader reports the TTLs once it has applied that batch.
+An ordinary write queues behind others, and completes when the node that received it applies it. If
+that node is busy, slow or stalled, a healthy client would lose its lease. So every node sends
+renewals past its write queue, as a batch of their own, and the leader reports the TTLs once it has
+applied that batch.
+
+A renewal that may wait (:mod:`.renewal_policy`) leaves with the next Raft message that this node
+receives. In an idle cluster that is a heartbeat or its response, so all members send together
+without a common clock. In a busy one, the batch joins a round of writes. Any other renewal leaves
+at once, or right after the batch in flight, and takes the waiting ones along.
 
 Applying a renewal twice is harmless. The batch therefore has no origin, and every case but success
-falls back to an ordinary write: a rejection, a broken stream, a new leader or an unknown session.
+falls back to an ordinary write: a rejection, a broken stream, a new leader or, on a follower, an
+unknown session.
 """
 
 from __future__ import annotations
 
+import math
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from gevent import get_hub
 
@@ -19,14 +27,16 @@ from anchor.fsm import (
     ANY_TOKEN,
     KeepAlive,
     SessionResult,
+    Status,
     decode_batch,
-    decode_command,
     encode_batch,
     session_id,
 )
 from anchor.node.requests.completions import mark_sent
+from anchor.node.requests.renewal_policy import RenewalPolicy
 from anchor.raft import Role
 from anchor.replica.errors import CommitUnknown, PermissionsChanged
+from anchor.system.request_trace import Trace, current_requester, current_trace
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -37,6 +47,9 @@ if TYPE_CHECKING:
 
 RENEWALS_PROTOCOL = 5
 MAX_BATCH_RENEWALS = 500
+MIN_INTERVAL_SECONDS = 0.1  # between the batches that Raft's messages trigger
+IN_FLIGHT_WAIT_SECONDS = 0.05  # the longest wait for the previous batch
+GATHER_SECONDS = 0.005  # for the followers' batches to join that of the leader
 REPORT_TIMEOUT_SECONDS = 10.0  # then the leader drops a batch that it could not apply
 
 
@@ -48,6 +61,7 @@ class _Renewal(NamedTuple):
     access_version: int
     pending: PendingRequest
     fall_back: Callable[[], None]
+    connection_id: int | None
 
 
 class _Request(NamedTuple):
@@ -59,7 +73,7 @@ class _Request(NamedTuple):
 
 
 class Renewals:
-    """The follower's side: the renewals that wait for the leader's response."""
+    """The renewals of this node's clients, until the leader has responded."""
 
     def __init__(self, replica: Replica, send: Callable[[str, bytes, int], int | None]) -> None:
         """``send`` takes the leader, a batch and the version of the access records.
@@ -70,32 +84,99 @@ class Renewals:
         self._send = send
         self._queued: list[_Renewal] = []
         self._sent: dict[int, _Request] = {}
+        self._policy = RenewalPolicy()
+        self._waiting: list[tuple[PendingRequest, Trace | None]] = []  # those queued that may wait
+        self._due_at = math.inf  # when the queued renewals leave at the latest
+        self._triggered_at = -math.inf
+        self._is_gathering = False
+        self._forwarded: list[Callable[[], None]] = []
+        self._timer: Any = None
 
-    def renew(self, command: bytes, pending: PendingRequest, fall_back: Callable[[], None]) -> bool:
-        """Send a serialized command to the leader if it is a renewal; return False otherwise.
+    def renew(
+        self, command: bytes, session: int, pending: PendingRequest, fall_back: Callable[[], None]
+    ) -> None:
+        """Send the serialized ``KeepAlive`` of a session to the leader, for the current requester.
 
-        Later, either ``pending`` is resolved or ``fall_back`` starts an ordinary write.
+        Either ``pending`` is resolved later, or ``fall_back`` starts an ordinary write.
         """
         raft = self._replica.raft
-        if raft.leader_id in {None, raft.id} or not raft.cluster_supports(RENEWALS_PROTOCOL):
-            return False
-        decoded = decode_command(command)
-        if not isinstance(decoded, KeepAlive):
-            return False
-        if not self._queued:
+        if raft.leader_id is None or not raft.cluster_supports(RENEWALS_PROTOCOL):
+            fall_back()
+            return
+        requester, now = current_requester.get(), pending.started_at
+        connection_id = None if requester is None else requester.connection_id
+        version = self._replica.machine.access_version
+        self._queued.append(_Renewal(command, session, version, pending, fall_back, connection_id))
+        seconds = 0.0
+        if connection_id is not None and self._policy.is_periodic(connection_id, now):
+            seconds = self._wait_seconds(session)
+        if seconds:
+            self._waiting.append((pending, current_trace.get()))
+        elif len(self._sent) >= self._replica.writes.max_rounds:
+            seconds = IN_FLIGHT_WAIT_SECONDS
+        self._flush_within(seconds, now)
+
+    def _wait_seconds(self, number: int) -> float:
+        session, clock = self._replica.machine.session(number), self._replica.clock
+        left_ms = 0.0 if session is None else session.expires_at_ms - clock.estimated_ms()
+        return self._policy.wait_seconds(left_ms / 1000, clock.election_timeout_ms / 1000)
+
+    def _flush_within(self, seconds: float, now: float) -> None:
+        """Without a delay, the renewals of one iteration of the event loop still share a batch."""
+        if now + seconds >= self._due_at:
+            return
+        self._cancel_timer()
+        self._due_at = now + seconds
+        if seconds:
+            self._timer = get_hub().loop.timer(seconds)
+            self._timer.start(self._flush)
+        else:
             get_hub().loop.run_callback(self._flush)
-        access_version = self._replica.machine.access_version
-        self._queued.append(_Renewal(command, decoded.session, access_version, pending, fall_back))
-        return True
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.close()
+            self._timer = None
+
+    def on_raft_message(self) -> None:
+        """Send the waiting renewals, unless an earlier message has just done that."""
+        if self._waiting and (now := time.monotonic()) >= self._triggered_at + MIN_INTERVAL_SECONDS:
+            self._triggered_at = now
+            self._is_gathering = self._replica.raft.role is Role.LEADER
+            self._flush_within(GATHER_SECONDS if self._is_gathering else 0.0, now)
+
+    def share_round(self, propose: Callable[[], None]) -> None:
+        """Call ``propose`` for a follower's renewals, with this leader's own if those are due."""
+        if self._is_gathering:
+            self._forwarded.append(propose)
+        else:
+            propose()
+
+    def _take_queued(self) -> list[_Renewal]:
+        """Empty the queue. An intended wait counts neither as latency nor towards a timeout."""
+        queued, now = self._queued, time.monotonic()
+        if self._waiting:
+            self._policy.wait_ended(len(queued))
+        for pending, trace in self._waiting:
+            seconds = max(0.0, min(now, self._due_at) - pending.started_at)
+            pending.started_at += seconds
+            pending.deadline += seconds
+            if trace is not None:
+                trace.started_at += seconds
+        self._cancel_timer()
+        self._queued, self._waiting, self._due_at = [], [], math.inf
+        return queued
 
     def _flush(self) -> None:
-        """Send the renewals that arrived in one iteration of the event loop."""
-        queued, self._queued = self._queued, []
+        forwarded, self._forwarded, self._is_gathering = self._forwarded, [], False
+        for propose in forwarded:
+            propose()
+        queued = self._take_queued()
         raft = self._replica.raft
         for start in range(0, len(queued), MAX_BATCH_RENEWALS):
             renewals = queued[start : start + MAX_BATCH_RENEWALS]
             leader_id, number = raft.leader_id, None
-            if leader_id is not None and leader_id != raft.id:
+            if leader_id is not None:
                 batch = encode_batch(0, 0, [each.command for each in renewals])
                 number = self._send(leader_id, batch, min(each.access_version for each in renewals))
             if leader_id is None or number is None:
@@ -109,9 +190,16 @@ class Renewals:
         request = self._sent.pop(number, None)
         if request is None:
             return
+        now = time.monotonic()
+        if len(self._queued) > len(self._waiting):
+            self._flush_within(0.0, now)
         for renewal, ttl_ms in zip(request.renewals, ttls_ms, strict=False):
+            if renewal.connection_id is not None:
+                self._policy.responded(renewal.connection_id, now)
             if ttl_ms:
                 renewal.pending.resolve(SessionResult(renewal.session, ttl_ms))
+            elif request.leader_id == self._replica.raft.id:
+                renewal.pending.resolve(SessionResult(renewal.session, 0, Status.NO_SESSION))
         # Deferred, because the replica may be in the middle of handing out its write queue.
         get_hub().loop.run_callback(self._fall_back, request.renewals)
 
@@ -126,6 +214,9 @@ class Renewals:
 
     def abandon(self) -> None:
         """Stop waiting for responses, because the stream to the leader is gone."""
+        if self._queued:
+            get_hub().loop.run_callback(self._fall_back, self._take_queued())
+            self._flush_within(0.0, time.monotonic())  # for those of followers
         for number in list(self._sent):
             self.on_response(number, ())
 

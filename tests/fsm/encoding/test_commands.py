@@ -47,6 +47,7 @@ from anchor.fsm import Command as AnyCommand
 from anchor.fsm.commands import ANY_TOKEN, MAX_SESSIONS, write_from_fields
 from anchor.fsm.encoding import batches, fast_path
 from anchor.fsm.encoding.batches import MAX_CLOCK_MS, decode_batch
+from anchor.fsm.encoding.commands import decode_renewal, encode_renewal
 from anchor.fsm.encoding.fast_path import read_varint, read_writes
 from anchor.fsm.fsm_pb2 import Batch, Command
 from tests.fsm.encoding.support import decode_and_check, read
@@ -479,3 +480,9 @@ def test_a_varint_has_at_most_ten_bytes() -> None:
     assert read_varint(b"\xff" * 9 + b"\x01") == (2**64 - 1, 10)
     with pytest.raises(ValueError, match="more than 10 bytes"):
         read_varint(b"\xff" * 10 + b"\x01")
+
+
+def test_only_a_renewal_is_decoded_as_one() -> None:
+    for renewal in KeepAlive(0, 0), KeepAlive(7, 0), KeepAlive(2**64 - 1, 9):
+        assert decode_renewal(encode_renewal(*renewal)) == renewal
+    assert decode_renewal(encode_command(CloseSession(7, 0))) is None

@@ -1,4 +1,4 @@
-"""A follower answers renewals from the leader's result, or falls back to an ordinary write."""
+"""A node answers renewals from the leader's result, or falls back to an ordinary write."""
 
 from __future__ import annotations
 
@@ -11,11 +11,13 @@ import gevent
 import pytest
 from gevent.event import AsyncResult
 
-from anchor.fsm import CloseSession, KeepAlive, OpenSession, SessionResult, encode_command
+from anchor.fsm import KeepAlive, OpenSession, SessionResult, encode_command
+from anchor.node.requests import renewal_policy, renewals
 from anchor.node.requests.completions import PendingRequest
 from anchor.node.requests.forwarding import Forwarding
 from anchor.node.requests.request import Write
 from anchor.replica.errors import CommitUnknown
+from anchor.system.request_trace import current_requester
 from anchor.transport import ForwardRequest, TransportError
 from tests.node.requests.callbacks import completion_queue
 from tests.replica.replicas import World, submit
@@ -54,20 +56,22 @@ class Pair:
         gevent.get_hub().loop.run_callback(self.leader.on_request, request, reply)
 
     def begin(
-        self, *commands: Command, deadline: float = math.inf
+        self, *commands: Command, deadline: float = math.inf, via: Forwarding | None = None
     ) -> list[gevent.Greenlet[..., SessionResult | CommitUnknown | None]]:
         """Let one client for each command call the follower; nothing is replicated yet."""
 
-        def call(command: Command) -> SessionResult | CommitUnknown | None:
+        def call(connection_id: int, command: Command) -> SessionResult | CommitUnknown | None:
+            current_requester.set(SimpleNamespace(connection_id=connection_id))
             outcome: AsyncResult[Any] = AsyncResult()
             request = Write(encode_command(command), None, 0)
             pending = PendingRequest(request, outcome.set, completion_queue())
             pending.deadline = deadline
-            if self.follower.renewals.renew(request.command, pending, outcome.set):
-                return outcome.get()
-            return None  # as after a fall-back
+            (via or self.follower).renewals.renew(
+                request.command, command.session, pending, outcome.set
+            )
+            return outcome.get()  # None after a fall-back
 
-        clients = [gevent.spawn(call, command) for command in commands]
+        clients = [gevent.spawn(call, *each) for each in enumerate(commands)]
         gevent.idle()
         return clients
 
@@ -87,15 +91,10 @@ def test_concurrent_renewals_share_a_request_and_only_known_sessions_succeed() -
     assert pair.world.leader().machine.sessions()[0].expires_at_ms > before
 
 
-@pytest.mark.parametrize(
-    ("protocol_version", "command"), [(4, KeepAlive(SESSION, TOKEN)), (5, CloseSession(SESSION))]
-)
-def test_older_clusters_and_other_commands_use_ordinary_writes(
-    protocol_version: int, command: Command
-) -> None:
+def test_older_clusters_use_ordinary_writes() -> None:
     """A leader of the previous release would never respond."""
-    pair = Pair(protocol_version)
-    assert pair.begin(command)[0].get(timeout=10) is None
+    pair = Pair(protocol_version=4)
+    assert pair.begin(KeepAlive(SESSION, TOKEN))[0].get(timeout=10) is None
     assert pair.requests == 0
 
 
@@ -137,3 +136,65 @@ def test_an_unanswered_renewal_fails_at_its_deadline() -> None:
     (client,) = pair.begin(KeepAlive(SESSION, TOKEN), deadline=5)
     pair.follower.renewals.sweep(5)
     assert isinstance(client.get(timeout=10), CommitUnknown)
+
+
+RENEWAL = KeepAlive(SESSION, TOKEN)
+
+
+@pytest.fixture
+def periodic(monkeypatch: pytest.MonkeyPatch) -> Pair:
+    """Two connections to each node have renewed before, and no wait ends by its timer."""
+    monkeypatch.setattr(renewal_policy, "SERIES_GAP_SECONDS", 0)
+    monkeypatch.setattr(renewal_policy, "WAIT_SHARE", 1000)
+    monkeypatch.setattr(renewal_policy, "MAX_WAIT_SECONDS", 1000)
+    monkeypatch.setattr(renewals, "GATHER_SECONDS", 100)
+    pair = Pair()
+    pair.world.slow_disks = set()
+    for node in pair.leader, pair.follower:
+        assert_renewed(pair, pair.begin(RENEWAL, RENEWAL, via=node))
+    pair.requests = 0
+    return pair
+
+
+def assert_renewed(pair: Pair, clients: list[gevent.Greenlet[..., Any]]) -> None:
+    gevent.idle()
+    pair.world.run()
+    assert [client.get(timeout=10) for client in clients] == [RENEWED] * len(clients)
+
+
+def test_periodic_renewals_leave_together_with_the_next_raft_message(periodic: Pair) -> None:
+    clients = periodic.begin(RENEWAL) + periodic.begin(RENEWAL)
+    assert periodic.requests == 0
+    periodic.follower.renewals.on_raft_message()
+    assert_renewed(periodic, clients)
+    assert periodic.requests == 1
+
+
+def test_the_leader_gathers_batches_until_a_renewal_cannot_wait(periodic: Pair) -> None:
+    raft, leader = periodic.world.leader().raft, periodic.leader
+    index, clients = raft.last_log_index, []
+    for node in leader, periodic.follower:
+        clients += periodic.begin(RENEWAL, via=node)
+        node.renewals.on_raft_message()
+    gevent.idle()
+    assert (periodic.requests, raft.last_log_index) == (1, index)
+    clients += periodic.begin(RENEWAL, RENEWAL, RENEWAL, via=leader)  # the third connection is new
+    assert raft.last_log_index == index + 2
+    assert_renewed(periodic, clients)
+
+
+def test_a_wait_ends_without_a_raft_message(
+    periodic: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(renewal_policy, "MAX_WAIT_SECONDS", 0.001)
+    clients = periodic.begin(RENEWAL)
+    with gevent.Timeout(10):
+        while not periodic.requests:
+            gevent.idle()
+    assert_renewed(periodic, clients)
+
+
+def test_a_waiting_renewal_falls_back_when_the_stream_breaks(periodic: Pair) -> None:
+    (client,) = periodic.begin(RENEWAL)
+    periodic.follower.on_stream_broken("n1")
+    assert client.get(timeout=10) is None

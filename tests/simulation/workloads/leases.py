@@ -61,8 +61,10 @@ class LeaseHolder(TtlHolder):
             self._renewed(self._kept_alive_ms)
 
     def _keep_alive(self, node: Node, lease: int, now_ms: float) -> None:
-        def invoke(service: EtcdService) -> pb.LeaseKeepAliveResponse:
-            return service.renew_lease(pb.LeaseKeepAliveRequest(ID=lease))
+        def invoke(service: EtcdService) -> object:
+            outcomes: list[object] = []
+            service.renew_lease(lease, outcomes.append)  # The simulated store blocks.
+            return outcomes[0]
 
         def on_response(response: pb.LeaseKeepAliveResponse) -> None:
             if lease != self._lease:

@@ -17,6 +17,7 @@ from anchor.fsm import LiveKeys, load_revocations
 from anchor.node.consistency import Consistency
 from anchor.node.reads.caches import ReadCaches
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
+from anchor.node.requests.request import Write
 from anchor.replica.errors import NodeError, Removed
 from anchor.settings import HISTORY_PROTOCOL, PROTECTED_LEASES_PROTOCOL
 from anchor.system.budget import ReclaimingBudget
@@ -182,8 +183,15 @@ class NodeStore:
             return self._machine.get(key)
         return self._node.look_up(key.decode(), committed_index)
 
-    def submit(self, request: Read, on_done: Callable[[object], None]) -> None:
-        """Serve a read. This blocks, so that the caller never has to wait on gevent's hub."""
+    def submit(self, request: Read | Write, on_done: Callable[[object], None]) -> None:
+        """Serve a request. This blocks, so that the caller never has to wait on gevent's hub."""
+        if isinstance(request, Write):
+            try:
+                outcome = self.write(request.command, request.key, request.timeout_seconds)
+            except NodeError as error:
+                outcome = error
+            on_done(outcome)
+            return
         found = self.read(request.key, request.consistency, request.timeout_seconds)
         on_done((found, self.revision))
 

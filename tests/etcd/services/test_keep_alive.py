@@ -1,0 +1,57 @@
+"""The order, the sharing and the bound of the renewals on one stream."""
+
+import gevent
+
+from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.services.keep_alive import MAX_CONCURRENT_RENEWALS, KeepAliveStream
+
+
+class Stream:
+    """A stream whose renewals the test completes. A response's TTL is its renewal's position."""
+
+    def __init__(self, *leases):
+        self.started, self.sent = [], []
+        self.call = gevent.spawn(self._serve, leases)
+        gevent.idle()
+
+    def _serve(self, leases):
+        stream = KeepAliveStream(lambda *renewal: self.started.append(renewal), self)
+        try:
+            return stream.serve(pb.LeaseKeepAliveRequest(ID=lease) for lease in leases)
+        except EtcdError as error:
+            return error.code
+
+    def __call__(self, response):
+        self.sent.append((response.ID, response.TTL))
+
+    def try_send(self, messages):
+        self(pb.LeaseKeepAliveResponse.FromString(b"".join(*messages)))
+        return True
+
+    def complete(self, position, error=None):
+        lease, on_done = self.started[position]
+        on_done(error or pb.LeaseKeepAliveResponse(ID=lease, TTL=position))
+        gevent.idle()
+
+
+def test_repeated_requests_share_one_later_renewal_and_keep_their_order():
+    stream = Stream(7, 7, 8, 7)
+    for position in 1, 0, 2:
+        stream.complete(position)
+    assert stream.call.get(timeout=10) is None
+    assert stream.sent == [(7, 0), (7, 2), (8, 1), (7, 2)]
+
+
+def test_an_error_ends_the_stream_after_the_earlier_responses():
+    stream = Stream(7, 8, 8)
+    stream.complete(1, EtcdError(Code.UNAVAILABLE, "no leader"))
+    stream.complete(0)
+    assert (stream.call.get(timeout=10), stream.sent) == (Code.UNAVAILABLE, [(7, 0)])
+
+
+def test_a_stream_reads_no_further_request_while_it_is_full():
+    stream = Stream(*range(2 * MAX_CONCURRENT_RENEWALS))
+    stream.complete(0)
+    assert len(stream.started) == MAX_CONCURRENT_RENEWALS + 1
+    stream.call.kill()
