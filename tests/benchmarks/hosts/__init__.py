@@ -1,0 +1,1 @@
+"""Thousands of idle hosts, each with its own client and lease."""

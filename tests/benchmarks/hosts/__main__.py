@@ -1,0 +1,232 @@
+"""Measures idle hosts, each with its own client and one key on a lease, on anchor and etcd.
+
+The three members share one core, and the hosts have another. This needs root.
+"""
+
+from __future__ import annotations
+
+import argparse
+import base64
+import json
+import os
+import resource
+import ssl
+import subprocess
+import time
+from contextlib import contextmanager
+from pathlib import Path
+
+from anchor.instances import PREFIX
+from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
+from tests.benchmarks.comparison.clusters import Anchor, Etcd, running
+from tests.benchmarks.discovery import registered
+from tests.benchmarks.overload.__main__ import CLIENT_CORE, MEMBER_CORE
+from tests.cluster.processes import command
+from tests.golang import build_program
+from tests.released.versions import sources_of
+from tests.waiting import eventually
+
+USER = "hosts"
+STARTS_PER_SECOND = 300  # at most
+MAX_WAIT_SECONDS = 120
+POLL_SECONDS = 0.5
+
+
+class SecureAnchor(Anchor):
+    """anchor with ``--secure``."""
+
+    def servers(self, directory, hosts):
+        nodes, self.pki = super().servers(directory, hosts), directory / "secure"
+        names = [f"--node={node.node_id}={node.host}" for node in nodes]
+        subprocess.run(
+            [*command(), "secure", "new", self.pki, *names], check=True, capture_output=True
+        )
+        for node in nodes:
+            node.tls_context = ssl.create_default_context(cafile=self.pki / CA_FILE)
+            node.token = (self.pki / ADMIN_TOKEN_FILE).read_text().strip()
+            node._flags += (f"--secure={self.pki / node.node_id}",)
+        return nodes
+
+    def new_token(self, endpoint):
+        """Return a token that may write only the hosts' keys."""
+        flags = f"--write={PREFIX}", f"--endpoints=https://{endpoint}"
+        variables = {
+            "ANCHOR_CA": str(self.pki / CA_FILE),
+            "ANCHOR_TOKEN_FILE": str(self.pki / ADMIN_TOKEN_FILE),
+        }
+        arguments = [*command(), "token", "new", USER, *flags]
+        return subprocess.check_output(arguments, env=os.environ | variables, text=True).strip()
+
+
+class LeaseHolders:
+    """The running Go program."""
+
+    def __init__(self, process, count):
+        self._process, self._count = process, count
+
+    def _query(self, line=""):
+        print(line, file=self._process.stdin, flush=True)
+        return [*map(int, self._process.stdout.readline().split())]
+
+    def losses(self):
+        """Return how often a host has given its lease up."""
+        return self._query()[1]
+
+    def wait_for_renewals(self):
+        """Wait until every host has renewed a lease that holds its key."""
+        self._query("mark")
+        eventually(
+            "all hosts renew",
+            lambda: self._query()[0] == self._count,
+            MAX_WAIT_SECONDS,
+            POLL_SECONDS,
+        )
+
+
+@contextmanager
+def lease_holders(program, cluster, options):
+    endpoints, variables = cluster.endpoints(), {"GOGC": "400"}
+    flags = {
+        "hosts": options.hosts,
+        "ttl": options.ttl,
+        "ramp": f"{options.hosts / STARTS_PER_SECOND}s",
+    }
+    if options.secure:
+        variables["ANCHOR_TOKEN"] = cluster.store.new_token(endpoints[0])
+        flags |= {"ca": cluster.store.pki / CA_FILE, "user": USER}
+    flags["endpoints"] = ",".join(endpoints)
+    arguments = [program, *(f"-{name}={value}" for name, value in flags.items())]
+    pipes = dict.fromkeys(("stdin", "stdout"), subprocess.PIPE)
+    with subprocess.Popen(arguments, env=os.environ | variables, text=True, **pipes) as process:
+        holders = LeaseHolders(process, options.hosts)
+        holders.wait_for_renewals()
+        yield holders
+
+
+@contextmanager
+def on_member_core():
+    os.sched_setaffinity(0, {MEMBER_CORE})
+    yield
+    os.sched_setaffinity(0, {CLIENT_CORE})
+
+
+def keys_and_revision(member):
+    """Return the number of keys and the revision. Each loss of a key adds a revision."""
+    zero = base64.b64encode(b"\0").decode()
+    body = json.dumps({"key": zero, "range_end": zero, "count_only": True})
+    response = eventually("it responds", lambda: member.call("kv/range", body))
+    return int(response.get("count", 0)), int(response["header"]["revision"])
+
+
+def idle(cluster, _holders, options):
+    leader = cluster.leader_first()[0]
+
+    def counters():
+        index = int(leader.call("maintenance/status")["raftIndex"])
+        return time.monotonic(), cluster.cpu_seconds(), cluster.written_bytes(), index
+
+    before = counters()
+    time.sleep(options.seconds)
+    seconds, *used = (new - old for new, old in zip(counters(), before, strict=True))
+    share, written, entries = (each / seconds for each in used)
+    return f"{share:.1%} of the core, {written / 1000:.0f} KB/s, {entries:.0f} entries/s"
+
+
+def kill(cluster, _holders, options):
+    leader, survivor, _ = cluster.leader_first()
+    term, (_, before) = cluster.term(), keys_and_revision(survivor)
+    leader.kill()
+    time.sleep(1.5 * options.ttl)
+    keys, revision = keys_and_revision(survivor)
+    return f"{keys} keys, {revision - before} new revisions, {cluster.term() - term} new terms"
+
+
+def restart(cluster, holders, options):
+    for member in cluster.members:
+        member.kill()
+    time.sleep(options.outage)
+    began = time.monotonic()
+    with on_member_core():
+        for member in cluster.members:
+            member.start()
+    if holders:
+        holders.wait_for_renewals()
+    else:  # Until the old sessions have expired, a key does not show that its host is back.
+        keys_and_revision(cluster.members[0])
+        time.sleep(1.5 * options.ttl)
+    eventually(
+        "all keys exist",
+        lambda: keys_and_revision(cluster.members[0])[0] >= options.hosts,
+        MAX_WAIT_SECONDS,
+        POLL_SECONDS,
+    )
+    return f"all are registered within {time.monotonic() - began:.1f} s, in term {cluster.term()}"
+
+
+def expire(cluster):
+    """Wait for the keys of the hosts, which have all died, to disappear."""
+    leader, began, slowest, keys = cluster.leader_first()[0], time.monotonic(), 0.0, 1
+    while keys and (sent := time.monotonic()) < began + MAX_WAIT_SECONDS:
+        keys, _ = keys_and_revision(leader)
+        slowest = max(slowest, time.monotonic() - sent)
+        time.sleep(POLL_SECONDS / 10)
+    seconds = time.monotonic() - began
+    return (
+        f"{keys} keys after {seconds:.1f} s, slowest read {slowest:.2f} s, in term {cluster.term()}"
+    )
+
+
+PHASES = {"idle": idle, "kill": kill, "restart": restart}
+
+
+def measure(program, store, options):
+    os.sched_setaffinity(0, {MEMBER_CORE})
+    with running([store]) as [cluster]:
+        os.sched_setaffinity(0, {CLIENT_CORE})
+        if options.register and isinstance(store, Anchor):
+            endpoints = ",".join(cluster.endpoints())
+            hosts = registered(endpoints, options.hosts, options, is_shared=False)
+        else:
+            hosts = lease_holders(program, cluster, options)
+        with hosts as holders:
+            time.sleep(options.ttl * (0.4 if holders else 0.7))  # for the first renewals
+            for phase in filter(options.phases.__contains__, PHASES):
+                variables = {"LEADER": str(cluster.leader_first()[0].main_pid()), "PHASE": phase}
+                with subprocess.Popen(["sh", "-c", options.hook], env=os.environ | variables):
+                    result = PHASES[phase](cluster, holders, options)
+                losses = f"; {holders.losses()} leases lost so far" if holders else ""
+                print(f"{store.name:10}{phase:9}{result}{losses}", flush=True)
+        if "expire" in options.phases:
+            print(f"{store.name:10}{'expire':9}{expire(cluster)}", flush=True)
+
+
+def main():
+    parser = argparse.ArgumentParser("python -m tests.benchmarks.hosts", description=__doc__)
+    parser.add_argument("--phases", nargs="+", choices=[*PHASES, "expire"], default=["idle"])
+    parser.add_argument("--hosts", type=int, default=1000, help="(1000)")
+    parser.add_argument("--ttl", type=int, default=10, help="in seconds (10)")
+    parser.add_argument("--seconds", type=float, default=14, help="of the idle phase (14)")
+    parser.add_argument("--outage", type=float, default=0, help="seconds before the restart (0)")
+    parser.add_argument("--processes", type=int, default=10, help="for --register (10)")
+    parser.add_argument("--hook", default="", help="a profiler's command; gets $LEADER and $PHASE")
+    client = parser.add_mutually_exclusive_group()
+    client.add_argument("--register", action="store_true", help="use client.register on anchor")
+    client.add_argument("--secure", action="store_true", help="use TLS and a token, without etcd")
+    other = parser.add_mutually_exclusive_group()
+    other.add_argument("--alone", action="store_true", help="do not run etcd")
+    other.add_argument("--against", metavar="COMMIT", help="run that commit instead of etcd")
+    options = parser.parse_args()
+    resource.setrlimit(resource.RLIMIT_NOFILE, resource.getrlimit(resource.RLIMIT_NOFILE)[1:] * 2)
+    program = build_program(Path(__file__).parent / "lease_holders")
+    anchor = SecureAnchor if options.secure else Anchor
+    stores = [anchor()]
+    if options.against:
+        stores.append(anchor(options.against, sources_of(options.against)))
+    elif not (options.alone or options.secure):
+        stores.append(Etcd.newest())
+    for store in stores:
+        measure(program, store, options)
+
+
+if __name__ == "__main__":
+    main()
