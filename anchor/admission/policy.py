@@ -110,8 +110,8 @@ class AdmissionPolicy:
         if ticket.flow in self._heavy or ticket.arrived_at > ticket.start_by:
             return False
         flows = self.queue.flows_of(ticket.client)
-        is_light = ticket.flow not in flows if self.is_overloaded else not flows
-        if not (is_light and self.queue.size):
+        is_light = ticket.flow not in flows if self.is_overloaded else self.queue.size and not flows
+        if not is_light:
             return False
         # The reserve is counted apart, because far more than a shrinking limit may be running.
         self._overtakers = [each for each in self._overtakers if each in self._running]
@@ -166,8 +166,10 @@ class AdmissionPolicy:
         flows = self.queue.flows()
         self._detect_overload(now, flows)
         self._heavy = {key: at for key, at in self._heavy.items() if now - at < CALM_SECONDS}
+        # Thousands of hosts can overload a node although none has more than one request waiting.
+        is_crowd = self.is_overloaded and len(flows) > self.limit
         for flow in flows:
-            self._shed(flow, now)
+            self._shed(flow, now, STANDING_SECONDS if is_crowd else MAX_WAIT_SECONDS)
         self._mark_overdue(now - OVERDUE_SECONDS * (_SATURATED_FACTOR if is_saturated else 1))
         is_congested = is_saturated or (has_leader and self._is_wasting_work())
         limit = self._next_limit(is_congested=is_congested, has_queue=bool(flows))
@@ -192,14 +194,15 @@ class AdmissionPolicy:
         elif now - self._refused_at >= CALM_SECONDS:
             self.is_overloaded = False
 
-    def _shed(self, flow: Flow, now: float) -> None:
+    def _shed(self, flow: Flow, now: float, max_wait_seconds: float) -> None:
         key = flow[0].flow
         if self.is_overloaded and (key in self._heavy or now - flow.since > STANDING_SECONDS):
             while len(flow) > 1 and now - flow[0].arrived_at > HEAVY_WAIT_SECONDS:
                 self._heavy[key] = now
                 self._refuse(self.queue.take_from(flow))
-        max_wait = STANDING_SECONDS if self.is_overloaded else MAX_WAIT_SECONDS
-        while flow and (now - flow[0].arrived_at > max_wait or _is_futile(flow[0], now)):
+        while flow and (now - flow[0].arrived_at > max_wait_seconds or _is_futile(flow[0], now)):
+            if len(flow) > 1:
+                self._heavy[key] = now
             self._refuse(self.queue.take_from(flow))
 
     def _mark_overdue(self, started_before: float) -> None:

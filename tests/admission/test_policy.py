@@ -34,6 +34,16 @@ def test_a_light_client_or_connection_is_served_during_an_overload(name, heavy_f
     assert light.failed == 0
 
 
+@both_apis
+def test_a_crowd_of_equally_light_hosts_is_served_at_the_full_rate(states_timeout):
+    node, hosts = Node(300), Sender(rate=900, states_timeout=states_timeout, flows=100_000)
+    node.run(4, hosts)
+    hosts.reset()
+    node.run(3, hosts)
+    assert hosts.served > 850
+    assert hosts.timed_out == 0
+
+
 def test_a_short_burst_of_a_light_client_is_served_during_an_overload():
     node, heavy, light = Node(), Sender(rate=3000), Sender("light")
     node.run(2, heavy)

@@ -7,7 +7,15 @@ import pytest
 from anchor.api.server.admission import request_length
 from tests.api.net.clients import get, put, request
 from tests.api.serving import SLEEPS, serving
-from tests.etcd.grpc.raw_client import DATA, END_HEADERS, END_STREAM, HEADERS, RawClient, frame
+from tests.etcd.grpc.raw_client import (
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEADERS,
+    RESET,
+    RawClient,
+    frame,
+)
 
 ONE_SLOT = {"TEST_ONE_SLOT": "1"}
 system = pytest.mark.system
@@ -84,6 +92,16 @@ def test_requests_that_have_ended_or_wait_for_an_event_leave_their_slot():
         with server.client() as client:
             sent = put("k", b"v"), get("missing"), request("GET", "/kv"), post("/txn", b"?"), get()
             assert [client.exchange(each).status for each in sent] == [200, 404, 200, 400, 200]
+
+
+@system
+def test_a_call_that_is_cancelled_while_it_waits_never_runs():
+    with serving(ONE_SLOT) as server, RawClient(server) as client:
+        calls = client.range_call(1, b"sleep-0.1") + client.range_call(3, b"sleep-0")
+        client.send(calls + frame(RESET, 0, 3, bytes(4)) + client.range_call(5))
+        client.read_response(5)
+        assert server.wait_for_log(SLEEPS)
+    assert server.log.count(f"INFO {SLEEPS}") == 1
 
 
 @pytest.mark.parametrize(

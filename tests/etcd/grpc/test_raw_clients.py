@@ -13,7 +13,7 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.grpc.connection import PROBE_PAYLOAD
-from tests.api.serving import serving
+from tests.api.serving import SLEEPS, serving
 from tests.etcd.grpc.fake_server import FakeGrpcServer
 from tests.etcd.grpc.raw_client import (
     CALM,
@@ -166,16 +166,26 @@ def test_ten_thousand_streams_close_the_connection_in_bounded_memory(
     assert resident_bytes(server) - before < 100 * MIB
 
 
-def test_rapid_resets_count_against_the_stream_limit(
-    server: FakeGrpcServer, raw: RawClient
-) -> None:
-    calls = (
-        raw.range_call(2 * i + 1, b"sleep-30") + frame(RESET, 0, 2 * i + 1, _numbers(8))
-        for i in range(10_000)
+def _started_calls(server: FakeGrpcServer) -> int:
+    return server.log.count(f"INFO {SLEEPS}")
+
+
+def _cancelled_calls(raw: RawClient, stream_ids: range) -> bytes:
+    return b"".join(
+        raw.range_call(each, b"sleep-300") + frame(RESET, 0, each, _numbers(8))
+        for each in stream_ids
     )
-    raw.send(b"".join(calls))
-    assert raw.read_goaway_code() == CALM
-    assert is_serving(server)
+
+
+def test_cancelled_calls_that_still_run_count_against_the_stream_limit() -> None:
+    with serving(kind=FakeGrpcServer) as server, RawClient(server) as raw:
+        running = range(1, 2000, 2)
+        raw.send(b"".join(raw.range_call(each, b"sleep-300") for each in running))
+        eventually("all calls run", lambda: _started_calls(server) == len(running))
+        raw.send(b"".join(frame(RESET, 0, each, _numbers(8)) for each in running))
+        raw.send(_cancelled_calls(raw, range(2001, 20_000, 2)))
+        assert raw.read_goaway_code() == CALM
+        assert is_serving(server)
 
 
 @pytest.mark.parametrize("key", [b"large-16000", b"large-1000000"])

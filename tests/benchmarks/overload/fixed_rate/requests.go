@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 
 	pb "go.etcd.io/etcd/api/etcdserverpb"
 	"google.golang.org/grpc"
@@ -23,8 +24,6 @@ const (
 	prefix, prefixEnd = "read/", "read0"
 	prefixKeys        = 10
 	writtenKeys       = 1000
-
-	maxIdleConnections = 200
 )
 
 var (
@@ -135,15 +134,34 @@ func (c *httpConnection) exchange(method, path, body string) (status int, err er
 	return response.StatusCode, err
 }
 
+// A pool reuses the connection that was used last, as Go's transport and urllib3 do.
+type pool struct {
+	sync.Mutex
+	idle []*httpConnection
+}
+
+func (p *pool) add(connection *httpConnection) {
+	p.Lock()
+	defer p.Unlock()
+	p.idle = append(p.idle, connection)
+}
+
+func (p *pool) take() (connection *httpConnection) {
+	p.Lock()
+	defer p.Unlock()
+	if last := len(p.idle) - 1; last >= 0 {
+		connection, p.idle = p.idle[last], p.idle[:last]
+	}
+	return connection
+}
+
 // An HTTP client opens a connection whenever it has no idle one, and closes one that times out.
 // Go's own transport does the same, but cannot open connections fast enough on one core.
 func httpSender(member, source string, build func() (string, string, string)) sender {
-	idle := make(chan *httpConnection, maxIdleConnections)
+	var idle pool
 	return func(ctx context.Context) error {
-		var connection *httpConnection
-		select {
-		case connection = <-idle:
-		default:
+		connection := idle.take()
+		if connection == nil {
 			opened, err := dialer(source).DialContext(ctx, "tcp", member)
 			if err != nil {
 				return err
@@ -157,11 +175,7 @@ func httpSender(member, source string, build func() (string, string, string)) se
 			connection.Close()
 			return err
 		}
-		select {
-		case idle <- connection:
-		default:
-			connection.Close()
-		}
+		idle.add(connection)
 		switch status {
 		case http.StatusOK:
 			return nil
