@@ -8,7 +8,7 @@ A protocol adapter's duties, in order
 =====================================
 
 1. Call ``try_start`` for each request, and run the request if that returns True.
-2. Otherwise call ``enqueue``. The callback later tells the adapter to run or to refuse the request.
+2. Otherwise call ``enqueue``. The callback tells the adapter to run or to refuse the request.
 3. Call ``release`` when a request that was started ends, or begins to wait indefinitely.
 
 Renewals of leases bypass all this, and so do the messages between members.

@@ -56,10 +56,14 @@ class AdmissionControl:
         self._measured_at = self._busy_seconds = 0.0
 
     def enqueue(self, ticket: Ticket, priority: Priority) -> None:
-        """Let a request wait. Its callback is called later, on the event loop."""
+        """Let a request wait. Its callback runs on the event loop, or at once for a refusal."""
         policy = self._urgent if priority is _URGENT else self._ordinary
         if priority is _EXEMPT or policy.try_overtake(ticket):
             get_hub().loop.run_callback(ticket.on_decided, True)
+            return
+        if policy.try_refuse(ticket):
+            self._refusals.add(ticket.client, ticket.arrived_at)
+            _notify(ticket, is_admitted=False)
             return
         policy.enqueue(ticket)
         if not self._is_ticking:

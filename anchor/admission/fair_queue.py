@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Hashable
+    from collections.abc import Callable, Hashable, Mapping
 
     from anchor.system.request_trace import Requester
 
@@ -42,9 +42,9 @@ class FairQueue:
         self.size = 0
         self._clients: OrderedDict[str, OrderedDict[Hashable, Flow]] = OrderedDict()
 
-    def flows_of(self, client: str) -> Collection[Hashable]:
+    def flows_of(self, client: str) -> Mapping[Hashable, Flow]:
         """Return the flows in which a client has waiting requests."""
-        return self._clients.get(client, ())
+        return self._clients.get(client, {})
 
     def add(self, ticket: Ticket) -> Flow:
         """Append a ticket to its flow, and return that."""

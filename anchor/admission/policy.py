@@ -17,7 +17,8 @@ or the queue is seconds old and still grows.
 **Which are refused.** An overloaded node refuses early, while the client still listens. As in
 FQ-CoDel (RFC 8290), a flow whose queue empties now and then sends less than its fair share, and is
 left alone; a few slots are reserved for such flows. A flow whose queue never empties is *heavy*,
-and keeps only its newest requests. The overload ends after ``CALM_SECONDS`` without a refusal.
+and may queue only enough to refill its share of the slots. The overload ends after ``CALM_SECONDS``
+without a refusal.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ MAX_WAITING = 50_000
 MAX_WAIT_SECONDS = 30.0
 RESPONSE_SECONDS = 0.4  # the part of a client's timeout that is left for running its request
 STANDING_SECONDS = 0.5  # a flow that is not empty for this long is heavy
-HEAVY_WAIT_SECONDS = 0.025
+HEAVY_WAIT_SECONDS = 0.2
 OLD_QUEUE_SECONDS = 3.0
 CALM_SECONDS = 1.0
 _LOSS_SHARE = 0.05  # of the completed requests
@@ -103,6 +104,17 @@ class AdmissionPolicy:
         if self.queue.size or len(self._running) >= self.limit:
             return False
         self._running[requester] = now
+        return True
+
+    def try_refuse(self, ticket: Ticket) -> bool:
+        """Refuse a request on arrival, if its flow is heavy and has its share of the queue."""
+        if not (self.is_overloaded and ticket.flow in self._heavy):
+            return False
+        waiting = len(self.queue.flows_of(ticket.client).get(ticket.flow, ()))
+        if waiting * len(self._heavy) < self.limit:
+            return False
+        self._heavy[ticket.flow] = ticket.arrived_at
+        self._lost += 1
         return True
 
     def try_overtake(self, ticket: Ticket) -> bool:

@@ -67,6 +67,8 @@ class Node:
             ticket = Ticket(request, sender.name, flow, self.now, start_by, None)
             if self.policy.try_start(request, self.now) or self.policy.try_overtake(ticket):
                 self._running.append((self.now, request))
+            elif self.policy.try_refuse(ticket):
+                sender.refused += 1
             else:
                 self.policy.enqueue(ticket)
 

@@ -234,7 +234,8 @@ class Connection:
             is_accepted = False
         if is_accepted:
             self.request_count += 1
-            self.deadline = NEVER
+            if self.in_callback:  # otherwise it has been refused already
+                self.deadline = NEVER
         else:
             self.resume(received)
 
