@@ -41,6 +41,7 @@ TICK_SECONDS = 0.05
 MIN_RUNNING, INITIAL_RUNNING, MAX_RUNNING = 12, 128, 4096
 RESERVED_RUNNING = 8  # for light clients; less than the lowest limit, so that the queue moves
 TARGET_SECONDS = 0.2
+FULL_BATCH = 96  # fewer requests may run for longer, because each round has a fixed cost
 _IDLE_TARGET_SECONDS = 0.3  # for an overloaded node that has CPU time to spare
 OVERDUE_SECONDS = 0.5  # a request that has run for this long no longer counts against the limit
 _SATURATED_FACTOR = 4  # on that time, because the request may then be waiting for the CPU
@@ -231,7 +232,8 @@ class AdmissionPolicy:
         if is_congested:
             # Without a queue, a low rate only shows that few requests arrive.
             floor = MIN_RUNNING if has_queue else min(self.limit, INITIAL_RUNNING)
-            return _smoothed(self.limit, max(floor, self._rate * TARGET_SECONDS))
+            batch = min(FULL_BATCH, self._rate * RESPONSE_SECONDS)
+            return _smoothed(self.limit, max(floor, batch, self._rate * TARGET_SECONDS))
         if not has_queue:
             return _smoothed(self.limit, max(INITIAL_RUNNING, 2 * len(self._running)))
         if self.is_overloaded:  # Requests never run out, so the limit must not overshoot.

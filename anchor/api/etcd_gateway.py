@@ -137,6 +137,12 @@ class UnaryGateway:
         return self._error_response(error)
 
     @staticmethod
+    def overload_error() -> Problem:
+        """Return the error for a request that admission control refuses."""
+        error = server_error(Code.RESOURCE_EXHAUSTED, "too many requests")
+        return GatewayError(error, encode_error)
+
+    @staticmethod
     def unsent_response_error() -> Problem:
         """Return the error for a response that does not fit into memory.
 

@@ -16,11 +16,8 @@ from gevent.hub import Waiter
 
 from anchor.admission.fair_queue import Ticket
 from anchor.admission.priorities import Priority, priority_of_request
-from anchor.api.etcd_gateway import GatewayError
 from anchor.api.http.responses import Problem, serialize_response
 from anchor.api.net.connection import NEVER, RECEIVE_BYTES, SMALL_BYTES
-from anchor.etcd.errors import Code, server_error
-from anchor.etcd.gateway.encoding import encode_error
 from anchor.system.request_trace import Queueing, Trace
 
 if TYPE_CHECKING:
@@ -32,9 +29,6 @@ if TYPE_CHECKING:
 
 _REFUSAL = Problem(
     503, "overloaded", "this node receives more requests than it can serve", retryable=True
-).to_response(None)
-_GATEWAY_REFUSAL = GatewayError(
-    server_error(Code.RESOURCE_EXHAUSTED, "too many requests"), encode_error
 ).to_response(None)
 
 _KIND_BYTES = len(b"PUT /kv/")  # enough to tell most methods and routes apart
@@ -64,7 +58,9 @@ class HttpAdmission:
         control: AdmissionControl,
         accounting: HttpAccounting,
         submit: Callable[[Connection, bytes], bool],
+        gateway_refusal: Problem,
     ) -> None:
+        self._gateway_refusal = gateway_refusal.to_response(None)
         self.date_line = b""  # the dispatcher keeps it current
         self._control = control
         self._accounting = accounting
@@ -131,7 +127,7 @@ class HttpAdmission:
         return buffer[end:]
 
     def _refusal(self, request: bytes, *, close: bool) -> bytes:
-        response = _GATEWAY_REFUSAL if request.startswith(b"POST /v3") else _REFUSAL
+        response = self._gateway_refusal if request.startswith(b"POST /v3") else _REFUSAL
         self._accounting.count_status(response.status)
         is_head = request.startswith(b"HEAD ")
         return serialize_response(response, self.date_line, without_body=is_head, close=close)

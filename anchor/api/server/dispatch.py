@@ -110,7 +110,10 @@ class Dispatcher:
         self._accounting = context.accounting
         self._grpc_server = grpc_server
         self._admission = HttpAdmission(
-            grpc_server.admission, context.accounting, self._submit_from_loop
+            grpc_server.admission,
+            context.accounting,
+            self._submit_from_loop,
+            context.gateway.overload_error(),
         )
         self._date_line = b""
 
