@@ -199,6 +199,17 @@ class Connection(ReceiveFlowControl):
             self._process(data)
 
     def _on_readable(self) -> None:
+        if self.resources.read_turns.take(self._read_in_turn):
+            self._read()
+        else:
+            self._readable.stop()
+
+    def _read_in_turn(self) -> None:
+        if not self.is_closed:
+            self._readable.start(self._on_readable)
+            self._read()
+
+    def _read(self) -> None:
         if self._has_large_backlog():
             self._readable.stop()  # until the socket has drained
             return

@@ -9,6 +9,7 @@ from weakref import WeakKeyDictionary
 from gevent import get_hub
 
 from anchor.etcd.errors import Code
+from anchor.etcd.grpc.read_turns import ReadTurns
 from anchor.system.budget import Budget
 from anchor.system.yielding import TimeSlice
 
@@ -31,6 +32,7 @@ class NodeResources:
         self.wide_connections: WeakKeyDictionary[Any, float] = WeakKeyDictionary()
         # Those with recent input, unsent responses or deadlines. The sweep skips the others.
         self.active_connections: set[Any] = set()
+        self.read_turns = ReadTurns()
         self.write_throttle = WriteThrottle()
         self.sending_time = TimeSlice()
         self.received_bytes = self.sent_bytes = 0  # since the start, for the metrics

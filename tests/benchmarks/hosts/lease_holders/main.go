@@ -75,6 +75,9 @@ func host(config clientv3.Config, key string, isConfirmed *atomic.Bool) {
 		time.Sleep(retryPause)
 	}
 	for pause := retryPause; ; pause = min(2*pause, maxPause) {
+		// After a broken connection, the old lease client sometimes sends no renewal ever again.
+		client.Lease.Close()
+		client.Lease = clientv3.NewLease(client)
 		if renewals, err := register(client, key); err == nil {
 			started()
 			for range renewals {

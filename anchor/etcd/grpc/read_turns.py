@@ -1,0 +1,54 @@
+"""Limits how many client connections are read in one iteration of the event loop.
+
+gevent handles every readable socket in each iteration, but runs callbacks only for some
+milliseconds. After a failover, thousands of connections are readable at once. Reading them all
+would take seconds, and Raft's callbacks would then queue behind those of their requests. So further
+connections wait, in order, until the callbacks of the earlier ones have run.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Any
+
+from gevent import get_hub
+
+from anchor.system.yielding import MIN_SLEEP_SECONDS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+READS_PER_ITERATION = 96
+
+
+class ReadTurns:
+    """The connections of a node that wait to read their sockets."""
+
+    def __init__(self) -> None:
+        self._loop: Any = get_hub().loop
+        self._next_iteration = self._loop.timer(MIN_SLEEP_SECONDS)
+        self._reads = 0
+        self._waiting: deque[Callable[[], None]] = deque()
+
+    def take(self, read_later: Callable[[], None]) -> bool:
+        """Return whether the caller may read now. If not, ``read_later`` is called in its turn."""
+        if self._reads >= READS_PER_ITERATION:
+            self._waiting.append(read_later)
+            return False
+        if not self._reads:
+            self._loop.run_callback(self._end_iteration)
+        self._reads += 1
+        return True
+
+    def _end_iteration(self) -> None:
+        if self._waiting:
+            self._next_iteration.start(self._read_waiting)
+        else:
+            self._reads = 0
+
+    def _read_waiting(self) -> None:
+        try:
+            for _ in range(min(len(self._waiting), READS_PER_ITERATION)):
+                self._waiting.popleft()()
+        finally:
+            self._loop.run_callback(self._end_iteration)

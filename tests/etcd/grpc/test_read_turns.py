@@ -1,0 +1,25 @@
+"""A crowd of readable connections is read in order, and other work runs in between."""
+
+from functools import partial
+
+import gevent
+from gevent.queue import Queue
+
+from anchor.etcd.grpc.read_turns import READS_PER_ITERATION, ReadTurns
+
+
+def test_the_callbacks_of_earlier_reads_run_before_further_reads():
+    turns, reads, handled = ReadTurns(), [], Queue()
+
+    def read(number):
+        reads.append(number)
+        gevent.get_hub().loop.run_callback(lambda: handled.put(len(reads) - number))
+
+    numbers = range(5 * READS_PER_ITERATION)
+    for number in numbers:
+        if turns.take(partial(read, number)):
+            read(number)
+    assert max(handled.get(timeout=10) for _ in numbers) <= 2 * READS_PER_ITERATION
+    assert reads == list(numbers)
+    gevent.idle()
+    assert turns.take(lambda: None)
