@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm.apply.sessions import NUMBER_BYTES
+from anchor.fsm.commands import NUMBER_BYTES
 from anchor.fsm.encoding.records import decode_value, session_of
 
 if TYPE_CHECKING:
