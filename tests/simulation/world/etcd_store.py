@@ -170,13 +170,23 @@ class NodeStore:
 
     # ----------------------------------------------------------------- requests
 
-    def write(self, command: bytes, key: bytes | None, _seconds: float) -> object:
+    def write(
+        self, command: bytes, key: bytes | None, _seconds: float, _requester: object = None
+    ) -> object:
         return self._wait(lambda waiter: self._node.write(command, key, waiter))
 
-    def transact(self, command: bytes, keys: frozenset[bytes] | None, _seconds: float) -> object:
+    def transact(
+        self,
+        command: bytes,
+        keys: frozenset[bytes] | None,
+        _seconds: float,
+        _requester: object = None,
+    ) -> object:
         return self._wait(lambda waiter: self._node.transact(command, keys, waiter))
 
-    def read(self, key: bytes, consistency: Consistency, _seconds: float) -> KeyValue | None:
+    def read(
+        self, key: bytes, consistency: Consistency, _seconds: float, _requester: object = None
+    ) -> KeyValue | None:
         committed_index = self._node.committed_index
         self._wait(lambda waiter: self._node.read(consistency, waiter))
         if consistency is Consistency.STALE:
