@@ -175,11 +175,10 @@ class DataDirectory:
             stable.IDENTITY: stable.encode_identity(identity),
             stable.GENERATION: stable.encode_generation(generation),
         }
-        point("switch.before")
+        point("reset.before")
         self.log.clear(records)
-        point("switch.after")
+        point("reset.after")
         self.log.sync()
-        point("switch.durable")
         self.close()
 
     def mark_stale(self, lost_state: str) -> None:

@@ -61,6 +61,8 @@ POINTS = {
     "switch.before": "the new state is open, and the old one is still active",
     "switch.after": "the new state is active but not durably",
     "switch.durable": "the switch is durable, and the old state is not yet deleted",
+    "reset.before": "an unused node is about to give up its cluster for another",
+    "reset.after": "it has entered the other cluster but not durably",
 }
 
 

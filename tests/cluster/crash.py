@@ -33,8 +33,8 @@ HOT_POINTS = ("append", "mark", "background", "send", "promise", "apply")
 SNAPSHOT_POINTS = ("receive", "install", "switch")
 # Failpoints that a leader never reaches.
 FOLLOWER_POINTS = (*SNAPSHOT_POINTS, "promise")
-# Failpoints before a node becomes a member; tests/storage covers them.
-EXCLUDED_POINTS = ("create",)
+# Failpoints before a node becomes a member; tests/storage and test_invitation.py cover them.
+EXCLUDED_POINTS = ("create", "reset")
 # A few seconds of writes must cause several snapshots.
 FLAGS = ("--snapshot-entries", "50", "--election-timeout", "600ms")
 

@@ -133,7 +133,7 @@ def test_acknowledged_write_that_races_with_the_join_is_kept(cluster):
     assert value_at(node, "racing") == b"w" if is_written else joining.result()[0] == 200
 
 
-@pytest.mark.parametrize("point", ["switch.before", "switch.after"])
+@pytest.mark.parametrize("point", ["reset.before", "reset.after"])
 def test_join_continues_after_a_crash_during_the_reset(cluster, point):
     node = start_alone(new_node(cluster, ALONE), ANCHOR_CRASH_AT=point)
     with ThreadPoolExecutor() as pool:
