@@ -185,12 +185,12 @@ class Node:
         self.watches = WatchHub(deps.machine)
         self.limits = LimitMonitor()
         load_meter = create_meter(self.inspection, self.watches)
-        self.state = NodeState(loop, deps, self.membership)
         self._access_version = deps.machine.access_version
         self._leader_loss = LeaderLossGuard(self.watches, deps.raft, deps.election_timeout_seconds)
         self.apply_stall = ApplyStall(
             self.replica, deps.election_timeout_seconds, self._stall_changed
         )
+        self.state = NodeState(loop, deps, self.membership, self.apply_stall)
         self._disk_space = DiskSpaceManager(
             deps,
             self.replica.writes,

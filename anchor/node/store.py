@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from anchor.node.events import Events
     from anchor.node.inspection import Inspection
     from anchor.node.membership.membership import Membership
+    from anchor.node.monitoring.apply_stall import ApplyStall
     from anchor.node.monitoring.health import Check
     from anchor.node.monitoring.limit_monitor import LimitMonitor
     from anchor.node.monitoring.metrics import Family
@@ -147,7 +148,10 @@ class NodeState:
     ``session`` are those of the state machine.
     """
 
-    def __init__(self, loop: WorkLoop, deps: NodeDependencies, membership: Membership) -> None:
+    def __init__(
+        self, loop: WorkLoop, deps: NodeDependencies, membership: Membership, progress: ApplyStall
+    ) -> None:
+        self._progress = progress
         self._loop = loop
         self._raft = deps.raft
         self._machine = deps.machine
@@ -245,7 +249,12 @@ class NodeState:
         return max(0.0, expires_at_ms - self._loop.replica.clock.estimated_ms()) / 1000
 
     def session_revisions(self, session: bytes) -> list[int]:
-        """Return the ``mod_revision`` of each key of a session, or none if it has too many."""
+        """Return the ``mod_revision`` of each key of a session, or none if it has too many.
+
+        A node that lags returns none either, because the holder of a broken lock would rely on it.
+        """
+        if self._progress.is_lagging:
+            return []
         with self._loop.read_guard:
             return self._session_keys.mod_revisions(session)
 

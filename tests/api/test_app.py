@@ -86,7 +86,7 @@ def test_the_consistency_header_is_used_and_echoed(
 ) -> None:
     response = client.simulate_get("/kv/k", headers={"X-Consistency": consistency.value})
     assert response.headers["x-consistency"] == consistency.value
-    assert store.calls == [("read", b"k", consistency, 1.5)]
+    assert store.calls == [("read", b"k", consistency, 1.5, None)]
 
 
 def test_an_unknown_consistency_is_rejected(client: TestClient, store: NodeStore) -> None:

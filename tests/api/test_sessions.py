@@ -13,6 +13,7 @@ from anchor.api.app import create_app
 from anchor.api.limits import Limits
 from anchor.api.sessions import SessionId, cluster_digest, parse_session_id
 from anchor.node.consistency import Consistency
+from anchor.node.monitoring.apply_stall import ApplyStall
 from anchor.replica import errors
 from anchor.settings import Settings
 from tests.api.problems import problem
@@ -108,7 +109,9 @@ def test_each_keepalive_restarts_the_ttl(client: TestClient, store: NodeStore) -
     assert not response.json["retryable"]
 
 
-def test_a_keepalive_reports_the_revisions_of_the_attached_keys(client: TestClient) -> None:
+def test_a_keepalive_reports_the_revisions_of_the_attached_keys(
+    client: TestClient, monkeypatch
+) -> None:
     session = open_session(client)
 
     def put(key: str, owner: str = session, value: str = "v") -> int:
@@ -126,6 +129,9 @@ def test_a_keepalive_reports_the_revisions_of_the_attached_keys(client: TestClie
     assert [a, put("c")] == reported()
     client.simulate_delete("/kv/c")
     assert reported() == [a]
+    with monkeypatch.context() as patch:
+        patch.setattr(ApplyStall, "is_lagging", True)
+        assert reported() is None
     put("large", value="v" * 70_000)
     assert reported() is None
 

@@ -12,6 +12,7 @@ linearizable reads. Stale reads still work. :mod:`anchor.node.watch.leader_loss`
 from __future__ import annotations
 
 import time
+from collections import deque
 from typing import TYPE_CHECKING
 
 from anchor.replica.errors import Stalled, StalledWrite
@@ -25,6 +26,7 @@ STALL_TIMEOUTS = 2  # election timeouts without progress
 MIN_STALL_SECONDS = 2.0
 # A longer gap between two checks means that the process was paused and had no chance to apply.
 MAX_STEP_SECONDS = 0.5
+LAG_SECONDS = 0.5
 
 
 class ApplyStall:
@@ -48,6 +50,13 @@ class ApplyStall:
         self._was_behind = False
         self._waited_seconds = 0.0
         self.reason = ""  # empty unless the node is stalled
+        self._commits: deque[tuple[float, int]] = deque()  # the recently reported ones, by time
+        self._due_index = 0
+
+    @property
+    def is_lagging(self) -> bool:
+        """Whether an entry that was reported as committed ``LAG_SECONDS`` ago is not applied."""
+        return self._replica.machine.applied_index < self._due_index
 
     def update(self, commit_index: int) -> None:
         """Measure progress against the highest commit index that a leader has reported."""
@@ -55,6 +64,9 @@ class ApplyStall:
         step_seconds, self._updated_at = min(now - self._updated_at, MAX_STEP_SECONDS), now
         # A leader that has just stepped down has no message from its successor yet.
         commit_index = max(commit_index, replica.raft.commit_index)
+        self._commits.append((now, commit_index))
+        while now - self._commits[0][0] >= LAG_SECONDS:
+            _, self._due_index = self._commits.popleft()
         applied_index = replica.machine.applied_index
         # An entry may have to wait until the keys of a large session are purged.
         has_purged = replica.machine.purge_steps != self._purge_steps

@@ -116,6 +116,7 @@ UNRESTRICTED_STATE = {
     "supports_compaction_permission",
     "supports_history",
     "supports_login_rules",
+    "session_revisions",  # returned only after an authorized renewal of that session
     "supports_auth_and_alarms",
     "supports_protected_leases",
     "supports_unique_ids",
@@ -145,7 +146,7 @@ def test_every_store_method_is_classified() -> None:
 
 
 def test_the_state_has_only_members_that_need_no_authorization() -> None:
-    assert public(dir(NodeState(Mock(), Mock(), Mock()))) == UNRESTRICTED_STATE
+    assert public(dir(NodeState(Mock(), Mock(), Mock(), Mock()))) == UNRESTRICTED_STATE
 
 
 def test_the_wrappers_inherit_nothing_and_cover_every_read(app: SecuredApp) -> None:

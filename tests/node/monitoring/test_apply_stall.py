@@ -48,6 +48,17 @@ def test_a_hung_disk_fails_waiting_requests_until_it_recovers() -> None:
     assert node.replica.machine.get(b"b") is None
 
 
+def test_a_node_lags_once_it_has_missed_a_commit_for_half_a_second() -> None:
+    node = Follower()
+    node.wait(0.25, lag=1)
+    assert not node.stall.is_lagging
+    node.wait(0.5, lag=1)
+    assert node.stall.is_lagging
+    put(node.leader, b"k")
+    node.wait(0.25)
+    assert not node.stall.is_lagging
+
+
 def test_a_node_that_lags_but_makes_progress_is_not_stalled() -> None:
     """One entry per 1.5 s is enough, however far behind it stays."""
     node = Follower()
