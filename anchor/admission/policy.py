@@ -18,7 +18,8 @@ or the queue is seconds old and still grows.
 FQ-CoDel (RFC 8290), a flow whose queue empties now and then sends less than its fair share, and is
 left alone; a few slots are reserved for such flows. A flow whose queue never empties is *heavy*,
 and may queue only enough to refill its share of the slots. The overload ends after ``CALM_SECONDS``
-without a refusal.
+without a refusal. Clients that resend refused requests could keep it up although waiting would
+serve them all, so it also has to be proven again every ``RECHECK_SECONDS``.
 """
 
 from __future__ import annotations
@@ -55,6 +56,7 @@ STANDING_SECONDS = 0.5  # a flow that is not empty for this long is heavy
 HEAVY_WAIT_SECONDS = 0.2
 OLD_QUEUE_SECONDS = 3.0
 CALM_SECONDS = 1.0
+RECHECK_SECONDS = 30.0
 _LOSS_SHARE = 0.05  # of the completed requests
 _LOSSY_TICKS = 3  # of the recent ones; a single client that exits causes fewer
 _RECENT_TICKS = 20
@@ -84,7 +86,7 @@ class AdmissionPolicy:
         self._overdue: set[Requester] = set()
         self._heavy: dict[Hashable, float] = {}  # flows, with the time of their last refusal
         self._ticked_at: float | None = None
-        self._refused_at = -math.inf
+        self._refused_at = self._calm_at = -math.inf
         self._rate = 0.0  # completed requests per second
         self._completed = self._lost = 0  # since the last tick
         self._recent_losses: deque[bool] = deque(maxlen=_RECENT_TICKS)
@@ -145,6 +147,7 @@ class AdmissionPolicy:
         """Let a request wait. In a full queue, it displaces the oldest one of its own flow."""
         if self._ticked_at is None:
             self._ticked_at, self._completed = ticket.arrived_at, 0
+            self._calm_at = ticket.arrived_at
             self._rate = INITIAL_RUNNING / TARGET_SECONDS
         flow = self.queue.add(ticket)
         if self.queue.size > MAX_WAITING and len(flow) > 1:
@@ -202,7 +205,12 @@ class AdmissionPolicy:
         self._completed = self._lost = 0
         is_growing = self.queue.size > _MIN_QUEUE_GROWTH * self._recent_sizes[0] + self.limit
         is_old = any(now - flow[0].arrived_at > OLD_QUEUE_SECONDS for flow in flows)
-        if sum(self._recent_losses) >= _LOSSY_TICKS or (is_growing and is_old):
+        if not self.is_overloaded:
+            self._calm_at = now
+        if now - self._calm_at > RECHECK_SECONDS:
+            self.is_overloaded = False
+            self._recent_losses.clear()
+        elif sum(self._recent_losses) >= _LOSSY_TICKS or (is_growing and is_old):
             self.is_overloaded = True
         elif now - self._refused_at >= CALM_SECONDS:
             self.is_overloaded = False

@@ -42,6 +42,7 @@ _ORDINARY_ROUTES = (
     rb"|POST /v3(?:beta)?/(?!\S*/(?:revoke|unlock|resign|compaction) )"
     rb"(?:kv|watch|lease|lock|election)"
 )
+_ONE_COMPARISON = re.compile(rb'\{"if": ?\[\{[^{]*+\{[^}]*+\}\}\]\}')
 _ROUTES = re.compile(rb"(%b)|%b" % (_EXEMPT_ROUTES, _ORDINARY_ROUTES))
 
 
@@ -57,6 +58,12 @@ def priority_of_call(name: str, message: bytes) -> Priority:
 def priority_of_request(head: bytes) -> Priority:
     """Return the priority of an HTTP request, given its first bytes."""
     route = _ROUTES.match(head)
-    if route is None:
+    if route is None or (head.startswith(b"POST /txn ") and _renews_a_lock(head)):
         return _URGENT
     return _EXEMPT if route.lastindex else _ORDINARY
+
+
+def _renews_a_lock(request: bytes) -> bool:
+    """Recognize how holders renew up to 0.5.0: with a transaction that only checks their key."""
+    head, _, body = request.partition(b"\r\n\r\n")
+    return _ONE_COMPARISON.fullmatch(body) is not None and b"\r\nX-Session: " in head

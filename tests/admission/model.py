@@ -2,13 +2,13 @@
 
 import math
 import random
-from collections import deque
+from collections import defaultdict, deque
 from dataclasses import dataclass
 
 from anchor.admission.fair_queue import Ticket
 from anchor.admission.policy import TICK_SECONDS, AdmissionPolicy, latest_start
 
-STEP = 0.005
+STEP, BACKOFF_STEPS = 0.005, 100
 
 
 @dataclass
@@ -56,6 +56,7 @@ class Node:
         self.now = 0.0
         self.started_for_gone_clients = 0
         self._running = deque()
+        self._repeats = defaultdict(list)  # by step
         self._steps = self._busy = self._credit = 0
         self._random = random.Random(0)
 
@@ -68,7 +69,7 @@ class Node:
             if self.policy.try_start(request, self.now) or self.policy.try_overtake(ticket):
                 self._running.append((self.now, request))
             elif self.policy.try_refuse(ticket):
-                sender.refused += 1
+                self._end(request, is_served=False)
             else:
                 self.policy.enqueue(ticket)
 
@@ -78,6 +79,8 @@ class Node:
             self.now = self._steps * STEP
             for sender in senders:
                 self.send(sender, math.floor(sender.rate * STEP + self._random.random()))
+            for sender in self._repeats.pop(self._steps, ()):
+                self.send(sender)
             self._work()
             if self._steps % round(TICK_SECONDS / STEP) == 0:
                 is_saturated = self.is_bottleneck and self._busy > 0.7 * TICK_SECONDS
@@ -113,4 +116,4 @@ class Node:
         else:
             sender.refused += 1
         if sender.repeats:
-            self.send(sender)
+            self._repeats[self._steps + (1 if is_served else BACKOFF_STEPS)].append(sender)

@@ -69,6 +69,17 @@ def test_clients_that_wait_for_each_response_are_never_refused(states_timeout):
     assert crowd.failed == 0
 
 
+def test_clients_that_resend_do_not_keep_an_overload_up_for_ever():
+    node, crowd = Node(200), Sender(timeout=10, repeats=True)
+    node.send(crowd, 400)
+    node.run(2, Sender("impatient", rate=600))
+    node.run(policy.RECHECK_SECONDS)
+    assert crowd.refused
+    crowd.reset()
+    node.run(5)
+    assert crowd.failed == 0
+
+
 def test_a_client_that_exits_does_not_make_the_node_refuse_another_burst():
     node = Node()
     exiting, patient = Sender(states_timeout=False), Sender("patient", timeout=10)

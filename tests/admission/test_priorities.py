@@ -38,6 +38,13 @@ def test_the_go_clients_release_of_a_lock_or_an_election_is_urgent(key, range_en
     assert priority_of_call("txn", resign.SerializeToString()) is priority
 
 
+def test_the_transaction_that_renews_a_lock_is_urgent():
+    head = b"POST /txn HTTP/1.1\r\nX-Session: 0a\r\n\r\n"
+    check = b'{"if": [{"key": "a/01", "version": {"!=": 0}}]'
+    assert priority_of_request(head + check + b"}") is Priority.URGENT
+    assert priority_of_request(head + check + b', "then": [{"get": "a"}]}') is Priority.ORDINARY
+
+
 def test_the_heaviest_of_many_clients_is_reported_for_a_while():
     refusals = Refusals()
     assert refusals.recent(0) is None

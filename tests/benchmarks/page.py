@@ -10,7 +10,7 @@ import argparse
 import re
 from typing import TYPE_CHECKING
 
-from tests.benchmarks.publishing import chart, saved, tables
+from tests.benchmarks.publishing import chart, overload, saved, tables
 from tests.cluster.processes import ROOT
 
 if TYPE_CHECKING:
@@ -21,6 +21,7 @@ PAGES = [
     for each in ("anchor/manual/guarantees", "README", "tests/benchmarks/README")
 ]
 CHART = ROOT / "examples/speed.svg"
+OVERLOAD_PLOT = ROOT / "examples/overload.svg"
 TABLES = {
     "workloads": tables.rates,
     "drawn": tables.rates,
@@ -30,6 +31,7 @@ TABLES = {
     "growth": tables.growth,
     "http": tables.rates_and_costs,
     "distance": tables.latencies,
+    "overload": overload.tabulate,
 }
 MARKED = re.compile(r"(<!-- measured: ([\w-]+) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
 
@@ -61,6 +63,7 @@ def render() -> dict[Path, str]:
         return f"{match[1]}{texts[match[2]]}\n{match[4]}" if match[2] in texts else match[0]
 
     files = {path: MARKED.sub(fill, path.read_text()) for path in PAGES}
+    files[OVERLOAD_PLOT] = overload.plot([row for row, _ in saved.load("overload")])
     return files | {CHART: chart.draw([row for row, _ in saved.load("workloads")])}
 
 

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 SETUPS_PER_ITERATION = 8
 BACKLOG_SECONDS = 0.5  # until then, a client that has closed only its sending half is served too
 _HANDSHAKE_POLL_SECONDS = 0.005
+STARVING_SECONDS = 1.5  # a client that is still there by then is no longer overtaken
 _MAX_DROPS_PER_TURN = 32
 _close: Callable[[int], None] = get_original("os", "close")
 
@@ -110,7 +111,8 @@ class ClientListener(Acceptor):
             queue.popleft()
         if not queue:
             return None
-        accepted = queue.pop() if has_backlog else queue.popleft()
+        is_starving = queue[0].accepted_at < monotonic() - STARVING_SECONDS
+        accepted = queue.pop() if has_backlog and not is_starving else queue.popleft()
         return None if self._drop_if_abandoned(accepted, old) else accepted
 
     def _drop_if_abandoned(self, accepted: _Accepted, old: float) -> bool:

@@ -31,7 +31,7 @@ _REFUSAL = Problem(
     503, "overloaded", "this node receives more requests than it can serve", retryable=True
 ).to_response(None)
 
-_KIND_BYTES = len(b"PUT /kv/")  # enough to tell most methods and routes apart
+_KIND = re.compile(rb"POST /v3\S{0,32}|.{0,8}")  # enough to tell most methods and routes apart
 
 _OTHER_FIELDS = (
     rb"(?>(?:(?![CTEcte](?i:ontent-length|ransfer-encoding|xpect|onnection(?!: keep-alive\r)))"
@@ -136,5 +136,6 @@ class HttpAdmission:
 def _ticket(
     connection: Connection, data: bytes, now: float, on_decided: Callable[[bool], None]
 ) -> Ticket:
-    flow = connection.client, connection.host, data[:_KIND_BYTES]
+    kind = _KIND.match(data)
+    flow = connection.client, connection.host, kind and kind[0]
     return Ticket(connection, connection.client, flow, now, math.inf, on_decided)

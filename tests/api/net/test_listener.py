@@ -42,6 +42,7 @@ class Port:
 @pytest.fixture
 def port(monkeypatch):
     monkeypatch.setattr(listener, "BACKLOG_SECONDS", 1000)
+    monkeypatch.setattr(listener, "STARVING_SECONDS", 1000)
     with ExitStack() as stack:
         yield Port(stack)
 
@@ -60,6 +61,13 @@ def test_a_backlog_is_served_newest_first_without_its_closed_connections(port, m
         client.close()
     assert port.set_up(3) == [client.getsockname() for client in clients[::-2]]
     assert len(port.abandoned) == 3
+
+
+def test_a_connection_that_has_waited_for_long_is_not_overtaken(port, monkeypatch):
+    monkeypatch.setattr(listener, "BACKLOG_SECONDS", -1)
+    monkeypatch.setattr(listener, "STARVING_SECONDS", -1)
+    addresses = [port.connect().getsockname() for _ in range(3)]
+    assert port.set_up(3) == addresses
 
 
 def test_accepting_resumes_when_a_socket_is_free(port):
