@@ -74,7 +74,7 @@ class AdmissionControl:
             self._schedule()
 
     def release(self, requester: Requester) -> None:
-        """Make room for a waiting request. This does nothing for one that is not running."""
+        """Free the slot of a request. This does nothing for one that is not running."""
         self._ordinary.release(requester)
         self._urgent.release(requester)
         if self._is_ticking and not self._is_scheduled:

@@ -99,7 +99,7 @@ class AdmissionPolicy:
 
     @property
     def can_start(self) -> bool:
-        """Whether a request waits, and there is room for it."""
+        """Whether a request waits, and a slot is free."""
         return self.queue.size > 0 and len(self._running) < self.limit
 
     def try_start(self, requester: Requester, now: float) -> bool:

@@ -1,4 +1,4 @@
-"""An index of recent changes by key, so that a read of the past visits only its own keys."""
+"""An index of recent changes by key, so that a historical read visits only its own keys."""
 
 from __future__ import annotations
 

@@ -82,7 +82,7 @@ def test_an_overload_costs_only_the_heavy_clients_requests(tmp_path):
             assert not lock.lost
         assert set(light) == {200}
         assert leader.status()["term"] == term
-        stored = {entry.key for entry in client.items("txn/")}
+        stored = {entry.key.decode() for entry in client.items("txn/")}
         assert {key in stored for key in statuses if statuses[key] == OK} == {True}
         assert {key in stored for key in statuses if statuses[key] == REFUSED} == {False}
         metrics = leader.request("GET", "/metrics")[2].decode()
