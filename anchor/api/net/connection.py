@@ -38,7 +38,6 @@ NEVER = math.inf
 SMALL_BYTES = 64 << 10  # Bodies and responses up to this size need no reservation.
 _READ = 1  # the event loop's flag for "readable"
 _PEER_CLOSED = getattr(select, "POLLRDHUP", 0)  # Only Linux has it.
-_new_poll = get_original("select", "poll")
 _LINGER = struct.Struct("ii")  # struct linger: enabled, seconds
 
 
@@ -484,7 +483,7 @@ def _reserve(budget: Budget, size: int, timeout_seconds: float) -> None:
 
 def is_closed_by_peer(descriptor: int, *, or_half: bool) -> bool:
     """Return whether a connection is reset or, with ``or_half``, its peer has stopped sending."""
-    poll = _new_poll()
+    poll = get_original("select", "poll")()
     poll.register(descriptor, _PEER_CLOSED if or_half else 0)
     return bool(poll.poll(0))
 
@@ -496,6 +495,6 @@ def has_hung_up(sock: socket.socket | None) -> bool:
     """
     if sock is None:
         return False
-    poll = _new_poll()
+    poll = get_original("select", "poll")()
     poll.register(sock.fileno(), select.POLLIN | _PEER_CLOSED)
     return any(events != select.POLLIN for _, events in poll.poll(0))
