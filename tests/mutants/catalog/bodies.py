@@ -23,7 +23,7 @@ BODIES = (
         "fsm/apply/history.py",
         "self._kv.changes.update(dict.fromkeys(bodies.body_keys(stored_key, previous)))",
         "pass",
-        Tested(_TESTS + "test_a_range_deletion_and_a_purge_leave_no_body"),
+        Tested(_TESTS + "test_recent_changes_keep_a_value_whose_body_is_deleted"),
     ),
     Mutant(
         "purge-leaks-bodies",
@@ -31,7 +31,7 @@ BODIES = (
         "fsm/apply/kv.py",
         "        **dict.fromkeys(body_keys(stored_key, record)),\n",
         "",
-        Tested(_TESTS + "test_a_range_deletion_and_a_purge_leave_no_body"),
+        Tested(_TESTS + "test_a_purge_leaves_no_body_and_a_range_deletion_none_after_compaction"),
     ),
     Mutant(
         "history-counts-stubs",
