@@ -15,7 +15,7 @@ from anchor.admission.refusals import Refusals
 from anchor.system.yielding import MIN_SLEEP_SECONDS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Hashable
 
     from anchor.admission.fair_queue import Ticket
     from anchor.system.request_trace import Requester
@@ -55,15 +55,19 @@ class AdmissionControl:
         self._is_ticking = self._is_scheduled = False
         self._measured_at = self._busy_seconds = 0.0
 
+    def try_refuse(self, client: str, flow: Hashable, priority: Priority, now: float) -> bool:
+        """Return whether a request that could not start is refused without waiting."""
+        policy = self._urgent if priority is _URGENT else self._ordinary
+        if priority is _EXEMPT or not policy.try_refuse(client, flow, now):
+            return False
+        self._refusals.add(client, now)
+        return True
+
     def enqueue(self, ticket: Ticket, priority: Priority) -> None:
-        """Let a request wait. Its callback runs on the event loop, or at once for a refusal."""
+        """Let a request wait. Its callback runs later, on the event loop."""
         policy = self._urgent if priority is _URGENT else self._ordinary
         if priority is _EXEMPT or policy.try_overtake(ticket):
             get_hub().loop.run_callback(ticket.on_decided, True)
-            return
-        if policy.try_refuse(ticket):
-            self._refusals.add(ticket.client, ticket.arrived_at)
-            _notify(ticket, is_admitted=False)
             return
         policy.enqueue(ticket)
         if not self._is_ticking:

@@ -109,14 +109,14 @@ class AdmissionPolicy:
         self._running[requester] = now
         return True
 
-    def try_refuse(self, ticket: Ticket) -> bool:
+    def try_refuse(self, client: str, flow: Hashable, now: float) -> bool:
         """Refuse a request on arrival, if its flow is heavy and has its share of the queue."""
-        if not (self.is_overloaded and ticket.flow in self._heavy):
+        if not (self.is_overloaded and flow in self._heavy):
             return False
-        waiting = len(self.queue.flows_of(ticket.client).get(ticket.flow, ()))
+        waiting = len(self.queue.flows_of(client).get(flow, ()))
         if waiting * len(self._heavy) < self.limit:
             return False
-        self._heavy[ticket.flow] = ticket.arrived_at
+        self._heavy[flow] = now
         self._lost += 1
         return True
 

@@ -68,7 +68,7 @@ class Node:
             ticket = Ticket(request, sender.name, flow, self.now, start_by, None)
             if self.policy.try_start(request, self.now) or self.policy.try_overtake(ticket):
                 self._running.append((self.now, request))
-            elif self.policy.try_refuse(ticket):
+            elif self.policy.try_refuse(ticket.client, ticket.flow, ticket.arrived_at):
                 self._end(request, is_served=False)
             else:
                 self.policy.enqueue(ticket)

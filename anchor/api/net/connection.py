@@ -7,6 +7,7 @@ import math
 import select
 import socket
 import struct
+from functools import cache
 from typing import TYPE_CHECKING, Any, cast
 
 import gevent
@@ -481,9 +482,14 @@ def _reserve(budget: Budget, size: int, timeout_seconds: float) -> None:
         raise Problem(503, "overloaded", detail, retryable=True)
 
 
+@cache
+def _unpatched_poll() -> Callable[[], select.poll]:
+    return cast("Callable[[], select.poll]", get_original("select", "poll"))
+
+
 def is_closed_by_peer(descriptor: int, *, or_half: bool) -> bool:
     """Return whether a connection is reset or, with ``or_half``, its peer has stopped sending."""
-    poll = get_original("select", "poll")()
+    poll = _unpatched_poll()()
     poll.register(descriptor, _PEER_CLOSED if or_half else 0)
     return bool(poll.poll(0))
 
@@ -495,6 +501,6 @@ def has_hung_up(sock: socket.socket | None) -> bool:
     """
     if sock is None:
         return False
-    poll = get_original("select", "poll")()
+    poll = _unpatched_poll()()
     poll.register(sock.fileno(), select.POLLIN | _PEER_CLOSED)
     return any(events != select.POLLIN for _, events in poll.poll(0))

@@ -6,7 +6,6 @@ therefore keeps the connection open whenever the end of the request is certain a
 
 from __future__ import annotations
 
-import math
 import re
 from functools import partial
 from time import monotonic
@@ -21,7 +20,7 @@ from anchor.api.net.connection import NEVER, RECEIVE_BYTES, SMALL_BYTES
 from anchor.system.request_trace import Queueing, Trace
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Hashable
 
     from anchor.admission.control import AdmissionControl
     from anchor.api.net.accounting import HttpAccounting
@@ -80,8 +79,12 @@ class HttpAdmission:
         priority = priority_of_request(data)
         if priority is Priority.EXEMPT or request_length(data) != len(data):
             return False
+        client, flow = connection.client, _flow(connection, data)
+        if self._control.try_refuse(client, flow, priority, now):
+            connection.finish_request(self._refusal(data, close=False), close=False)
+            return True
         on_decided = partial(self._on_decided, connection, data)
-        self._control.enqueue(_ticket(connection, data, now, on_decided), priority)
+        self._control.enqueue(Ticket(connection, client, flow, now, NEVER, on_decided), priority)
         return True
 
     def _on_decided(self, connection: Connection, data: bytes, is_admitted: bool) -> None:  # noqa: FBT001 - a callback
@@ -105,9 +108,13 @@ class HttpAdmission:
             return True
         if connection.is_admitted or self._control.try_start(connection, now):
             return True
+        client, flow = connection.client, _flow(connection, buffer)
+        if self._control.try_refuse(client, flow, priority, now):
+            return False
         connection.deadline = NEVER
         decision: Waiter[bool] = Waiter()
-        self._control.enqueue(_ticket(connection, buffer, now, decision.switch), priority)
+        ticket = Ticket(connection, client, flow, now, NEVER, decision.switch)
+        self._control.enqueue(ticket, priority)
         with Queueing():
             return decision.get()
 
@@ -133,9 +140,6 @@ class HttpAdmission:
         return serialize_response(response, self.date_line, without_body=is_head, close=close)
 
 
-def _ticket(
-    connection: Connection, data: bytes, now: float, on_decided: Callable[[bool], None]
-) -> Ticket:
-    kind = _KIND.match(data)
-    flow = connection.client, connection.host, kind and kind[0]
-    return Ticket(connection, connection.client, flow, now, math.inf, on_decided)
+def _flow(connection: Connection, request: bytes) -> Hashable:
+    kind = _KIND.match(request)
+    return connection.client, connection.host, kind and kind[0]

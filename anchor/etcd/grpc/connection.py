@@ -54,6 +54,9 @@ _PAUSE_READING_BYTES = 256 << 10
 _MIN_UNARY_STREAMS = MAX_STREAMS * 9 // 10
 _UNCOUNTED_BYTES = 1 << 10  # a request of this size takes less memory than its call
 _MAX_REFUSALS = 1_000
+# Waking up, reading and writing cost more than refusing a call does. So the input of a client whose
+# calls admission control refuses is left to collect, unless it arrives in large reads anyway.
+_LARGE_READ_BYTES = 16 << 10
 _SECOND_REQUEST = "more than one request in a call that takes one"
 
 
@@ -81,6 +84,8 @@ class Connection(ReceiveFlowControl):
         self.http.acknowledge_ping = self._pings.acknowledge
         self.calls = self.http.streams
         self.running_calls = 0  # including those that the client has cancelled
+        self.has_refused_calls = False  # since the last read
+        self._is_read_large = False
         self.responses = ResponseMemory(server.resources)
         self._max_streams = MAX_STREAMS
         self._server = server
@@ -219,6 +224,7 @@ class Connection(ReceiveFlowControl):
             return
         except OSError:
             data = b""
+        self.has_refused_calls, self._is_read_large = False, len(data) >= _LARGE_READ_BYTES
         if data:
             self._process(data)
         else:
@@ -238,6 +244,9 @@ class Connection(ReceiveFlowControl):
             if not http.receive(data, self._should_pause) and not self.is_closed:
                 self._readable.stop()
                 self._resume_timer.start(self._start_reading)
+            elif self.has_refused_calls and not (self._is_read_large or self.is_closed):
+                self._readable.stop()
+                self.resources.read_turns.defer(self._read_in_turn)
         except ProtocolError as error:
             self.close(error.code)
         except Exception:  # noqa: BLE001 - one client must not affect others

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 READS_PER_ITERATION = 96
+DEFERRAL_SECONDS = 0.08
 
 
 class ReadTurns:
@@ -29,6 +30,21 @@ class ReadTurns:
         self._next_iteration = self._loop.timer(MIN_SLEEP_SECONDS)
         self._reads = 0
         self._waiting: deque[Callable[[], None]] = deque()
+        self._deferred: list[Callable[[], None]] = []
+        self._deferral = self._loop.timer(DEFERRAL_SECONDS, DEFERRAL_SECONDS)
+
+    def defer(self, read: Callable[[], None]) -> None:
+        """Let a connection's input collect for up to ``DEFERRAL_SECONDS``, and then call ``read``."""
+        if not self._deferred:
+            self._deferral.again(self._read_deferred)
+        self._deferred.append(read)
+
+    def _read_deferred(self) -> None:
+        self._deferral.stop()
+        deferred, self._deferred = self._deferred, []
+        for read in deferred:
+            if self.take(read):
+                read()
 
     def take(self, read_later: Callable[[], None]) -> bool:
         """Return whether the caller may read now. If not, ``read_later`` is called in its turn."""

@@ -289,17 +289,23 @@ class GrpcServer:
         is_late = call.is_dispatched and now > latest_start(call.started_at, call.timeout_seconds)
         if not is_late and self.admission.try_start(call, now):
             self._start(connection, call, message)
-        else:
-            call.message = message
-            self._enqueue(connection, call, now, partial(self._on_decided, connection, call))
+            return
+        call.message = message
+        if not self._enqueue(connection, call, now, partial(self._on_decided, connection, call)):
+            connection.finish(call, Code.RESOURCE_EXHAUSTED, TOO_MANY)
 
     def _enqueue(
         self, connection: Connection, call: Call, now: float, on_decided: Callable[[bool], None]
-    ) -> None:
+    ) -> bool:
+        """Let a call wait for admission, or return False if it is refused at once."""
+        client, flow = connection.client.name, (connection, call.handler.name)
+        priority = priority_of_call(call.handler.name, call.message or b"")
+        if self.admission.try_refuse(client, flow, priority, now):
+            connection.has_refused_calls = True
+            return False
         start_by = latest_start(call.started_at, call.timeout_seconds)
-        name = call.handler.name
-        ticket = Ticket(call, connection.client.name, (connection, name), now, start_by, on_decided)
-        self.admission.enqueue(ticket, priority_of_call(name, call.message or b""))
+        self.admission.enqueue(Ticket(call, client, flow, now, start_by, on_decided), priority)
+        return True
 
     def _on_decided(self, connection: Connection, call: Call, is_admitted: bool) -> None:  # noqa: FBT001 - a callback
         message, call.message = call.message, None
@@ -457,8 +463,7 @@ class GrpcServer:
         long_wait_listener.set(partial(self.admission.release, call))
         if not self.admission.try_start(call, now := monotonic()):
             decision: Waiter[bool] = Waiter()
-            self._enqueue(connection, call, now, decision.switch)
-            if not decision.get():
+            if not (self._enqueue(connection, call, now, decision.switch) and decision.get()):
                 raise EtcdError(Code.RESOURCE_EXHAUSTED, TOO_MANY)
 
     def _on_unexpected_error(

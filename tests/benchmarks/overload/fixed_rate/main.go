@@ -52,8 +52,10 @@ func (t *tally) send(request sender) {
 	sentAt := time.Now()
 	ctx, cancel := context.WithTimeout(context.Background(), *timeout)
 	defer cancel()
-	t.sent.Add(1)
 	err := request(ctx)
+	if err != errUnsent {
+		t.sent.Add(1)
+	}
 	if err == nil {
 		t.served.Add(1)
 		return

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/etcdserverpb"
 	"google.golang.org/grpc"
@@ -24,11 +25,13 @@ const (
 	prefix, prefixEnd = "read/", "read0"
 	prefixKeys        = 10
 	writtenKeys       = 1000
+	dialsPerSecond    = 100 // for each client; the generator's core cannot open more connections
 )
 
 var (
 	value      = strings.Repeat("v", 256)
 	errRefused = errors.New("refused")
+	errUnsent  = errors.New("no connection")
 )
 
 // A sender sends one request, and never retries it.
@@ -137,7 +140,19 @@ func (c *httpConnection) exchange(method, path, body string) (status int, err er
 // A pool reuses the connection that was used last, as Go's transport and urllib3 do.
 type pool struct {
 	sync.Mutex
-	idle []*httpConnection
+	idle     []*httpConnection
+	nextDial time.Time
+}
+
+// mayDial allows dialsPerSecond, and a tenth of them at once.
+func (p *pool) mayDial() bool {
+	p.Lock()
+	defer p.Unlock()
+	if time.Until(p.nextDial) > time.Second/10 {
+		return false
+	}
+	p.nextDial = time.Now().Add(max(0, time.Until(p.nextDial)) + time.Second/dialsPerSecond)
+	return true
 }
 
 func (p *pool) add(connection *httpConnection) {
@@ -162,6 +177,9 @@ func httpSender(member, source string, build func() (string, string, string)) se
 	return func(ctx context.Context) error {
 		connection := idle.take()
 		if connection == nil {
+			if !idle.mayDial() {
+				return errUnsent
+			}
 			opened, err := dialer(source).DialContext(ctx, "tcp", member)
 			if err != nil {
 				return err
