@@ -206,7 +206,7 @@ class StateMachine(KeyReader):
 
     def session(self, number: int) -> SessionInfo | None:
         """Return the session with this number, or None."""
-        if self._sessions.has_changes:
+        if self._sessions.may_be_staged(number, self.applied_index):
             self._discard_prepared()  # prepared changes may never be committed
         full_id = self._sessions.id_of(number)
         if full_id is None:

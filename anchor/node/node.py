@@ -181,6 +181,7 @@ class Node:
             deps.events,
             die=loop.stop_on_error,
             before_taking=deps.machine.flush,
+            apply_seconds=lambda: deps.machine.durations.sum_seconds,
         )
         self.watches = WatchHub(deps.machine)
         self.limits = LimitMonitor()

@@ -34,7 +34,7 @@ class ReadTurns:
         self._deferral = self._loop.timer(DEFERRAL_SECONDS, DEFERRAL_SECONDS)
 
     def defer(self, read: Callable[[], None]) -> None:
-        """Let a connection's input collect for up to ``DEFERRAL_SECONDS``, and then call ``read``."""
+        """Let a connection's input collect for up to ``DEFERRAL_SECONDS``, then call ``read``."""
         if not self._deferred:
             self._deferral.again(self._read_deferred)
         self._deferred.append(read)

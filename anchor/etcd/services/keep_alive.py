@@ -4,8 +4,9 @@ A client renews all its leases on one stream. With thousands of them, sequential
 the last ones expire.
 
 etcd's client repeats a renewal every 500 ms until it gets a response, which multiplies the load of
-a slow cluster. So requests for a lease whose renewal is in progress share one further renewal. They
-cannot share the running one, because a TTL must not start before its request was sent.
+a slow cluster. A TTL must not start before its request was sent, so repeats cannot get the response
+of the running renewal. If that was slow, they get the TTL that it has left. Otherwise, or if less
+than half is left, they share one further renewal.
 
 One greenlet reads the requests and submits them. A renewal's callback sends the response itself if
 that needs no waiting. The call's own greenlet sends the other responses, and raises the errors.
@@ -13,6 +14,7 @@ that needs no waiting. The call's own greenlet sends the other responses, and ra
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from contextvars import copy_context
 from dataclasses import dataclass
@@ -22,6 +24,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from gevent.event import Event
 
+from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.system.request_trace import (
     Trace,
@@ -34,9 +37,8 @@ from anchor.system.request_trace import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.etcd import etcd_pb2 as pb
-
 MAX_CONCURRENT_RENEWALS = 100
+SLOW_RENEWAL_SECONDS = 0.2
 
 Outcome: TypeAlias = "pb.LeaseKeepAliveResponse | Exception"
 
@@ -103,20 +105,26 @@ class KeepAliveStream:
         self._has_work.set()
 
     def _start(self, lease: int, slots: list[_Slot]) -> None:
+        now = monotonic()
         if self._report is not None:
-            current_trace.set(Trace(monotonic()))
+            current_trace.set(Trace(now))
         self._repeats[lease] = []
-        complete = partial(self._complete, lease, slots, current_trace.get())
+        complete = partial(self._complete, lease, slots, now, current_trace.get())
         try:
             self._renew(lease, complete)
         except Exception as error:  # noqa: BLE001 - it is the renewal's outcome
             complete(error)
 
     def _complete(
-        self, lease: int, slots: list[_Slot], trace: Trace | None, outcome: Outcome
+        self,
+        lease: int,
+        slots: list[_Slot],
+        started_at: float,
+        trace: Trace | None,
+        outcome: Outcome,
     ) -> None:
+        now = monotonic()
         if trace is not None:
-            now = monotonic()
             trace.waited = now - trace.started_at
             trace.add_delivery(now)
             if self._report is not None:
@@ -124,8 +132,16 @@ class KeepAliveStream:
         repeats = self._repeats.pop(lease, None)
         for slot in slots:
             self._respond(slot, outcome)
-        if repeats and not isinstance(outcome, Exception):
+        if not repeats or isinstance(outcome, Exception):
+            return
+        seconds = now - started_at
+        ttl_left = outcome.TTL - math.ceil(seconds)
+        if seconds < SLOW_RENEWAL_SECONDS or ttl_left < outcome.TTL / 2:
             self._context.copy().run(self._start, lease, repeats)
+            return
+        remainder = pb.LeaseKeepAliveResponse(header=outcome.header, ID=lease, TTL=ttl_left)
+        for slot in repeats:
+            self._respond(slot, remainder)
 
     def _respond(self, slot: _Slot, outcome: Outcome) -> None:
         slot.outcome, slots = outcome, self._slots

@@ -348,11 +348,11 @@ class StagedEntries:
             return self._execute_once(command, self._expiring_keys.write, context)
         if isinstance(command, Transaction):
             return self._execute_once(command, self._transactions.write, context)
-        if isinstance(command, Compact | BumpRevision | SetAccess):
-            return self._execute_admin(command, context)
+        if isinstance(command, (KeepAlive, CloseSession)):
+            return self._use_session(command, context)
         if isinstance(command, OpenSession):
             return self.sessions.open(command, position, context)
-        return self._use_session(command, context)
+        return self._execute_admin(command, context)
 
     def _execute_admin(
         self, command: Compact | BumpRevision | SetAccess, context: EntryContext

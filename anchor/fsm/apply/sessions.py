@@ -41,6 +41,7 @@ from anchor.fsm.commands import (
     OpenSession,
     SessionResult,
     Status,
+    make_tuple,
     session_id,
 )
 from anchor.fsm.encoding.records import SESSION_PREFIX
@@ -69,6 +70,7 @@ if TYPE_CHECKING:
     from anchor.fsm.commands import ResultFields
     from anchor.fsm.write_options import SessionSequence
 
+_DONE = Status.DONE
 _ANY_TOKEN = ANY_TOKEN.to_bytes(SESSION_ID_BYTES - NUMBER_BYTES, "big")
 
 Fields = TypeVar("Fields", SessionFields, AttachedKeys, Holder)
@@ -181,10 +183,11 @@ class Sessions:
         session = self._by_id.get(full_id)
         if session is None:
             return SessionResult(command.session, 0, Status.NO_SESSION)
-        used = Session(session[0], context.clock_ms, context.index, *session[3:])
-        self._use(full_id, used, context)
+        ttl_ms = session[0]
+        self._use(full_id, (ttl_ms, context.clock_ms, context.index, *session[3:]), context)
         self._mark_as_lease(full_id)
-        return SessionResult(command.session, used.ttl_ms)
+        result: SessionResult = make_tuple(SessionResult, (command.session, ttl_ms, _DONE))
+        return result
 
     def close(self, command: CloseSession, context: EntryContext) -> SessionResult:
         """Close a session whose keys have been deleted."""
@@ -278,7 +281,7 @@ class Sessions:
         full_id = self.id_of(command.session)
         if full_id is None:
             return command
-        return type(command)(command.session, int.from_bytes(full_id[NUMBER_BYTES:], "big"))
+        return command._make((command.session, int.from_bytes(full_id[NUMBER_BYTES:], "big")))
 
     def with_full_id(self, lifetime: Lifetime | None) -> Lifetime | None:
         """Fill in the token of a lifetime that names its session only by number."""
@@ -327,7 +330,7 @@ class Sessions:
             heappop(self._expiry_heap)
         return self._expiry_heap[0][0] if self._expiry_heap else NEVER_MS
 
-    def _use(self, full_id: bytes, session: Session, context: EntryContext) -> None:
+    def _use(self, full_id: bytes, session: SessionFields, context: EntryContext) -> None:
         self._log_change(full_id, self._by_id.get(full_id))
         self._by_id[full_id] = session
         context.trace.append(b"u%b " % full_id)
@@ -366,6 +369,15 @@ class Sessions:
     def has_changes(self) -> bool:
         """Whether there are staged changes to ``undo``."""
         return bool(self._undo_log or self._attached_undo_log or self._requeued)
+
+    def may_be_staged(self, number: int, applied_index: int) -> bool:
+        """Return whether a staged entry may have changed this session or its attached keys."""
+        if self._attached_undo_log:
+            return True
+        if not self._undo_log:
+            return False
+        full_id = self.id_of(number)
+        return full_id is None or self._by_id[full_id][2] > applied_index
 
     def undo(self) -> None:
         """Revert the staged changes."""
@@ -415,8 +427,7 @@ def _roll_back(before: list[tuple[bytes, Fields | None]], by_id: dict[bytes, Fie
 
 
 def _expires_at_ms(session: SessionFields, grace: Grace) -> int:
-    ttl_ms, used_ms, *_ = session
-    return grace.expiry_ms(used_ms, ttl_ms)
+    return grace.expiry_ms(session[1], session[0])
 
 
 def _earlier_results(session: SessionFields, kept: int) -> tuple[int | bytes, ...]:

@@ -44,7 +44,7 @@ class SessionKeys:
 
     def first(self, session: bytes, start: bytes) -> bytes | None:
         """Return the first key from ``start`` on, or None. Permissions depend on the result."""
-        # This also discards prepared changes, so that the count below is that of the applied state.
+        # This also discards its prepared changes, so the count below is that of the applied state.
         if self._machine.session(int.from_bytes(session[:NUMBER_BYTES], "big")) is None:
             return None
         attached = self._machine.prepared_session_size(session)

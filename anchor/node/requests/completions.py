@@ -27,6 +27,7 @@ _log = logging.getLogger("anchor.node")
 CHUNK_SIZE = 16  # completions; the reads among them share one storage lookup
 MAX_PER_ITERATION = 64  # completions; then the event loop polls its sockets
 MAX_ITERATION_SECONDS = 0.005  # likewise, because a callback may build an expensive response
+MAX_BACKLOG_SECONDS = 0.05
 BYTES_PER_COMPLETION = 64 << 10  # this much data read counts as one more completion
 
 Completion: TypeAlias = "tuple[Any, OnDone, PendingRequest | None, Any]"
@@ -103,6 +104,7 @@ class CompletionQueue:
         self._deliver = deliver
         self._queue: deque[Completion] = deque()
         self._is_scheduled = False
+        self._paused_at: float | None = None
         self._chunk_size = CHUNK_SIZE
         self._loop: Any = get_hub().loop
         self._next_iteration = self._loop.timer(MIN_SLEEP_SECONDS)
@@ -117,7 +119,10 @@ class CompletionQueue:
     def _run(self) -> None:
         """Deliver without a break, so that the responses to one connection share a system call."""
         queue, delivered = self._queue, 0
-        ends_at = monotonic() + MAX_ITERATION_SECONDS
+        now = monotonic()
+        # A backlog gets half of the time. Otherwise requests could start faster than they finish.
+        owed_seconds = min(now - (self._paused_at or now), MAX_BACKLOG_SECONDS)
+        ends_at = now + max(MAX_ITERATION_SECONDS, owed_seconds)
         try:
             while queue and delivered < self._max_per_iteration:
                 if len(queue) <= self._chunk_size:
@@ -132,6 +137,7 @@ class CompletionQueue:
                     break
         finally:
             delivery.clear()
+            self._paused_at = monotonic() if queue else None
             if queue:
                 self._next_iteration.start(self._run)
             else:

@@ -37,6 +37,9 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 
 CHECK_SECONDS = 0.2
+# After a crash, a node applies again what it had not flushed. Renewals are so small that minutes of
+# them fit into a memtable, and their leases would expire during that replay.
+MAX_REPLAY_SECONDS = 1.0
 # Snapshots take at most this fraction of the time, but the pause after one is capped.
 TIME_SHARE = 0.1
 MAX_REST_SECONDS = 30.0
@@ -84,10 +87,12 @@ class SnapshotManager:
         *,
         die: Callable[[StorageError], None],
         before_taking: Callable[[], None] = lambda: None,
+        apply_seconds: Callable[[], float] = lambda: 0.0,
     ) -> None:
         """``die`` is called with a storage error from which the node cannot recover.
 
         ``before_taking`` is called before each snapshot, and must take at most a few ms.
+        ``apply_seconds`` returns the total time that the node has spent on applying entries.
         """
         self._directory = directory
         self._events = events
@@ -105,6 +110,8 @@ class SnapshotManager:
         self._dropped_at = float("-inf")
         self._is_reclaim_pending = directory.log.has_reclaimable_entries()
         self._before_taking = before_taking
+        self._apply_seconds = apply_seconds
+        self._flushed_apply_seconds = 0.0
         self.archived_index: Callable[[], int] = lambda: sys.maxsize  # later entries are retained
         self._demand_until = 0.0
         self._installed_by: int | None = None  # number of the Ready that installed a snapshot
@@ -245,11 +252,21 @@ class SnapshotManager:
                 self.free_space()
                 if self._is_due():
                     self._compact()
+                self.limit_replay()
                 self._drop_prefix(at_least=self._thresholds.tail_entries // 2 + 1)
                 if self._is_reclaim_due():
                     self._reclaim()
             except DiskFullError as error:
                 self._wait_for_space(error)
+
+    def limit_replay(self) -> None:
+        """Flush the state if a restart would take long to apply the log. Blocks this greenlet."""
+        seconds = self._apply_seconds()
+        if seconds - self._flushed_apply_seconds >= MAX_REPLAY_SECONDS:
+            self._flushed_apply_seconds = seconds
+            with self._lock:
+                if not self._directory.is_short_of_space():
+                    self._in_thread(self._directory.state.flush)
 
     def _is_due(self) -> bool:
         if self._raft.is_removed:

@@ -23,3 +23,13 @@ def test_the_callbacks_of_earlier_reads_run_before_further_reads():
     assert reads == list(numbers)
     gevent.idle()
     assert turns.take(lambda: None)
+
+
+def test_deferred_connections_are_read_together_in_a_later_iteration():
+    turns, iterations, loop = ReadTurns(), Queue(), gevent.get_hub().loop
+    for _ in range(2):
+        before = loop.iteration
+        for _ in range(3):
+            turns.defer(lambda: iterations.put(loop.iteration))
+        [iteration] = {iterations.get(timeout=10) for _ in range(3)}
+        assert iteration > before

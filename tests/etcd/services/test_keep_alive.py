@@ -1,9 +1,11 @@
 """The order, the sharing and the bound of the renewals on one stream."""
 
 import gevent
+import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.services import keep_alive
 from anchor.etcd.services.keep_alive import MAX_CONCURRENT_RENEWALS, KeepAliveStream
 
 
@@ -29,9 +31,9 @@ class Stream:
         self(pb.LeaseKeepAliveResponse.FromString(b"".join(*messages)))
         return True
 
-    def complete(self, position, error=None):
+    def complete(self, position, outcome=None):
         lease, on_done = self.started[position]
-        on_done(error or pb.LeaseKeepAliveResponse(ID=lease, TTL=position))
+        on_done(outcome or pb.LeaseKeepAliveResponse(ID=lease, TTL=position))
         gevent.idle()
 
 
@@ -54,4 +56,15 @@ def test_a_stream_reads_no_further_request_while_it_is_full():
     stream = Stream(*range(2 * MAX_CONCURRENT_RENEWALS))
     stream.complete(0)
     assert len(stream.started) == MAX_CONCURRENT_RENEWALS + 1
+    stream.call.kill()
+
+
+@pytest.mark.parametrize(("seconds", "ttls"), [(0.1, [10]), (1.2, [10, 8, 8]), (5.5, [10])])
+def test_repeats_of_a_slow_renewal_get_the_ttl_that_is_left(monkeypatch, seconds, ttls):
+    monkeypatch.setattr(keep_alive, "monotonic", lambda: 0.0)
+    stream = Stream(7, 7, 7)
+    monkeypatch.setattr(keep_alive, "monotonic", lambda: seconds)
+    stream.complete(0, pb.LeaseKeepAliveResponse(ID=7, TTL=10))
+    assert [ttl for _, ttl in stream.sent] == ttls
+    assert len(stream.started) == (2 if ttls == [10] else 1)
     stream.call.kill()

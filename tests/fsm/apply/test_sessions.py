@@ -371,3 +371,19 @@ def test_no_expiry_is_due_without_sessions() -> None:
     assert driver.machine.earliest_expiry_ms <= 1 + TTL_MS
     driver.advance_clock(TTL_MS + 1000)
     assert driver.machine.earliest_expiry_ms > 10**15
+
+
+def test_reading_a_session_discards_only_prepared_changes_that_may_affect_it() -> None:
+    driver = Driver()
+    renewed, other = driver.open(), driver.open()
+    machine, index = driver.machine, len(driver.log) + 1
+    machine.prepare([entry_of(index, KeepAlive(renewed, TOKEN))])
+    assert machine.session(other)
+    assert machine._prepared is not None
+    assert machine.session(renewed)
+    assert machine._prepared is None
+    full_id = session_id(other, TOKEN)
+    machine.prepare([entry_of(index, Write(b"k", b"v", lifetime=Lifetime(session=full_id)))])
+    assert machine.prepared_session_size(full_id).keys == 1
+    assert machine.session(other)
+    assert machine.prepared_session_size(full_id).keys == 0

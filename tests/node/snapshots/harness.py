@@ -37,12 +37,14 @@ class Member:
         self.raft = FakeRaft()
         self.deaths: list[StorageError] = []
         self.events = Events()
+        self.apply_seconds = 0.0
         self.snapshots = SnapshotManager(
             directory,
             cast("Raft", self.raft),
             Thresholds(40, 1 << 20),
             self.events,
             die=self.deaths.append,
+            apply_seconds=lambda: self.apply_seconds,
         )
 
     def grow(self, last_index: int) -> StateMachine:

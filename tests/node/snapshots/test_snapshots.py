@@ -11,7 +11,7 @@ import pytest
 
 from anchor.fsm import StateMachine
 from anchor.node.snapshots import snapshots as snapshots_module
-from anchor.node.snapshots.snapshots import Thresholds
+from anchor.node.snapshots.snapshots import MAX_REPLAY_SECONDS, Thresholds
 from anchor.replica.errors import Stopping
 from anchor.storage import DiskFullError, rocks
 from anchor.storage.log import rocks_log
@@ -388,3 +388,16 @@ def test_creating_a_snapshot_does_not_block_the_hub(
     taking.get(timeout=20).release()
     started.close()
     assert beats == 5
+
+
+def test_the_state_is_flushed_before_its_replay_would_take_long(member: Member) -> None:
+    tables = member.directory.state.table_bytes
+    for last_index in 5, 10:
+        before = tables()
+        member.grow(last_index)
+        member.apply_seconds += MAX_REPLAY_SECONDS / 2
+        member.snapshots.limit_replay()
+        assert tables() == before
+        member.apply_seconds += MAX_REPLAY_SECONDS / 2
+        member.run_until(lambda before=before: tables() > before)
+    assert member.taken == []
