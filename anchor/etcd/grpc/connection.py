@@ -56,6 +56,7 @@ _UNCOUNTED_BYTES = 1 << 10  # a request of this size takes less memory than its 
 _MAX_REFUSALS = 1_000
 # Waking up, reading and writing cost more than refusing a call does. So the input of a client whose
 # calls admission control refuses is left to collect, unless it arrives in large reads anyway.
+# That doubles what `python -m tests.benchmarks.overload grpc-txn` serves.
 _LARGE_READ_BYTES = 16 << 10
 _SECOND_REQUEST = "more than one request in a call that takes one"
 
@@ -245,6 +246,7 @@ class Connection(ReceiveFlowControl):
                 self._readable.stop()
                 self._resume_timer.start(self._start_reading)
             elif self.has_refused_calls and not (self._is_read_large or self.is_closed):
+                self.has_refused_calls = False
                 self._readable.stop()
                 self.resources.read_turns.defer(self._read_in_turn)
         except ProtocolError as error:

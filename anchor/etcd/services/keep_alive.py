@@ -5,8 +5,8 @@ the last ones expire.
 
 etcd's client repeats a renewal every 500 ms until it gets a response, which multiplies the load of
 a slow cluster. A TTL must not start before its request was sent, so repeats cannot get the response
-of the running renewal. If that was slow, they get the TTL that it has left. Otherwise, or if less
-than half is left, they share one further renewal.
+of the running renewal. If that was slow, they get the TTL that it has left. Otherwise, or if
+little is left, they share one further renewal.
 
 One greenlet reads the requests and submits them. A renewal's callback sends the response itself if
 that needs no waiting. The call's own greenlet sends the other responses, and raises the errors.
@@ -38,7 +38,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 MAX_CONCURRENT_RENEWALS = 100
-SLOW_RENEWAL_SECONDS = 0.2
+SLOW_RENEWAL_SECONDS = 0.4  # more than a renewal waits for a shared round
+MIN_SHARE_LEFT = 0.7  # of the TTL
 
 Outcome: TypeAlias = "pb.LeaseKeepAliveResponse | Exception"
 
@@ -57,7 +58,9 @@ class KeepAliveStream:
         self,
         renew: Callable[[int, Callable[[Outcome], None]], None],
         send: Callable[[pb.LeaseKeepAliveResponse], None],
+        exists: Callable[[int], bool],
     ) -> None:
+        self._exists = exists
         self._renew = renew
         self._send = send
         self._try_send = getattr(send, "try_send", None)  # see ``watcher.Send``
@@ -136,7 +139,8 @@ class KeepAliveStream:
             return
         seconds = now - started_at
         ttl_left = outcome.TTL - math.ceil(seconds)
-        if seconds < SLOW_RENEWAL_SECONDS or ttl_left < outcome.TTL / 2:
+        has_most_left = ttl_left >= MIN_SHARE_LEFT * outcome.TTL and self._exists(lease)
+        if seconds < SLOW_RENEWAL_SECONDS or not has_most_left:
             self._context.copy().run(self._start, lease, repeats)
             return
         remainder = pb.LeaseKeepAliveResponse(header=outcome.header, ID=lease, TTL=ttl_left)

@@ -121,7 +121,10 @@ class LeaseService:
         send: Callable[[pb.LeaseKeepAliveResponse], None],
     ) -> None:
         """Renew the requested leases concurrently, and respond in request order."""
-        KeepAliveStream(self.renew, send).serve(requests)
+        KeepAliveStream(self.renew, send, self._exists).serve(requests)
+
+    def _exists(self, lease: int) -> bool:
+        return self._store.state.session(_session_number(lease)) is not None
 
     def renew(self, lease: int, on_done: Callable[[Outcome], None]) -> None:
         """Reset a lease's TTL. An unknown lease gets a TTL of 0.

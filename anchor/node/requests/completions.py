@@ -27,7 +27,7 @@ _log = logging.getLogger("anchor.node")
 CHUNK_SIZE = 16  # completions; the reads among them share one storage lookup
 MAX_PER_ITERATION = 64  # completions; then the event loop polls its sockets
 MAX_ITERATION_SECONDS = 0.005  # likewise, because a callback may build an expensive response
-MAX_BACKLOG_SECONDS = 0.05
+MAX_BACKLOG_SECONDS = 0.025
 BYTES_PER_COMPLETION = 64 << 10  # this much data read counts as one more completion
 
 Completion: TypeAlias = "tuple[Any, OnDone, PendingRequest | None, Any]"
@@ -120,7 +120,7 @@ class CompletionQueue:
         """Deliver without a break, so that the responses to one connection share a system call."""
         queue, delivered = self._queue, 0
         now = monotonic()
-        # A backlog gets half of the time. Otherwise requests could start faster than they finish.
+        # A backlog gets as long as other work took, or requests could start faster than they end.
         owed_seconds = min(now - (self._paused_at or now), MAX_BACKLOG_SECONDS)
         ends_at = now + max(MAX_ITERATION_SECONDS, owed_seconds)
         try:

@@ -290,6 +290,7 @@ class SnapshotManager:
 
     def _compact(self) -> None:
         started_at = time.monotonic()
+        self._flushed_apply_seconds = self._apply_seconds()
         is_kept = self._is_in_demand() or not self._directory.is_short_of_space()
         metadata = self._take_one() if is_kept else self._flush()
         self._drop_prefix(at_least=1)

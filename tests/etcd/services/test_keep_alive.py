@@ -8,6 +8,8 @@ from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.services import keep_alive
 from anchor.etcd.services.keep_alive import MAX_CONCURRENT_RENEWALS, KeepAliveStream
 
+REVOKED = 13
+
 
 class Stream:
     """A stream whose renewals the test completes. A response's TTL is its renewal's position."""
@@ -18,7 +20,9 @@ class Stream:
         gevent.idle()
 
     def _serve(self, leases):
-        stream = KeepAliveStream(lambda *renewal: self.started.append(renewal), self)
+        stream = KeepAliveStream(
+            lambda *renewal: self.started.append(renewal), self, REVOKED.__ne__
+        )
         try:
             return stream.serve(pb.LeaseKeepAliveRequest(ID=lease) for lease in leases)
         except EtcdError as error:
@@ -59,12 +63,15 @@ def test_a_stream_reads_no_further_request_while_it_is_full():
     stream.call.kill()
 
 
-@pytest.mark.parametrize(("seconds", "ttls"), [(0.1, [10]), (1.2, [10, 8, 8]), (5.5, [10])])
-def test_repeats_of_a_slow_renewal_get_the_ttl_that_is_left(monkeypatch, seconds, ttls):
+@pytest.mark.parametrize(
+    ("lease", "seconds", "ttls"),
+    [(7, 0.3, [10]), (7, 1.2, [10, 8, 8]), (7, 3.5, [10]), (REVOKED, 1.2, [10])],
+)
+def test_repeats_of_a_slow_renewal_get_the_ttl_that_is_left(monkeypatch, lease, seconds, ttls):
     monkeypatch.setattr(keep_alive, "monotonic", lambda: 0.0)
-    stream = Stream(7, 7, 7)
+    stream = Stream(lease, lease, lease)
     monkeypatch.setattr(keep_alive, "monotonic", lambda: seconds)
-    stream.complete(0, pb.LeaseKeepAliveResponse(ID=7, TTL=10))
+    stream.complete(0, pb.LeaseKeepAliveResponse(ID=lease, TTL=10))
     assert [ttl for _, ttl in stream.sent] == ttls
     assert len(stream.started) == (2 if ttls == [10] else 1)
     stream.call.kill()

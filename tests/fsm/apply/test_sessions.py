@@ -374,7 +374,7 @@ def test_no_expiry_is_due_without_sessions() -> None:
 
 
 def test_reading_a_session_discards_only_prepared_changes_that_may_affect_it() -> None:
-    driver = Driver()
+    driver = Driver(has_revisions=True)
     renewed, other = driver.open(), driver.open()
     machine, index = driver.machine, len(driver.log) + 1
     machine.prepare([entry_of(index, KeepAlive(renewed, TOKEN))])
