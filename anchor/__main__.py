@@ -32,8 +32,8 @@ def main() -> int:
         return quick.run(sys.argv[1:], os.environ)
     except quick.DeclinedError as declined:
         idempotency_key = declined.idempotency_key
-    from anchor.cli.help import program_name  # noqa: PLC0415 - see above
     from anchor.cli.parse import parse_command_line  # noqa: PLC0415 - see above
+    from anchor.cli.usage.help import program_name  # noqa: PLC0415 - see above
 
     plan = parse_command_line(sys.argv[1:], os.environ, program_name(sys.argv[0]))
     from anchor.cli import run  # noqa: PLC0415 - not needed for parsing

@@ -36,7 +36,7 @@ sys.exit(main())
 
 # Modules that only subcommands or some nodes need, or that a library might pull in.
 UNNEEDED = {
-    "anchor.cli.local_cluster",
+    "anchor.cli.serve.local_cluster",
     "anchor.cli.commands",
     "anchor.client",
     "anchor.tui",

@@ -12,13 +12,13 @@ from gevent import get_hub
 from anchor.admission.policy import TICK_SECONDS, AdmissionPolicy
 from anchor.admission.priorities import Priority
 from anchor.admission.refusals import Refusals
-from anchor.system.yielding import MIN_SLEEP_SECONDS
+from anchor.event_loop.yielding import MIN_SLEEP_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable
 
     from anchor.admission.fair_queue import Ticket
-    from anchor.system.request_trace import Requester
+    from anchor.event_loop.request_trace import Requester
 
 _log = logging.getLogger("anchor.limits")
 

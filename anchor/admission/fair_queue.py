@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Mapping
 
-    from anchor.system.request_trace import Requester
+    from anchor.event_loop.request_trace import Requester
 
 
 @dataclass(slots=True, eq=False)

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Hashable
 
     from anchor.admission.fair_queue import Flow, Ticket
-    from anchor.system.request_trace import Requester
+    from anchor.event_loop.request_trace import Requester
 
 TICK_SECONDS = 0.05
 

@@ -21,11 +21,12 @@ from anchor.api.limits import Limits
 from anchor.api.net.accounting import HttpAccounting
 from anchor.api.router import RawRouter
 from anchor.api.routes import create_routes
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.gateway.decoding import PATHS
 from anchor.etcd.gateway.encoding import encode_error
 from anchor.etcd.service import EtcdService
+from anchor.event_loop.request_trace import current_message
 from anchor.node.recorders.slow_requests import TOPIC, SlowLog, SlowRecorder
 from anchor.replica.errors import NodeError
 from anchor.security.access_policy import (
@@ -37,7 +38,6 @@ from anchor.security.access_policy import (
 )
 from anchor.security.tokens import parse_authorization
 from anchor.settings import decode_message
-from anchor.system.request_trace import current_message
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping

@@ -49,9 +49,9 @@ from anchor.etcd.gateway.encoding import (
 from anchor.etcd.methods import WAITING_METHODS
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse
+from anchor.event_loop.request_trace import spawn_with_context
 from anchor.node.recorders.load_meter import ETCD_JSON, current_client
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
-from anchor.system.request_trace import spawn_with_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

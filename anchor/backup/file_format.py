@@ -26,10 +26,10 @@ from dataclasses import dataclass
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
+from anchor.conventions.text import counted
 from anchor.fsm import ACCESS_PREFIX
 from anchor.raft import Configuration
 from anchor.storage.errors import StorageError
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

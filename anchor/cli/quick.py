@@ -13,7 +13,7 @@ import _thread
 import os
 import time
 
-from anchor.key_paths import escape, key_target
+from anchor.conventions.key_paths import escape, key_target
 from anchor.security.tokens import PLAINTEXT_PREFIX
 
 TYPE_CHECKING = False
@@ -168,7 +168,7 @@ def _write(node: _Node, method: bytes, key: bytes, value: bytes) -> int:
     try:
         status, body = node.request(method, key_target(key).encode(), headers, value)
         if status == 200 and b"x-deleted" in node.fields:
-            from anchor.effects import Effect  # noqa: PLC0415 - enum is slow to import
+            from anchor.conventions.effects import Effect  # noqa: PLC0415 - enum is slow to import
 
             outcome = Effect.NONE.phrase("deleted").encode()
             _report_missing(node, key, b"anchor: warning: del %%b: no such key, so %b\n" % outcome)

@@ -14,11 +14,11 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.cli import manual
-from anchor.cli.errors import print_error, print_note
 from anchor.cli.parse import actions
-from anchor.cli.preflight import StartError
-from anchor.cli.streams import OutputError, guarded_stdout
+from anchor.cli.serve.preflight import StartError
+from anchor.cli.terminal.errors import print_error, print_note
+from anchor.cli.terminal.streams import OutputError, guarded_stdout
+from anchor.cli.usage import manual
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -28,10 +28,10 @@ OK, ERROR, USAGE, INTERRUPTED = 0, 1, 2, 130
 
 # The module in anchor.cli whose ``run`` function executes each kind of plan, except a LocalPlan.
 _MODULES = {
-    actions.RunNode: "run_node",
-    actions.RunCluster: "local_cluster",
+    actions.RunNode: "serve.run_node",
+    actions.RunCluster: "serve.local_cluster",
     actions.RunSubcommand: "commands.dispatch",
-    actions.RunDashboard: "commands.dashboard",
+    actions.RunDashboard: "commands.monitor.dashboard",
 }
 
 

@@ -88,8 +88,8 @@ from anchor.client.iterators import History, Items, Ticks, Watch
 from anchor.client.lock import Election, Lock
 from anchor.client.ticks.protocol import Tick
 from anchor.client.transactions import Key, Outcome, Result
-from anchor.effects import Effect
-from anchor.instances import Instance
+from anchor.conventions.effects import Effect
+from anchor.conventions.instances import Instance
 
 __all__ = [
     "BadCredentials",

@@ -20,7 +20,7 @@ from anchor.client.entries import Difference, HistoryChange
 from anchor.client.iterators import History, Items, Ticks, Watch
 from anchor.client.lock import Election, Lock
 from anchor.client.sync_io import as_async_sleep, connect, connect_async, run_sync
-from anchor.instances import PREFIX
+from anchor.conventions.instances import PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable, Mapping
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from anchor.client.config.snapshot import ConfigUpdate, K
     from anchor.client.core.credentials import StrPath
     from anchor.client.errors import ClientError
-    from anchor.instances import Instance
+    from anchor.conventions.instances import Instance
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from anchor.client.core.arguments import to_bytes
 from anchor.client.core.log_index import LogIndex
 from anchor.client.core.responses import json_object, parsing, revision_of
-from anchor.key_paths import key_target
+from anchor.conventions.key_paths import key_target
 from anchor.settings import split_run
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Self
 
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

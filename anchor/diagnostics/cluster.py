@@ -10,15 +10,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from anchor.conventions.quorum import combine_witness, count_quorum, parse_witness
+from anchor.conventions.text import counted, joined
 from anchor.node.inspection import UNREACHABLE, missing_members
-from anchor.system.quorum import combine_witness, count_quorum, parse_witness
-from anchor.system.text import counted, joined
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from anchor.conventions.quorum import Quorum, WitnessStatus
     from anchor.node.inspection import Document, Report
-    from anchor.system.quorum import Quorum, WitnessStatus
 
 MAX_HEALTHY_LAG = 1000  # log entries
 _NOT_SERVING = frozenset({"joining", "removed"})

@@ -5,9 +5,9 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from anchor.conventions.quorum import combine_witness, count_quorum, parse_witness
+from anchor.conventions.text import joined
 from anchor.node.inspection import UNREACHABLE
-from anchor.system.quorum import combine_witness, count_quorum, parse_witness
-from anchor.system.text import joined
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

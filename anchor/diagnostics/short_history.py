@@ -13,6 +13,7 @@ from collections import Counter
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
+from anchor.event_loop.yielding import yield_fairly
 from anchor.fsm import KEY_PREFIX
 from anchor.fsm.encoding.records import HISTORY_PREFIX
 from anchor.fsm.mvcc.records import (
@@ -27,7 +28,6 @@ from anchor.node.consistency import Consistency
 from anchor.node.diskspace.manager import history_room_bytes
 from anchor.replica.errors import NodeError
 from anchor.storage.state.view import StateView
-from anchor.system.yielding import yield_fairly
 
 if TYPE_CHECKING:
     from collections.abc import Callable

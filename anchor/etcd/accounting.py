@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.methods import METHODS, TIMED_METHODS
+from anchor.event_loop.request_trace import Trace
 from anchor.fsm.encoding.fast_path import read_plain_put
 from anchor.node.recorders.load_meter import (
     GRPC,
@@ -21,7 +22,6 @@ from anchor.node.recorders.load_meter import (
     once_per_key,
     range_access,
 )
-from anchor.system.request_trace import Trace
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.conventions.numeric_id import numeric_id
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
@@ -11,7 +12,6 @@ from anchor.node.store import ensure_revisions
 from anchor.replica.errors import (
     NodeError,
 )
-from anchor.system.numeric_id import numeric_id
 
 if TYPE_CHECKING:
     from anchor.node.store import Store

@@ -6,7 +6,7 @@ DEADLINE_EXCEEDED and CANCELLED.
 
 from __future__ import annotations
 
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.replica.errors import (
     CommitUnknown,

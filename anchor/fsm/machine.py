@@ -47,7 +47,7 @@ from anchor.fsm.write_buffer import WriteBuffer
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from anchor.client_limits import LimitUse
+    from anchor.conventions.client_limits import LimitUse
     from anchor.fsm.commands import Compact
     from anchor.fsm.encoding.records import Expiry
     from anchor.fsm.encoding.session_records import AttachedKeys, SessionInfo

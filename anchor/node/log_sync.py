@@ -14,7 +14,7 @@ import gevent
 from gevent import get_hub, getcurrent
 from gevent.monkey import get_original
 
-from anchor.system import permanent
+from anchor.event_loop import permanent
 
 if TYPE_CHECKING:
     from collections.abc import Callable

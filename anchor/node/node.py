@@ -34,6 +34,7 @@ import gevent
 from anchor.backup.continuous.archiver import Archiver
 from anchor.backup.continuous.timeline import Peers
 from anchor.backup.scheduled.scheduler import BackupScheduler
+from anchor.event_loop import aligned_timers
 from anchor.node import erasure
 from anchor.node.black_holes import BlackHoleGuard
 from anchor.node.diskspace.alarms import alarms_in
@@ -88,7 +89,7 @@ from anchor.replica.errors import NodeError, Stopping
 from anchor.replica.replica import Replica
 from anchor.settings import RESTART_EXIT_CODE
 from anchor.storage import StorageError
-from anchor.system import aligned_timers, allocator
+from anchor.system import allocator
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

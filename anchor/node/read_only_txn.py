@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.event_loop.request_trace import current_requester
 from anchor.fsm import (
     MAX_SCANNED_KEYS,
     AbortReason,
@@ -24,7 +25,6 @@ from anchor.fsm.transaction import encode_counts
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import Compacted
-from anchor.system.request_trace import current_requester
 
 if TYPE_CHECKING:
     from anchor.fsm import Comparison

@@ -16,7 +16,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.client_limits import client_name
+from anchor.conventions.client_limits import client_name
+from anchor.event_loop.request_trace import client_address
 from anchor.fsm import Compact, encode_command
 from anchor.node.consistency import Consistency
 from anchor.node.reads.session_keys import SessionKeys
@@ -33,7 +34,6 @@ from anchor.settings import (
     TOKEN_DETAILS_PROTOCOL,
     UNIQUE_IDS_PROTOCOL,
 )
-from anchor.system.request_trace import client_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

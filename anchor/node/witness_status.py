@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.conventions.quorum import PENDING
 from anchor.raft import WitnessState
-from anchor.system.quorum import PENDING
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -16,14 +16,14 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
+from anchor.event_loop import aligned_timers
+from anchor.event_loop.yielding import note_write, yield_to_loop
 from anchor.fsm import FsmError
 from anchor.node.recorders.timing import Timeline
 from anchor.raft import Role
 from anchor.replica.errors import NodeError, Removed, Stopping
 from anchor.settings import DISK_FULL_EXIT_CODE
 from anchor.storage import DiskFullError, StorageError
-from anchor.system import aligned_timers
-from anchor.system.yielding import note_write, yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any
 
-from anchor.bench import LABELS, SESSION_TTL_SECONDS
+from anchor.conventions.text import counted
+from anchor.conventions.units import format_latency
 from anchor.reports.lines import Style, show_key
-from anchor.system.text import counted
-from anchor.system.units import format_latency
+from anchor.reports.load_test import LABELS, SESSION_TTL_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

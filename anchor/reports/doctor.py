@@ -7,8 +7,8 @@ import textwrap
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
+from anchor.conventions.text import counted, printable
 from anchor.reports.lines import Style
-from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

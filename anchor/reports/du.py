@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from anchor.conventions.text import counted, printable
+from anchor.conventions.units import format_size
 from anchor.reports.lines import ItemLine, Style, bytes_of, show_key
-from anchor.system.text import counted, printable
-from anchor.system.units import format_size
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

@@ -6,7 +6,7 @@ import base64
 import enum
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from anchor.system.text import printable
+from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

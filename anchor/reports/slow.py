@@ -7,8 +7,8 @@ from collections import Counter
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
+from anchor.conventions.text import printable
 from anchor.reports.lines import ItemLine, Style, bytes_of, show_key
-from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -13,6 +13,7 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from anchor.conventions.text import counted
 from anchor.security.expiry import ChainCertificate, cas_in, certificates_in, verified_chain
 from anchor.security.names import (
     ANY_NODE,
@@ -36,7 +37,6 @@ from anchor.security.validation import (
     validate,
 )
 from anchor.security.x509 import allows_server_authentication
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

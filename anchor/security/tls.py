@@ -30,7 +30,7 @@ from gevent.hub import Waiter
 from gevent.lock import Semaphore
 from gevent.monkey import get_original
 
-from anchor.system import permanent
+from anchor.event_loop import permanent
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

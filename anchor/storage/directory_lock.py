@@ -113,7 +113,7 @@ class VolumeHeartbeat:
         """Raises LockedError if another node holds the directory."""
         from gevent.monkey import get_original  # noqa: PLC0415 - rarely needed
 
-        from anchor.system import permanent  # noqa: PLC0415 - imports gevent too
+        from anchor.event_loop import permanent  # noqa: PLC0415 - imports gevent too
 
         self._path = directory / HOLDER_FILE
         self._name = f"{secrets.token_hex(8)} {os.uname().nodename}"

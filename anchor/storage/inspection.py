@@ -11,6 +11,7 @@ import shutil
 from contextlib import closing, contextmanager, suppress
 from typing import TYPE_CHECKING
 
+from anchor.conventions.text import counted
 from anchor.fsm import FsmError, StateMachine
 from anchor.settings import VERSION
 from anchor.storage import formats, rocks
@@ -35,7 +36,6 @@ from anchor.storage.rocksdb_files import (
 from anchor.storage.state.database import RocksState
 from anchor.system.failpoints import point
 from anchor.system.fsync import sync_file
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -9,9 +9,9 @@ from collections import Counter
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.conventions.text import counted
 from anchor.fsm.encoding.fast_path import read_varint
 from anchor.storage.errors import CorruptionError
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

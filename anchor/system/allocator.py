@@ -17,7 +17,7 @@ from pathlib import Path
 
 import gevent
 
-from anchor.system import aligned_timers
+from anchor.event_loop import aligned_timers
 
 # Parameters of mallopt(3).
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8

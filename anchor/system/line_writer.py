@@ -22,7 +22,7 @@ from contextlib import suppress
 from select import PIPE_BUF, select
 from typing import TYPE_CHECKING
 
-from anchor.system.text import counted
+from anchor.conventions.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable

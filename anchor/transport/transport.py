@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, TypeVar
 import gevent
 from gevent.pool import Group
 
+from anchor.event_loop import aligned_timers, permanent
 from anchor.http2.grpc_framing import CallFailed
 from anchor.raft.errors import InvalidMessage
 from anchor.raft.messages import (
@@ -23,7 +24,6 @@ from anchor.raft.messages import (
     TimeoutNow,
 )
 from anchor.settings import split_address
-from anchor.system import aligned_timers, permanent
 from anchor.transport import codec
 from anchor.transport.codec import Malformed
 from anchor.transport.dependencies import TransportDependencies

@@ -1,6 +1,6 @@
 """The terminal dashboard. It uses only the HTTP API, so it can run on any machine.
 
-``anchor.cli.commands.dashboard`` starts it in three steps:
+``anchor.cli.commands.monitor.dashboard`` starts it in three steps:
 
 1. Check the terminal with :func:`anchor.tui.terminal.unsupported_reason`.
 2. Create a :class:`anchor.tui.live.LiveDashboard` with the known endpoints. It discovers the other

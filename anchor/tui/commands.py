@@ -8,8 +8,8 @@ from os.path import commonprefix
 from typing import TYPE_CHECKING, Any
 
 from anchor.client import Client, ClientError
-from anchor.effects import Effect
-from anchor.system.text import counted
+from anchor.conventions.effects import Effect
+from anchor.conventions.text import counted
 from anchor.tui.canvas import Style, format_count
 from anchor.tui.widgets import ConfirmDialog, LineInput
 

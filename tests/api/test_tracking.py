@@ -8,8 +8,8 @@ from anchor.api.app import accounting_for, create_app, etcd_service
 from anchor.api.kv.single_key import SingleKeyHandler
 from anchor.api.limits import Limits
 from anchor.api.routes import create_routes
+from anchor.event_loop.request_trace import Trace
 from anchor.security.access_policy import Requirement
-from anchor.system.request_trace import Trace
 from tests.api.users import as_plain_node
 
 LIMITS = Limits()

@@ -24,7 +24,7 @@ from pathlib import Path
 from statistics import median
 
 from anchor.client import Client
-from anchor.instances import PREFIX
+from anchor.conventions.instances import PREFIX
 from tests.cluster.processes import RESPONSE_SECONDS, children_of, command, running_cluster
 from tests.soak.heavy.monitor import cpu_seconds_of
 from tests.waiting import READY_SECONDS, eventually

@@ -6,7 +6,8 @@ import os
 import sys
 from pathlib import Path
 
-from anchor.cli import local_cluster, run
+from anchor.cli import run
+from anchor.cli.serve import local_cluster
 
 FAKE_CHILD = str(Path(__file__).parent / "fake_child.py")
 

@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from anchor.cli.commands.completion import all_commands
+from anchor.cli.commands.installation.completion import all_commands
 from anchor.cli.parse import parse_command_line
 from tests.debian import require_packages
 

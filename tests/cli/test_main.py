@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.help import program_name
+from anchor.cli.usage.help import program_name
 from anchor.settings import VERSION
 from tests.cli.processes import ROOT, environment, run
 from tests.ports import free_ports
@@ -67,7 +67,10 @@ def test_only_a_node_imports_the_heavy_libraries(arguments: tuple[str, ...]) -> 
 )
 def test_get_imports_no_other_subcommand(line: str) -> None:
     loaded = loaded_by(*line.split(), "--help")
-    assert {name for name in loaded if ".commands." in name} == {"anchor.cli.commands.keys"}
+    assert {name for name in loaded if ".commands." in name} == {
+        "anchor.cli.commands.read_write",
+        "anchor.cli.commands.read_write.keys",
+    }
 
 
 def test_version_imports_no_networking_modules() -> None:

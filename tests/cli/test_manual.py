@@ -9,9 +9,9 @@ import subprocess
 
 import pytest
 
-from anchor.cli import manual
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import Plan, Show, UsageErrors
+from anchor.cli.usage import manual
 from tests.cli.processes import COMMAND, environment, run
 
 PAGE = """\

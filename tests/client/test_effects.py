@@ -8,7 +8,7 @@ import pickle
 import pytest
 
 from anchor.api.http.responses import Problem
-from anchor.cli.output import describe_error
+from anchor.cli.terminal.output import describe_error
 from anchor.client import Client, ClientError, CommitUnknown, Effect, NoLeader, Refused
 from tests.client.fakes import Act, FakeNode, Reply
 from tests.client.replies import json_reply

@@ -26,7 +26,7 @@ DONE = b"done"
 MODULES = (
     "anchor.cli.parse",
     "anchor.cli.run",
-    "anchor.cli.run_node",
+    "anchor.cli.serve.run_node",
     "anchor.api.server.application",
     "anchor.api.app",
     "anchor.api.auth.access_reconciler",
@@ -83,7 +83,9 @@ def run(request: bytes, streams: list[int]) -> None:
     os.environ.clear()
     os.environ.update(environment)
     sys.orig_argv, sys.argv = command, command[2:]
-    importlib.reload(sys.modules["anchor.system.aligned_timers"])  # each node has a random phase
+    importlib.reload(
+        sys.modules["anchor.event_loop.aligned_timers"]
+    )  # each node has a random phase
     runpy.run_module(command[2], run_name="__main__", alter_sys=True)
 
 

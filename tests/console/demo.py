@@ -12,7 +12,7 @@ from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from urllib.parse import quote
 
-from anchor import instances
+from anchor.conventions import instances
 from tests.cluster.harness.secure import new_token
 
 SERVICES = ("checkout", "catalog", "payments", "search", "shipping", "accounts")

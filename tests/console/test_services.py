@@ -6,8 +6,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from playwright.sync_api import expect
 
-from anchor import instances
 from anchor.client import Client
+from anchor.conventions import instances
 from tests.cluster.processes import running_cluster
 from tests.console.clusters import post
 from tests.console.tabs import MARKUP, assert_fits

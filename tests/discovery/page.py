@@ -3,7 +3,7 @@
 import re
 import shlex
 
-from anchor.cli import manual
+from anchor.cli.usage import manual
 
 TEXT = (manual.DIRECTORY / "discovery.md").read_text().replace("\\\n", "")
 COMMANDS = re.findall(r"anchor\.pyz (.*)", TEXT)

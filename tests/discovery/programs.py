@@ -12,9 +12,9 @@ from contextlib import closing, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
-from tests.cli.delivery.syncing import text_of
 from tests.cli.processes import COMMAND, environment
 from tests.cluster.processes import RESPONSE_SECONDS, children_of
+from tests.delivery.syncing import text_of
 from tests.discovery import page
 from tests.ports import free_ports
 from tests.proxies import NGINX, haproxy_program, is_listening, nginx_program

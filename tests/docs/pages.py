@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from anchor.cli import manual
+from anchor.cli.usage import manual
 
 ROOT = Path(__file__).resolve().parents[2]
 README = ROOT / "README.md"

@@ -10,9 +10,9 @@ import anchor.testing
 from anchor.api.admin.metrics import ETCD_METRICS
 from anchor.api.openapi.document import _AREAS
 from anchor.api.openapi.errors import ERRORS
-from anchor.cli import manual
 from anchor.cli.options.options import DASHBOARD_OPTIONS, NODE_OPTIONS, SUBCOMMAND_OPTIONS
 from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS, syntax_of
+from anchor.cli.usage import manual
 from anchor.node.monitoring.metrics import SECTIONS
 
 COMMAND = "python -m tests.docs.reference"

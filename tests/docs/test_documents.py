@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli import manual
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand
+from anchor.cli.usage import manual
 from anchor.node.monitoring.metrics import SECTIONS
 from anchor.testing import plugin
 from tests.discovery.page import COMMANDS as DISCOVERY_COMMANDS

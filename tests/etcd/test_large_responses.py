@@ -17,11 +17,11 @@ from anchor.etcd.gateway.encoding import encode_large_response, encode_response
 from anchor.etcd.responses import large, sorting
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse, serialize
+from anchor.event_loop import yielding
+from anchor.event_loop.request_trace import current_requester
 from anchor.node.reads import context
 from anchor.node.reads.context import CACHE_BYTES, CHUNK_BYTES, SCAN_SLOTS, SPARE_BYTES
 from anchor.storage import rocks
-from anchor.system import yielding
-from anchor.system.request_trace import current_requester
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, materialize, running_node
 from tests.waiting import eventually
 

@@ -13,11 +13,11 @@ import pyrage
 import pytest
 import yaml
 
-from anchor.cli import manual
-from anchor.cli.commands.secure import RunSecure
-from anchor.cli.commands.snapshot import RunSnapshot
+from anchor.cli.commands.access.secure import RunSecure
+from anchor.cli.commands.backups.snapshot import RunSnapshot
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunNode, RunSubcommand
+from anchor.cli.usage import manual
 from anchor.settings import VERSION
 from tests.kubernetes import plain
 from tests.kubernetes.rendering import CHART, ROOT, Release, releases

@@ -7,8 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from anchor.event_loop import aligned_timers
 from anchor.node.node import Node
-from anchor.system import aligned_timers
 
 
 def test_a_tick_runs_the_replica_immediately() -> None:

@@ -12,7 +12,7 @@ import pytest
 
 import build_zipapp
 from anchor import console
-from anchor.cli import manual
+from anchor.cli.usage import manual
 from tests.packaging.built_file import MAX_SIZE_BYTES, ROOT, build
 from tests.packaging.dockerfile import copy_context
 

@@ -117,10 +117,7 @@ def test_the_readme_command_installs_only_the_client_and_the_fixtures(pyz, tmp_p
         "testing",
         "security",
         "settings.py",
-        "durations.py",
-        "effects.py",
-        "instances.py",
-        "key_paths.py",
+        "conventions",
     }
     assert missing_imports(new.packages) == set()
 

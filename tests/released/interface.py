@@ -113,7 +113,8 @@ IGNORED_FIELDS = {
 
 def released_fields(plan: Any) -> dict[str, object]:
     """Return a subcommand's own flags as the fields that the releases have for them."""
-    users = importlib.import_module("anchor.cli.commands.users")
+    table = importlib.import_module("anchor.cli.parse.subcommands").SUBCOMMANDS
+    users = importlib.import_module(f"anchor.cli.commands.{table['user list'].module}")
     return {
         **{name: plan.options.get(name) for name in ("revision", "since", "value")},
         **{f"{name}_ms": plan.options.get(name) for name in ("wait", "ttl")},

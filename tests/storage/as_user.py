@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from anchor.cli import preflight
+from anchor.cli.serve import preflight
 from anchor.storage import StorageError
 from tests.storage.builders import opened
 from tests.storage.snapshots.support import grow

@@ -15,7 +15,7 @@ HANDLER = """
 import signal
 
 def on_failure(message, code):
-    import anchor.system.units
+    import anchor.conventions.units
     signal.pthread_sigmask(signal.SIG_SETMASK, ())  # as a restarted node does
     print(open("/proc/self/comm").read().strip(), message.partition("was ")[2], code, sep="|")
     return 7

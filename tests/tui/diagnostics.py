@@ -1,6 +1,6 @@
 """Documents of the diagnostics' routes."""
 
-from anchor.bench import Plan
+from anchor.reports.load_test import Plan
 
 
 def counts(requests, writes, read_bytes, written_bytes):

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from anchor.cli.commands import install
-from anchor.cli.local_cluster import not_ready_reason
+from anchor.cli.commands.installation import install
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.cli.parse.parser import read_local
+from anchor.cli.serve.local_cluster import not_ready_reason
 from tests.api.auth.secured_app import SecuredApp
 from tests.api.stores import running_store
 

@@ -6,7 +6,7 @@ import gevent
 import pytest
 
 from anchor.backup.scheduled.host import BackupOptions
-from anchor.cli.commands import witness as witness_command
+from anchor.cli.commands.cluster import witness as witness_command
 from anchor.node.events import Events
 from anchor.node.witness import service
 from anchor.node.witness.reporter import WitnessReporter

@@ -11,7 +11,6 @@ import math
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
-from anchor import bench as plans
 from anchor.api.http.body import parse_object
 from anchor.api.http.key_json import bytes_field
 from anchor.api.http.request_headers import read_json_body, reject_query
@@ -19,6 +18,7 @@ from anchor.api.http.responses import Problem, bad_request, json_response, send
 from anchor.api.kv.single_key import value_too_large
 from anchor.api.net.connection import has_hung_up
 from anchor.node.consistency import Consistency
+from anchor.reports import load_test as plans
 from anchor.security.permissions import prefix_range
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from anchor.api.limits import Limits
     from anchor.api.store import ApiStore
-    from anchor.bench import Benchmark
+    from anchor.reports.load_test import Benchmark
 
 NDJSON = "application/x-ndjson"
 ROOM_TIMEOUT_SECONDS = 1.0
@@ -117,7 +117,7 @@ class BenchHandler:
 
     def _start(self, plan: plans.Plan) -> Benchmark:
         from anchor.api.admin.bench_target import LocalTarget  # noqa: PLC0415 - rarely needed
-        from anchor.bench import Benchmark  # noqa: PLC0415
+        from anchor.reports.load_test import Benchmark  # noqa: PLC0415
 
         if self._is_starting or (self._latest is not None and not self._latest.wait(0)):
             detail = "this node is running another load test; try again when it has finished"

@@ -11,9 +11,9 @@ from anchor.api.http.responses import Problem
 from anchor.api.http.target import KEY_PREFIX
 from anchor.api.kv.single_key import SingleKeyHandler, to_problem
 from anchor.api.sessions import Sessions
-from anchor.bench import RequestError
 from anchor.node.recorders.load_meter import HTTP, Access, current_client
 from anchor.replica.errors import NodeError
+from anchor.reports.load_test import RequestError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class LocalTarget:
-    """A :class:`anchor.bench.Target`, and the connection of each of its clients."""
+    """A :class:`anchor.reports.load_test.Target`, and the connection of each of its clients."""
 
     def __init__(self, store: ApiStore, limits: Limits, consistency: str) -> None:
         self._sessions = Sessions(store, limits)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from anchor.api.http.responses import bad_request, json_response, send
 from anchor.api.http.target import parse_duration
 from anchor.api.net.subscribers import Subscriber, Subscribers
-from anchor.system.request_trace import note_long_wait
+from anchor.event_loop.request_trace import note_long_wait
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

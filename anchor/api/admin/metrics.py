@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any, cast
 
 import gevent
 
+from anchor.conventions.numeric_id import numeric_id
 from anchor.etcd.errors import Code
 from anchor.etcd.services.cluster import ETCD_VERSION
 from anchor.node.monitoring.metrics import METRICS, PREFIX, Family, Metric, family
 from anchor.node.recorders.timing import Histogram
-from anchor.system.numeric_id import numeric_id
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -11,10 +11,10 @@ from anchor.api.http.responses import json_response, send
 from anchor.api.http.target import parse_query
 from anchor.api.kv.listing import parse_limit
 from anchor.api.store import caller_permissions
+from anchor.event_loop.yielding import Yielder
 from anchor.fsm import key_range_of, prefix_end
 from anchor.node.inspection import missing_members
 from anchor.node.recorders.slow_requests import TOPIC
-from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     import falcon

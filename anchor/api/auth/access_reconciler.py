@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.api.auth.user_admin import has_admin, member_ids
+from anchor.event_loop import aligned_timers
 from anchor.replica.errors import NodeError
 from anchor.security.permissions import Permissions
 from anchor.security.token_review import untrusted_tokens
@@ -27,7 +28,6 @@ from anchor.security.users import (
     User,
     token_record_name,
 )
-from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
     from collections.abc import Callable

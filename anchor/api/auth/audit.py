@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
+from anchor.event_loop.request_trace import client_address
 from anchor.security.access_policy import current_caller
 from anchor.security.tokens import TOKEN_PREFIX
-from anchor.system.request_trace import client_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, TypeVar
 
 from anchor.api.auth.authorized_watches import delegate
+from anchor.event_loop.yielding import Yielder
 from anchor.fsm import accessed_ranges
 from anchor.security.permissions import (
     contains_key,
@@ -16,7 +17,6 @@ from anchor.security.permissions import (
     prefix_range,
     single_key_range,
 )
-from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

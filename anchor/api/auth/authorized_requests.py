@@ -22,6 +22,7 @@ from gevent import get_hub, spawn_raw
 
 from anchor.api.auth.authorized_reads import BY_TRANSACTION
 from anchor.api.auth.ownership import failed_on_missing_session, uses_sessions
+from anchor.event_loop.request_trace import client_address, ensure_trace
 from anchor.fsm import (
     CloseSession,
     Compact,
@@ -42,7 +43,6 @@ from anchor.node.requests.request import Read, Txn, Write, WriteAll, author_tag,
 from anchor.replica.errors import PermissionsChanged
 from anchor.security.access_policy import Requirement, current_caller
 from anchor.security.permissions import ALL_KEYS, single_key_range
-from anchor.system.request_trace import client_address, ensure_trace
 
 if TYPE_CHECKING:
     from collections.abc import Callable

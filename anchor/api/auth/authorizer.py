@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from anchor.api.auth.audit import AuditLog
 from anchor.api.net.permissive_warnings import PermissiveModeWarner
 from anchor.etcd.error_mapping import denial_to_etcd_error
+from anchor.event_loop.request_trace import client_address
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
 from anchor.security.access_policy import (
@@ -31,7 +32,6 @@ from anchor.security.permissions import (
     prefix_range,
 )
 from anchor.security.users import token_id
-from anchor.system.request_trace import client_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.conventions.text import counted
 from anchor.node.monitoring.metrics import family
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -7,8 +7,8 @@ from collections import Counter
 from typing import TYPE_CHECKING, NoReturn, Protocol
 
 from anchor.api.http.responses import Problem, bad_request
-from anchor.system.json_limits import JsonLimitError, check_json_limits
-from anchor.system.text import counted
+from anchor.conventions.text import counted
+from anchor.event_loop.json_limits import JsonLimitError, check_json_limits
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

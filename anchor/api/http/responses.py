@@ -6,7 +6,7 @@ import json
 from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

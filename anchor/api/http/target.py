@@ -6,7 +6,7 @@ import re
 from urllib.parse import unquote_to_bytes
 
 from anchor.api.http.responses import Problem, bad_request
-from anchor.durations import parse_milliseconds
+from anchor.conventions.durations import parse_milliseconds
 
 # --------------------------------------------------------------------- key path
 # Extracts the key from a request target, byte for byte.

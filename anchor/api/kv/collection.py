@@ -16,11 +16,11 @@ from anchor.api.kv.single_key import parse_consistency, to_problem
 from anchor.api.kv.transactions import delete_prefix
 from anchor.api.kv.ttl import attach_error
 from anchor.api.net.accounting import record_import
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
+from anchor.event_loop.request_trace import spawn_with_context
+from anchor.event_loop.yielding import FairLock, Yielder, yield_to_loop
 from anchor.fsm import AbortReason, lifetime_of_write
 from anchor.replica.errors import PartialBatchError
-from anchor.system.request_trace import spawn_with_context
-from anchor.system.yielding import FairLock, Yielder, yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

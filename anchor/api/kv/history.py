@@ -16,12 +16,12 @@ from anchor.api.kv.collection import request_consistency
 from anchor.api.kv.history_json import change_fields, difference_fields
 from anchor.api.kv.listing import parse_limit
 from anchor.api.kv.points import Points
+from anchor.event_loop.yielding import Yielder
 from anchor.fsm import Compact, encode_command
 from anchor.node.inspection import missing_members
 from anchor.node.reads.history import Cursor, HistoryRequest, time_text
 from anchor.replica.errors import FutureRevision
 from anchor.security.permissions import prefix_range, single_key_range
-from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -30,8 +30,8 @@ from anchor.api.kv.format_hints import ImportHint, hint_for_fields, hint_for_tex
 from anchor.api.kv.single_key import value_too_large
 from anchor.api.kv.ttl import EXPIRY_PARAMETERS as ENDING_NAMES
 from anchor.api.kv.ttl import parse_expiry_fields
+from anchor.event_loop.json_limits import JsonLimitError, check_json_limits
 from anchor.fsm import encode_delete, encode_lifetime, encode_put
-from anchor.system.json_limits import JsonLimitError, check_json_limits
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

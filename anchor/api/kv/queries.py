@@ -16,11 +16,11 @@ from anchor.api.kv.preconditions import parse_read_conditions
 from anchor.api.kv.single_key import parse_consistency, value_too_large
 from anchor.api.net.connection import has_hung_up
 from anchor.api.net.subscribers import DISCONNECT_POLL_SECONDS
+from anchor.event_loop.request_trace import current_requester, note_long_wait
 from anchor.fsm import KEY_PREFIX
 from anchor.node.consistency import Consistency
 from anchor.node.requests.request import Read, execute
 from anchor.node.watch.fan_out import NullFormat, WatchScope
-from anchor.system.request_trace import current_requester, note_long_wait
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -27,13 +27,13 @@ from anchor.api.kv.ttl import (
     parse_expiry,
 )
 from anchor.api.sessions import require_sessions
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
+from anchor.conventions.text import counted
+from anchor.event_loop.request_trace import current_message, current_requester
 from anchor.fsm import Status, encode_delete, encode_lifetime, encode_put
 from anchor.node.consistency import Consistency
 from anchor.node.requests.request import Read, Write, author_tag, current_author, wait_for
 from anchor.replica.errors import CommitUnknown, NodeError, NoLeader, Unauthenticated
-from anchor.system.request_trace import current_message, current_requester
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -42,8 +42,8 @@ if TYPE_CHECKING:
     from anchor.api.kv.preconditions import ReadConditions
     from anchor.api.limits import Limits
     from anchor.api.store import ApiStore
+    from anchor.event_loop.request_trace import Requester
     from anchor.fsm import KeyValue, Lifetime, Result
-    from anchor.system.request_trace import Requester
 
 _log = logging.getLogger("anchor.api")
 

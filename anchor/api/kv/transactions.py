@@ -23,7 +23,7 @@ from anchor.api.kv.transaction_parser import TransactionParser
 from anchor.api.kv.ttl import attach_error
 from anchor.api.kv.watch_format import value_fields
 from anchor.api.net.accounting import TRANSACTION
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 from anchor.fsm import (
     MAX_SCANNED_KEYS,
     AbortReason,

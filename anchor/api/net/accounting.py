@@ -27,6 +27,7 @@ from anchor.etcd.errors import Code
 from anchor.etcd.gateway.decoding import PATHS
 from anchor.etcd.gateway.encoding import http_status
 from anchor.etcd.methods import TIMED_METHODS
+from anchor.event_loop.request_trace import Trace
 from anchor.fsm import Write, decode_command, prefix_end
 from anchor.node.recorders.load_meter import (
     ETCD_JSON,
@@ -36,7 +37,6 @@ from anchor.node.recorders.load_meter import (
     once_per_key,
     transaction_accesses,
 )
-from anchor.system.request_trace import Trace
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

@@ -15,7 +15,7 @@ from anchor.api.http.responses import Problem, bad_idempotency_key, bad_request
 from anchor.api.http.target import KEY_PREFIX
 from anchor.api.net.connection import NEVER, SMALL_BYTES
 from anchor.api.net.streaming import ChunkedBody
-from anchor.system.yielding import yield_fairly, yield_to_loop
+from anchor.event_loop.yielding import yield_fairly, yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

@@ -17,8 +17,8 @@ from gevent.monkey import get_original
 
 from anchor.api.http.responses import Problem
 from anchor.api.net.connection_context import SWEEP_SECONDS
-from anchor.client_limits import client_name
-from anchor.system.request_trace import Sending
+from anchor.conventions.client_limits import client_name
+from anchor.event_loop.request_trace import Sending
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -27,9 +27,9 @@ if TYPE_CHECKING:
 
     from anchor.api.http.responses import Response
     from anchor.api.net.connection_context import ConnectionContext
+    from anchor.event_loop.budget import Budget
+    from anchor.event_loop.request_trace import Trace
     from anchor.security.tls import TlsStream
-    from anchor.system.budget import Budget
-    from anchor.system.request_trace import Trace
 
 RECEIVE_BYTES = 64 << 10
 LINGER_SECONDS = 2.0

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from gevent import get_hub
 
-from anchor.system.budget import Budget
+from anchor.event_loop.budget import Budget
 
 if TYPE_CHECKING:
     from anchor.api.limits import Limits

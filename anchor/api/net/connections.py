@@ -17,14 +17,14 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.api.net.connection_context import SWEEP_SECONDS, ConnectionContext
-from anchor.client_limits import Holdings, admits, reserve, small_share
-from anchor.system import aligned_timers
-from anchor.system.yielding import yield_to_loop
+from anchor.conventions.client_limits import Holdings, admits, reserve, small_share
+from anchor.event_loop import aligned_timers
+from anchor.event_loop.yielding import yield_to_loop
 
 if TYPE_CHECKING:
     from anchor.api.limits import Limits
     from anchor.api.net.connection import Connection
-    from anchor.client_limits import LimitUse
+    from anchor.conventions.client_limits import LimitUse
 
 # A client that reads nothing for this long loses its large response to others.
 STALLED_SECONDS = 3.0

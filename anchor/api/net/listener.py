@@ -18,9 +18,9 @@ from gevent.monkey import get_original
 from gevent.socket import socket
 
 from anchor.api.net.connection import is_closed_by_peer
+from anchor.event_loop.acceptor import Acceptor
+from anchor.event_loop.yielding import MIN_SLEEP_SECONDS
 from anchor.security.tls import has_handshake_backlog
-from anchor.system.acceptor import Acceptor
-from anchor.system.yielding import MIN_SLEEP_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -1,10 +1,11 @@
 """Decides what a new connection is served, once its first request shows which client it has.
 
 A connection counts for its address until a certificate or a token names a user. Several clients may
-share an address, behind a proxy or on loopback, so a connection that :mod:`anchor.client_limits`
-rejects is first put *on probation* (``connections.py``). It may do its TLS handshake and send one
-request. If that names a user who holds little, the connection is admitted. If it is a probe, it is
-served, and the connection is closed. Any other request is rejected.
+share an address, behind a proxy or on loopback, so a connection that
+:mod:`anchor.conventions.client_limits` rejects is first put *on probation* (``connections.py``). It
+may do its TLS handshake and send one request. If that names a user who holds little, the connection
+is admitted. If it is a probe, it is served, and the connection is closed. Any other request is
+rejected.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from anchor.api.http.fast_parser import MAX_HEAD_BYTES
 from anchor.api.net.connection import RECEIVE_BYTES, RequestTimeout
-from anchor.client_limits import client_name
+from anchor.conventions.client_limits import client_name
 from anchor.security.tokens import parse_authorization
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ import gevent
 from gevent.socket import wait_read
 
 from anchor.api.net.connection import NEVER, has_hung_up
-from anchor.system.request_trace import Sending, spawn_with_context
+from anchor.event_loop.request_trace import Sending, spawn_with_context
 
 if TYPE_CHECKING:
     import socket

@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.responses import Problem
 from anchor.api.net.connection import has_hung_up
-from anchor.client_limits import Holdings, admits, client_name
+from anchor.conventions.client_limits import Holdings, admits, client_name
+from anchor.conventions.text import counted
+from anchor.event_loop.request_trace import client_address
 from anchor.security.access_policy import current_caller
-from anchor.system.request_trace import client_address
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
     import socket
     from collections.abc import Callable, Iterator, Mapping
 
-    from anchor.client_limits import LimitUse
+    from anchor.conventions.client_limits import LimitUse
     from anchor.node.events import Event, Events
     from anchor.security.permissions import Permissions
 
@@ -100,7 +100,7 @@ class Subscriber:
 
 
 class WatchLimit:
-    """Counts the watch streams of each client, by the rule of :mod:`anchor.client_limits`."""
+    """Counts the watch streams of each client: see :mod:`anchor.conventions.client_limits`."""
 
     def __init__(self, limit: int) -> None:
         self.limit = limit

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from anchor import bench
 from anchor.api.openapi import common
 from anchor.api.openapi.common import (
     NDJSON,
@@ -23,6 +22,7 @@ from anchor.api.openapi.common import (
     text,
 )
 from anchor.node.consistency import Consistency
+from anchor.reports import load_test as bench
 
 _SETTINGS = {
     "prefix": text("In a request, where the test creates its own prefix. In a plan, that prefix."),

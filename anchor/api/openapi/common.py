@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from anchor import durations
 from anchor.api.kv.listing import MAX_PAGE_SIZE
 from anchor.api.openapi.errors import ERRORS
+from anchor.conventions import durations
 from anchor.node.consistency import Consistency
 from anchor.settings import MAX_MESSAGE_BYTES
 

@@ -17,7 +17,7 @@ from anchor.admission.fair_queue import Ticket
 from anchor.admission.priorities import Priority, priority_of_request
 from anchor.api.http.responses import Problem, serialize_response
 from anchor.api.net.connection import NEVER, RECEIVE_BYTES, SMALL_BYTES
-from anchor.system.request_trace import Queueing, Trace
+from anchor.event_loop.request_trace import Queueing, Trace
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable

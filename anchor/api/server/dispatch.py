@@ -48,7 +48,7 @@ from anchor.api.net.probation import ClientIdentifier, as_last_request
 from anchor.api.net.streaming import ChunkedBody
 from anchor.api.server.admission import HttpAdmission
 from anchor.api.server.fallback import GunicornFallback, GunicornWorker
-from anchor.system.request_trace import (
+from anchor.event_loop.request_trace import (
     Trace,
     client_address,
     current_message,
@@ -56,7 +56,7 @@ from anchor.system.request_trace import (
     current_trace,
     long_wait_listener,
 )
-from anchor.system.yielding import yield_fairly, yield_to_loop
+from anchor.event_loop.yielding import yield_fairly, yield_to_loop
 
 if TYPE_CHECKING:
     import socket

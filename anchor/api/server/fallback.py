@@ -23,7 +23,7 @@ from anchor.api.net.body_limits import (
 )
 from anchor.api.net.connection import NEVER, Connection
 from anchor.api.net.streaming import StreamHandoff, streaming_head
-from anchor.system.request_trace import current_trace, note_long_wait
+from anchor.event_loop.request_trace import current_trace, note_long_wait
 
 if TYPE_CHECKING:
     import socket

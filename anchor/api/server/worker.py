@@ -25,8 +25,9 @@ from anchor.api.net.connections import Connections
 from anchor.api.net.listener import ClientListener
 from anchor.api.net.streaming import StreamHandoff
 from anchor.api.server.dispatch import Dispatcher
+from anchor.event_loop import aligned_timers, permanent
 from anchor.replica.errors import Stopping
-from anchor.system import aligned_timers, gc_tuning, permanent, supervisor
+from anchor.system import gc_tuning, supervisor
 from anchor.system.process_exit import die_with_parent
 
 if TYPE_CHECKING:

@@ -19,8 +19,8 @@ from anchor.backup.continuous.uploader import Uploader
 from anchor.backup.scheduled.launcher import BackupError
 from anchor.backup.segments import GapRecord
 from anchor.backup.timelines import MARKER_SECONDS, NO_HEAD, Head, number_of
+from anchor.event_loop import aligned_timers
 from anchor.storage.log.rocks_log import max_log_bytes
-from anchor.system import aligned_timers
 from anchor.system.child_process import WorkerError
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.backup.segments import pack_entries
 from anchor.backup.timelines import Head
-from anchor.system.yielding import yield_to_loop
+from anchor.event_loop.yielding import yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -18,10 +18,10 @@ from anchor.backup.replay.catalog import ArchiveError, index_of, recent_catalog
 from anchor.backup.replay.encrypted import KeylessCheck
 from anchor.backup.replay.rebuild import Goal, obstacle, replayed
 from anchor.backup.scheduled.task import ProgressReporter
+from anchor.conventions.text import counted
 from anchor.settings import S3_SCHEME
 from anchor.storage.errors import DiskFullError, StorageError
 from anchor.system import child_server
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable

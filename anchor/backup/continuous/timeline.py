@@ -25,8 +25,8 @@ from anchor.backup.timelines import (
     number_of,
     timeline_id,
 )
+from anchor.event_loop.yielding import Yielder
 from anchor.fsm.mvcc.records import MAX_CLAMPED_US, to_ms
-from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

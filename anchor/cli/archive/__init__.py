@@ -10,11 +10,11 @@ from __future__ import annotations
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING
 
-from anchor.cli.history import ClusterSource, archive_in
+from anchor.cli.remote.history import ClusterSource, archive_in
 
 if TYPE_CHECKING:
-    from anchor.cli.history import Source
     from anchor.cli.parse.actions import RunSubcommand
+    from anchor.cli.remote.history import Source
     from anchor.client import Client
 
 

@@ -24,16 +24,16 @@ from anchor.backup.locations.interface import CHUNK_BYTES
 from anchor.backup.replay.archive import RetryingLocation
 from anchor.backup.restore import InitialMember, restore
 from anchor.cli.archive import etcd_snapshot
-from anchor.cli.errors import print_error, print_note
-from anchor.cli.output import table
-from anchor.cli.progress import Progress
-from anchor.cli.streams import file_size, is_standard_output, open_input, open_output
+from anchor.cli.terminal.errors import print_error, print_note
+from anchor.cli.terminal.output import table
+from anchor.cli.terminal.progress import Progress
+from anchor.cli.terminal.streams import file_size, is_standard_output, open_input, open_output
 from anchor.client.connections import Request
 from anchor.client.download import open_download
+from anchor.conventions.text import counted, printable
+from anchor.conventions.units import format_size
 from anchor.etcd.snapshot.bbolt import HEAD_BYTES, is_bbolt
 from anchor.storage.errors import StorageError
-from anchor.system.text import counted, printable
-from anchor.system.units import format_size
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

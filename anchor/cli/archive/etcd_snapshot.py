@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 
 from anchor.backup.file_format import BackupHeader
 from anchor.backup.restore import check_empty, restore_state
-from anchor.cli.output import table
-from anchor.cli.progress import Progress
+from anchor.cli.terminal.output import table
+from anchor.cli.terminal.progress import Progress
+from anchor.conventions.text import counted, printable
 from anchor.etcd.snapshot import embedded, state
 from anchor.etcd.snapshot.bbolt import Database, SnapshotError
 from anchor.etcd.snapshot.reader import SnapshotReader, count_keys, counting_passes, summarize
@@ -18,7 +19,6 @@ from anchor.etcd.snapshot.state import map_accounts
 from anchor.fsm.mvcc.revision_bump import revision_after_restore
 from anchor.raft import Configuration, Member
 from anchor.settings import NEWEST_PROTOCOL, UNIQUE_IDS_PROTOCOL
-from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

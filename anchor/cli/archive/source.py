@@ -22,20 +22,20 @@ from anchor.backup.replay.history import read_log
 from anchor.backup.replay.verify import verify
 from anchor.backup.timelines import timeline_id
 from anchor.cli.archive.backup_file import how_to_start, initial_member
-from anchor.cli.errors import fail, print_error, print_note
-from anchor.cli.history import note_expiring_keys
-from anchor.cli.output import ERROR, OK, table, write_json
-from anchor.cli.preflight import StartError
-from anchor.cli.progress import Progress
+from anchor.cli.remote.history import note_expiring_keys
+from anchor.cli.serve.preflight import StartError
+from anchor.cli.terminal.errors import fail, print_error, print_note
+from anchor.cli.terminal.output import ERROR, OK, table, write_json
+from anchor.cli.terminal.progress import Progress
 from anchor.client import Entry
 from anchor.client.entries import logged_change_in
 from anchor.client.history.points import CLOCK_SKEW_MS
+from anchor.conventions.text import counted, printable
 from anchor.fsm import KEY_PREFIX, decode_value, export_entries, prefix_end
 from anchor.fsm.encoding.records import expires
 from anchor.node.reads.history import permanent_changes
 from anchor.storage import StorageError
 from anchor.storage.errors import translate_os
-from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from anchor.backup.replay.catalog import Period
     from anchor.backup.replay.scratch import ScratchState
     from anchor.backup.replay.verify import Report
-    from anchor.cli.history import ArchiveOptions, LogQuery
+    from anchor.cli.remote.history import ArchiveOptions, LogQuery
     from anchor.client import HistoryChange
     from anchor.client.history.points import Point
     from anchor.fsm.queries import LoggedChange

@@ -10,9 +10,9 @@ import os
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from anchor.cli.errors import endpoints_hint, fail, print_note
-from anchor.cli.output import ERROR, NO_LEADER, NOT_FOUND, UNREACHABLE, describe_error
 from anchor.cli.parse.subcommands import Subcommand, WithoutClient, load
+from anchor.cli.terminal.errors import endpoints_hint, fail, print_note
+from anchor.cli.terminal.output import ERROR, NO_LEADER, NOT_FOUND, UNREACHABLE, describe_error
 from anchor.client import (
     BadCredentials,
     Client,
@@ -23,7 +23,7 @@ from anchor.client import (
     Unreachable,
 )
 from anchor.client.core.responses import UPGRADING
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -96,7 +96,7 @@ def _retrying(client: Client, idempotency_key: str) -> Iterator[None]:
 
 def _is_leaderless(client: Client) -> bool:
     """Return whether some nodes respond but none of them knows a leader."""
-    from anchor.cli.commands import status  # noqa: PLC0415 - rarely needed
+    from anchor.cli.commands.monitor import status  # noqa: PLC0415 - rarely needed
 
     results = status.fetch_statuses(client, min(client.timeout, status.PROBE_TIMEOUT_SECONDS))
     responses = [result for result in results.values() if isinstance(result, dict)]

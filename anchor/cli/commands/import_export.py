@@ -1,8 +1,8 @@
 """The ``import`` and ``export`` subcommands, which transfer keys and values as files.
 
 ``import`` validates the whole file first, so a file that it rejects changes nothing. Unless it has
-to compare the file with the cluster (:mod:`anchor.cli.planned_import`), it then sends blocks of
-lines. After any failure, every acknowledged block was applied, and the block in flight may have
+to compare the file with the cluster (:mod:`anchor.cli.undo.planned_import`), it then sends blocks
+of lines. After any failure, every acknowledged block was applied, and the block in flight may have
 been applied in part. A block is resent only if a node responded that it stopped processing it;
 otherwise a delayed copy could overwrite later writes.
 """
@@ -23,24 +23,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from anchor.cli.archive import open_source
-from anchor.cli.coordination import COORDINATION_SWITCH, ImportGuard
-from anchor.cli.delivery.formats import (
-    FORMAT_OPTION,
-    TYPED_FORMATS,
-    TYPED_SWITCH,
-    check_prefixes,
-    render,
-)
-from anchor.cli.delivery.target import DeliveryError
-from anchor.cli.errors import describe_file_error, fail, print_error, print_note
-from anchor.cli.history import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
-from anchor.cli.importers import (
-    FORMATS,
-    ImportFormatError,
-    ImportSource,
-    read_directory,
-    read_source,
-)
 from anchor.cli.options import value_types
 from anchor.cli.options.options import (
     DRY_RUN_SWITCH,
@@ -50,11 +32,12 @@ from anchor.cli.options.options import (
     Option,
     switch,
 )
-from anchor.cli.output import ERROR, OK, ask, may_ask
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
-from anchor.cli.planned_import import import_changes
-from anchor.cli.progress import Progress
-from anchor.cli.streams import (
+from anchor.cli.remote.history import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
+from anchor.cli.terminal.errors import describe_file_error, fail, print_error, print_note
+from anchor.cli.terminal.output import ERROR, OK, ask, may_ask
+from anchor.cli.terminal.progress import Progress
+from anchor.cli.terminal.streams import (
     STDIO,
     file_size,
     is_standard_output,
@@ -62,18 +45,35 @@ from anchor.cli.streams import (
     open_output,
     open_seekable,
 )
+from anchor.cli.undo.coordination import COORDINATION_SWITCH, ImportGuard
 from anchor.cli.undo.plan import PlanFileError
+from anchor.cli.undo.planned_import import import_changes
 from anchor.cli.undo.runs import Run
 from anchor.client import Client, ClientError, PreconditionFailed, Refused
 from anchor.client.history.points import Point
-from anchor.effects import Effect
-from anchor.system.text import counted, printable
+from anchor.conventions.effects import Effect
+from anchor.conventions.text import counted, printable
+from anchor.delivery.target import DeliveryError
+from anchor.formats import (
+    FORMATS,
+    ImportFormatError,
+    ImportSource,
+    read_directory,
+    read_source,
+)
+from anchor.formats.writers import (
+    FORMAT_OPTION,
+    TYPED_FORMATS,
+    TYPED_SWITCH,
+    check_prefixes,
+    render,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from anchor.cli.importers.text import Findings
     from anchor.cli.parse.actions import RunSubcommand
+    from anchor.formats.text import Findings
 
 PREFIX_OPTION = Option(
     "prefix", "PREFIX", str, OWN, "export only the keys with this prefix (default: all keys)",
@@ -210,7 +210,7 @@ def _validated_source(
 def _validate(
     client: Client, read: Callable[[], ImportSource], size_bytes: int | None
 ) -> ImportSource:
-    from anchor.cli.importers.validation import validate  # noqa: PLC0415 - imports the node's parser
+    from anchor.formats.validation import validate  # noqa: PLC0415 - imports the node's parser
 
     try:
         content = read()
@@ -334,7 +334,7 @@ def _point_of(plan: RunSubcommand) -> Point | None:
 
 def _export_format(client: Client, plan: RunSubcommand) -> None:
     """Render all keys, and only then write. Raises ClientError, DeliveryError or OSError."""
-    from anchor.cli.delivery import export  # noqa: PLC0415 - imports the node's parser
+    from anchor.delivery import export  # noqa: PLC0415 - imports the node's parser
 
     name = plan.operands[0] if plan.operands else STDIO
     os.umask(0o077)

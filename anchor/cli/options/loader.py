@@ -22,8 +22,8 @@ from anchor.cli.options.options import (
     SUBCOMMAND_OPTIONS,
 )
 from anchor.cli.options.value_types import without_secrets
+from anchor.conventions.text import printable
 from anchor.system import failpoints
-from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Mapping, Sequence

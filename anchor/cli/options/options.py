@@ -276,7 +276,7 @@ YES_SWITCH = switch("yes", "do not ask for confirmation")
 SETTINGS_FILE = Path("/etc/anchor/anchor.toml")
 """The configuration file of the systemd service."""
 
-# Internal: ``--cluster`` sets it for its child processes (see anchor.cli.local_cluster).
+# Internal: ``--cluster`` sets it for its child processes (see anchor.cli.serve.local_cluster).
 SUPERVISED_VARIABLE = "ANCHOR_SUPERVISED"
 
 # Set by ``watch`` for its command.

@@ -13,7 +13,9 @@ from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.durations import parse_milliseconds
+from anchor.conventions.durations import parse_milliseconds
+from anchor.conventions.text import printable
+from anchor.conventions.units import format_exact_duration
 from anchor.security.names import NAME_RULE, canonical_host, is_valid_name
 from anchor.settings import (
     S3_SCHEME,
@@ -23,8 +25,6 @@ from anchor.settings import (
     parse_port,
     split_address,
 )
-from anchor.system.text import printable
-from anchor.system.units import format_exact_duration
 
 if TYPE_CHECKING:
     from collections.abc import Callable

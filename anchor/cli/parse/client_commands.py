@@ -7,7 +7,6 @@ import textwrap
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.cli.help import EXIT_CODES, POINT_HELP, WIDTH, format_options
 from anchor.cli.options.loader import Flags, read_flags, unknown_variables
 from anchor.cli.options.options import (
     JSON_SWITCH,
@@ -28,7 +27,8 @@ from anchor.cli.parse.subcommands import (
     load,
     syntax_of,
 )
-from anchor.system.text import printable
+from anchor.cli.usage.help import EXIT_CODES, POINT_HELP, WIDTH, format_options
+from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

@@ -6,8 +6,6 @@ import re
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.cli import manual
-from anchor.cli.help import format_columns, overview, usage_hint
 from anchor.cli.options.loader import did_you_mean, read_flags, unknown_variables
 from anchor.cli.options.options import DASHBOARD_OPTIONS, NODE_OPTIONS, SUBCOMMAND_OPTIONS
 from anchor.cli.parse import aliases, client_commands
@@ -22,8 +20,10 @@ from anchor.cli.parse.subcommands import (
     load_local,
     takes_value,
 )
+from anchor.cli.usage import manual
+from anchor.cli.usage.help import format_columns, overview, usage_hint
+from anchor.conventions.text import printable
 from anchor.settings import VERSION, is_wildcard, join_address
-from anchor.system.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

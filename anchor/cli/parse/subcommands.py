@@ -24,7 +24,7 @@ from anchor.cli.options.options import (
     Option,
 )
 from anchor.cli.parse.actions import Plan, RunSubcommand, UsageErrors
-from anchor.system.text import printable
+from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -51,66 +51,70 @@ _NAME_WORD = re.compile("[a-z]+")
 
 # Each of these sends requests to a cluster, and is declared with a ``Subcommand``.
 SUBCOMMANDS = _by_name(
-    Entry("keys", "get KEY", "print a key's value, or those of a prefix"),
-    Entry("keys", "put KEY [VALUE]", "set a key's value"),
-    Entry("edit", "edit KEY", "edit a key's value in $VISUAL or $EDITOR"),
-    Entry("keys", "del KEY", "delete a key, or all keys with a prefix"),
-    Entry("keys", "ls [PREFIX]", "list all keys, or the keys with a prefix"),
-    Entry("history", "log [PREFIX]", "show who changed which keys, and when"),
-    Entry("history", "diff [PREFIX] --from POINT", "compare keys at two points in history"),
-    Entry("undo", "undo REVISION|FIRST-LAST", "take back a change"),
-    Entry("undo", "revert PREFIX --to POINT", "return a prefix to an earlier state"),
-    Entry("compact", "compact [--to POINT] [--erase]", "discard history, or erase old values"),
-    Entry("watch", "watch KEY [-- COMMAND...]", "print changes, or run a command"),
-    Entry("delivery.exec", "exec PREFIX... -- COMMAND...", "run a command with keys as variables"),
-    Entry("lock", "lock NAME -- COMMAND...", "run a command while holding a lock"),
-    Entry("lock", "elect NAME -- COMMAND...", "run a command while elected"),
-    Entry("locks", "locks [PREFIX]", "show who holds locks, and how many wait"),
-    Entry("cron", "cron NAME SCHEDULE -- COMMAND...", "run a command on a schedule"),
-    Entry("delivery.sync", "sync PREFIX... --to PATH [-- COMMAND...]", "keep a file up to date"),
-    Entry("delivery.status", "rollout NAME [--wait TIME]", "show or await the hosts of a rollout"),
-    Entry("discovery.register", "register NAME ADDRESS [-- COMMAND...]", "announce a service"),
-    Entry("discovery.services", "services [NAME]", "list the instances of services"),
-    Entry("txn", "txn [FILE]", "run an atomic, conditional transaction"),
+    Entry("read_write.keys", "get KEY", "print a key's value, or those of a prefix"),
+    Entry("read_write.keys", "put KEY [VALUE]", "set a key's value"),
+    Entry("read_write.edit", "edit KEY", "edit a key's value in $VISUAL or $EDITOR"),
+    Entry("read_write.keys", "del KEY", "delete a key, or all keys with a prefix"),
+    Entry("read_write.keys", "ls [PREFIX]", "list all keys, or the keys with a prefix"),
+    Entry("changes.history", "log [PREFIX]", "show who changed which keys, and when"),
+    Entry("changes.history", "diff [PREFIX] --from POINT", "compare keys at two points in history"),
+    Entry("changes.undo", "undo REVISION|FIRST-LAST", "take back a change"),
+    Entry("changes.undo", "revert PREFIX --to POINT", "return a prefix to an earlier state"),
+    Entry(
+        "changes.compact", "compact [--to POINT] [--erase]", "discard history, or erase old values"
+    ),
+    Entry("read_write.watch", "watch KEY [-- COMMAND...]", "print changes, or run a command"),
+    Entry("configure.exec", "exec PREFIX... -- COMMAND...", "run a command with keys as variables"),
+    Entry("coordinate.lock", "lock NAME -- COMMAND...", "run a command while holding a lock"),
+    Entry("coordinate.lock", "elect NAME -- COMMAND...", "run a command while elected"),
+    Entry("coordinate.locks", "locks [PREFIX]", "show who holds locks, and how many wait"),
+    Entry("coordinate.cron", "cron NAME SCHEDULE -- COMMAND...", "run a command on a schedule"),
+    Entry("configure.sync", "sync PREFIX... --to PATH [-- COMMAND...]", "keep a file up to date"),
+    Entry(
+        "configure.rollout", "rollout NAME [--wait TIME]", "show or await the hosts of a rollout"
+    ),
+    Entry("discover.register", "register NAME ADDRESS [-- COMMAND...]", "announce a service"),
+    Entry("discover.services", "services [NAME]", "list the instances of services"),
+    Entry("read_write.txn", "txn [FILE]", "run an atomic, conditional transaction"),
     Entry("import_export", "import FILE", "write many keys from a file or a directory"),
     Entry("import_export", "export [FILE]", "write keys to a file or a directory"),
-    Entry("status", "status", "show the status of each endpoint"),
-    Entry("status", "ready [--wait TIME]", "check that nodes are ready to serve"),
-    Entry("du", "du [PREFIX]", "show which prefixes and keys use the space"),
-    Entry("top", "top [PREFIX]", "show the busiest keys, prefixes and clients"),
-    Entry("slow", "slow", "show recent slow requests and their stages"),
-    Entry("doctor", "doctor", "check the cluster and suggest fixes"),
-    Entry("bench", "bench", "run a short load test"),
-    Entry("members", "members", "list the members as the leader sees them"),
-    Entry("members", "member add ID ADDR", "add a node to the cluster"),
-    Entry("members", "member remove ID", "remove a member from the cluster"),
-    Entry("members", "member promote ID", "promote a learner to voter"),
-    Entry("members", "leader", "print the current leader"),
-    Entry("members", "leader transfer [ID]", "transfer leadership to another node"),
-    Entry("witness", "witness status", "show each member's view of the witness"),
-    Entry("witness", "witness set LOCATION", "add or replace the witness"),
-    Entry("witness", "witness reset", "give the witness a new record"),
-    Entry("witness", "witness remove", "remove the witness"),
-    Entry("backup", "backup confirm", "accept an emptied or replaced backup location"),
-    Entry("users", "token new NAME", "create an authentication token for a user"),
-    Entry("users", "token list", "list tokens with their user, expiry and label"),
-    Entry("users", "token revoke ID", "revoke a token immediately on all nodes"),
-    Entry("users", "user list", "list users and their permissions"),
-    Entry("users", "user show NAME", "print a user's permissions, one per line"),
-    Entry("users", "user grant NAME", "grant permissions to a user"),
-    Entry("users", "user revoke NAME", "revoke permissions from a user"),
-    Entry("users", "user remove NAME", "delete a user and its tokens"),
+    Entry("monitor.status", "status", "show the status of each endpoint"),
+    Entry("monitor.status", "ready [--wait TIME]", "check that nodes are ready to serve"),
+    Entry("monitor.du", "du [PREFIX]", "show which prefixes and keys use the space"),
+    Entry("monitor.top", "top [PREFIX]", "show the busiest keys, prefixes and clients"),
+    Entry("monitor.slow", "slow", "show recent slow requests and their stages"),
+    Entry("monitor.doctor", "doctor", "check the cluster and suggest fixes"),
+    Entry("monitor.bench", "bench", "run a short load test"),
+    Entry("cluster.members", "members", "list the members as the leader sees them"),
+    Entry("cluster.members", "member add ID ADDR", "add a node to the cluster"),
+    Entry("cluster.members", "member remove ID", "remove a member from the cluster"),
+    Entry("cluster.members", "member promote ID", "promote a learner to voter"),
+    Entry("cluster.members", "leader", "print the current leader"),
+    Entry("cluster.members", "leader transfer [ID]", "transfer leadership to another node"),
+    Entry("cluster.witness", "witness status", "show each member's view of the witness"),
+    Entry("cluster.witness", "witness set LOCATION", "add or replace the witness"),
+    Entry("cluster.witness", "witness reset", "give the witness a new record"),
+    Entry("cluster.witness", "witness remove", "remove the witness"),
+    Entry("backups.backup", "backup confirm", "accept an emptied or replaced backup location"),
+    Entry("access.users", "token new NAME", "create an authentication token for a user"),
+    Entry("access.users", "token list", "list tokens with their user, expiry and label"),
+    Entry("access.users", "token revoke ID", "revoke a token immediately on all nodes"),
+    Entry("access.users", "user list", "list users and their permissions"),
+    Entry("access.users", "user show NAME", "print a user's permissions, one per line"),
+    Entry("access.users", "user grant NAME", "grant permissions to a user"),
+    Entry("access.users", "user revoke NAME", "revoke permissions from a user"),
+    Entry("access.users", "user remove NAME", "delete a user and its tokens"),
 )
 
 # Each of these has its own plan, and is declared with a ``LocalSubcommand``.
 LOCAL_SUBCOMMANDS = _by_name(
-    Entry("dashboard", "dashboard", "monitor a cluster in this terminal"),
-    Entry("snapshot", "snapshot save|info|restore", "back up and restore all data"),
-    Entry("recover", "recover --dir PATH", "recover after permanent loss of quorum"),
-    Entry("secure", "secure new|add|renew|admin", "manage TLS certificates"),
-    Entry("install", "install --id NAME", "install a node as a systemd service"),
-    Entry("uninstall", "uninstall", "remove the service and keep its data"),
-    Entry("completion", "completion bash|zsh|fish", "print a shell completion script"),
+    Entry("monitor.dashboard", "dashboard", "monitor a cluster in this terminal"),
+    Entry("backups.snapshot", "snapshot save|info|restore", "back up and restore all data"),
+    Entry("backups.recover", "recover --dir PATH", "recover after permanent loss of quorum"),
+    Entry("access.secure", "secure new|add|renew|admin", "manage TLS certificates"),
+    Entry("installation.install", "install --id NAME", "install a node as a systemd service"),
+    Entry("installation.uninstall", "uninstall", "remove the service and keep its data"),
+    Entry("installation.completion", "completion bash|zsh|fish", "print a shell completion script"),
 )
 
 ALL_SUBCOMMANDS = SUBCOMMANDS | LOCAL_SUBCOMMANDS
@@ -230,8 +234,7 @@ def load_local(name: str) -> LocalSubcommand:
 
 def _declaration(name: str) -> object:
     module = ALL_SUBCOMMANDS[name].module
-    package = "anchor.cli" if "." in module else "anchor.cli.commands"
-    return import_module(f"{package}.{module}").SUBCOMMANDS[name]
+    return import_module(f"anchor.cli.commands.{module}").SUBCOMMANDS[name]
 
 
 def connection_options(subcommand: Subcommand) -> list[Option]:

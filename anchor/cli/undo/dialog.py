@@ -7,16 +7,16 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.cli.errors import fail, print_error, print_note
-from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE, ask
-from anchor.cli.progress import Progress
+from anchor.cli.terminal.errors import fail, print_error, print_note
+from anchor.cli.terminal.output import ERROR, OK, PRECONDITION_FAILED, USAGE, ask
+from anchor.cli.terminal.progress import Progress
 from anchor.cli.undo.plan import State
 from anchor.cli.undo.runs import Run
 from anchor.cli.undo.writer import Writer, batches
 from anchor.client import ClientError, CommitUnknown
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
+from anchor.conventions.text import counted, printable
 from anchor.reports.lines import show_key
-from anchor.system.text import counted, printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -16,10 +16,10 @@ from enum import IntEnum
 from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple, Self
 
-from anchor.cli.coordination import SkippedKeys, is_schedule
+from anchor.cli.undo.coordination import SkippedKeys, is_schedule
 from anchor.client.entries import Difference
-from anchor.system.text import printable
-from anchor.system.units import format_size
+from anchor.conventions.text import printable
+from anchor.conventions.units import format_size
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping

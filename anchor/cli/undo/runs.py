@@ -17,12 +17,12 @@ from contextlib import contextmanager, suppress
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Self
 
-from anchor.cli.errors import print_error, print_note
-from anchor.cli.history import command_line, uses_token_variable
+from anchor.cli.remote.history import command_line, uses_token_variable
+from anchor.cli.terminal.errors import print_error, print_note
 from anchor.cli.undo.plan import MEMORY_BYTES, PlanFileError
 from anchor.client import ClientError, Refused
 from anchor.client.entries import Difference
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 from anchor.settings import MAX_MESSAGE_BYTES, RUN_ID_DIGITS, with_run
 
 if TYPE_CHECKING:

@@ -8,11 +8,11 @@ from base64 import b64encode
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from anchor.cli.errors import print_error
+from anchor.cli.terminal.errors import print_error
 from anchor.cli.undo.plan import State
 from anchor.client import Compacted, PreconditionFailed, Refused
 from anchor.client.core.backoff import MAX_BACKOFF_SECONDS, Delays
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 from anchor.reports.lines import show_key
 
 if TYPE_CHECKING:

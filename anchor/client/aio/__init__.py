@@ -57,8 +57,8 @@ from anchor.client.aio.iterators import History, Items, Ticks, Watch
 from anchor.client.aio.lock import Election, Lock
 from anchor.client.config.aio import Config
 from anchor.client.discovery.aio import Registration, Service
-from anchor.effects import Effect
-from anchor.instances import Instance
+from anchor.conventions.effects import Effect
+from anchor.conventions.instances import Instance
 
 __all__ = [
     "BadCredentials",

@@ -20,7 +20,7 @@ from anchor.client.discovery.handles import TTL_SECONDS
 from anchor.client.endpoints import parse_endpoints
 from anchor.client.entries import Difference, HistoryChange
 from anchor.client.errors import Unreachable
-from anchor.instances import PREFIX
+from anchor.conventions.instances import PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Mapping
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from anchor.client.core.operations import Send
     from anchor.client.core.retry import TimeBudget
     from anchor.client.errors import ClientError
-    from anchor.instances import Instance
+    from anchor.conventions.instances import Instance
 
 MAX_CONCURRENT_CALLS = 100
 """More calls would not finish sooner: each needs a connection, and each write a session."""

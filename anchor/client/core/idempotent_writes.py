@@ -27,7 +27,7 @@ from anchor.client.core.responses import (
 )
 from anchor.client.core.retry import STATUS, TimeBudget
 from anchor.client.errors import ClientError, NoLeader, Refused, Unreachable
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 
 if TYPE_CHECKING:
     from anchor.client.connections import Response

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 
 _UPGRADING = "upgrade_in_progress"
 _UNSUPPORTED = frozenset(

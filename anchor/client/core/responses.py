@@ -26,8 +26,8 @@ from anchor.client.errors import (
     Refused,
     Unreachable,
 )
-from anchor.effects import Effect
-from anchor.key_paths import KEY_IN_QUERY
+from anchor.conventions.effects import Effect
+from anchor.conventions.key_paths import KEY_IN_QUERY
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

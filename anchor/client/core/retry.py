@@ -47,8 +47,8 @@ from anchor.client.core.responses import (
     rejects_key_in_query,
 )
 from anchor.client.errors import ClientError, CommitUnknown, Refused, Unreachable
-from anchor.effects import Effect
-from anchor.key_paths import is_normalized, path_form
+from anchor.conventions.effects import Effect
+from anchor.conventions.key_paths import is_normalized, path_form
 
 if TYPE_CHECKING:
     import random

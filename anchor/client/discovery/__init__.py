@@ -2,5 +2,5 @@
 
 ``keeper.py`` keeps the keys of registrations, and ``handles.py`` has what the application sees of
 a registration and of a service. ``blocking.py`` runs them in threads, and ``aio.py`` in tasks.
-:mod:`anchor.instances` defines the keys and values. This package is internal.
+:mod:`anchor.conventions.instances` defines the keys and values. This package is internal.
 """

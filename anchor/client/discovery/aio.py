@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from anchor.client.config.aio import Config
     from anchor.client.core.operations import Operations
     from anchor.client.errors import ClientError
-    from anchor.instances import Instance
+    from anchor.conventions.instances import Instance
 
 _keepers: set[_TaskKeeper] = set()  # also keeps their tasks alive
 os.register_at_fork(after_in_child=_keepers.clear)

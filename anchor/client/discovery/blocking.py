@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from anchor.client.core.credentials import Credentials
     from anchor.client.core.operations import Operations
     from anchor.client.errors import ClientError
-    from anchor.instances import Instance
+    from anchor.conventions.instances import Instance
 
 _keepers: dict[tuple[Operations[Any], float], _ThreadKeeper] = {}
 

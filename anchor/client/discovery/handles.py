@@ -5,7 +5,6 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from anchor import instances
 from anchor.client.clock import clock
 from anchor.client.config.follower import check_callable
 from anchor.client.config.mirror import tree_of
@@ -13,6 +12,7 @@ from anchor.client.core.arguments import check_seconds, wrong_type
 from anchor.client.core.idempotent_writes import MAX_TTL_SECONDS
 from anchor.client.discovery.keeper import Claim, Wish, log
 from anchor.client.errors import ConfigTimeout
+from anchor.conventions import instances
 from anchor.settings import MAX_MESSAGE_BYTES
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
     from anchor.client.discovery.keeper import Keeper
     from anchor.client.errors import ClientError
-    from anchor.instances import Instance
+    from anchor.conventions.instances import Instance
 
 TTL_SECONDS = 10.0
 CLOSED = "the registration was closed"

@@ -14,7 +14,7 @@ from typing import TypeAlias
 
 from anchor.client.core.arguments import to_revision, wrong_type
 from anchor.client.ticks.schedule import MILLISECOND, to_datetime
-from anchor.durations import UNITS, parse_milliseconds
+from anchor.conventions.durations import UNITS, parse_milliseconds
 
 CLOCK_SKEW_MS = 60_000
 """A time may be this far ahead, because it may have been read from another host's clock."""

@@ -18,7 +18,7 @@ from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from functools import partial
 from typing import NamedTuple, TypeAlias
 
-from anchor.durations import parse_milliseconds
+from anchor.conventions.durations import parse_milliseconds
 
 _MINUTE_MS = 60_000
 _DAY_MS = 86_400_000

@@ -6,12 +6,12 @@ import itertools
 import re
 from typing import TYPE_CHECKING
 
+from anchor.conventions.text import counted
 from anchor.diagnostics.checks.timing import longer_timeout
 from anchor.diagnostics.checks.witness import new_witness, restore_redundancy
 from anchor.diagnostics.deployments import client_command, deployment_of, start_fix
 from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
 from anchor.node.inspection import UNSUPPORTED
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from anchor.diagnostics.findings import Cluster

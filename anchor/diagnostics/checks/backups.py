@@ -5,10 +5,10 @@ from __future__ import annotations
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
+from anchor.conventions.units import format_duration
 from anchor.diagnostics.deployments import Variable, client_command, deployment_of, word
 from anchor.diagnostics.findings import Finding, Fix, Result, passed
 from anchor.settings import S3_SCHEME
-from anchor.system.units import format_duration
 
 if TYPE_CHECKING:
     from anchor.diagnostics.findings import Cluster

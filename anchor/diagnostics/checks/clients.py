@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.admission.refusals import Overload
-from anchor.client_limits import LimitUse
+from anchor.conventions.client_limits import LimitUse
 from anchor.diagnostics.deployments import client_command
 from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from anchor.conventions.text import counted
+from anchor.conventions.units import format_duration, format_size
 from anchor.diagnostics.deployments import deployment_of, local_endpoint, word
 from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
 from anchor.storage.disk_space import UNLIMITED_BYTES
-from anchor.system.text import counted
-from anchor.system.units import format_duration, format_size
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

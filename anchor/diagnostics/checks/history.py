@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from anchor.conventions.text import printable
+from anchor.conventions.units import format_duration, format_size
 from anchor.diagnostics.deployments import deployment_of
 from anchor.diagnostics.findings import Finding, Fix, Result, passed
-from anchor.system.text import printable
-from anchor.system.units import format_duration, format_size
 
 if TYPE_CHECKING:
     from anchor.diagnostics.findings import Cluster

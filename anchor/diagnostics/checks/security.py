@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from anchor.conventions.units import format_duration, format_exact_duration
 from anchor.diagnostics.deployments import deployment_of
 from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
 from anchor.settings import split_address
 from anchor.system.listening import is_loopback
-from anchor.system.units import format_duration, format_exact_duration
 
 if TYPE_CHECKING:
     from anchor.diagnostics.findings import Cluster

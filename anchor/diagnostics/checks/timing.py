@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 from typing import TYPE_CHECKING
 
+from anchor.conventions.units import format_duration, format_flag_duration
 from anchor.diagnostics.deployments import deployment_of
 from anchor.diagnostics.findings import Finding, Fix, Result, passed
 from anchor.node.monitoring.timeout_advice import (
@@ -12,7 +13,6 @@ from anchor.node.monitoring.timeout_advice import (
     MIN_ROUND_TRIPS,
     advised_timeout,
 )
-from anchor.system.units import format_duration, format_flag_duration
 
 if TYPE_CHECKING:
     from anchor.diagnostics.findings import Cluster

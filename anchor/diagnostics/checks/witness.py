@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.conventions.quorum import PENDING, UNKNOWN
+from anchor.conventions.text import counted
 from anchor.diagnostics.deployments import Variable, client_command, deployment_of, start_fix
 from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
-from anchor.system.quorum import PENDING, UNKNOWN
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
+    from anchor.conventions.quorum import WitnessStatus
     from anchor.diagnostics.findings import Cluster
-    from anchor.system.quorum import WitnessStatus
 
 
 def check_witness(cluster: Cluster) -> list[Finding]:

@@ -13,8 +13,8 @@ from google.protobuf.descriptor import FieldDescriptor
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.gateway.encoding import is_repeated
 from anchor.etcd.methods import METHODS
+from anchor.event_loop.json_limits import JsonLimitError, check_json_limits
 from anchor.fsm import MAX_OPERATIONS
-from anchor.system.json_limits import JsonLimitError, check_json_limits
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

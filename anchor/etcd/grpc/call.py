@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from anchor.etcd.grpc.request_body import BodyQueue, RequestQueue
-    from anchor.system.budget import Budget
+    from anchor.event_loop.budget import Budget
 
 NEVER = math.inf
 EMPTY = memoryview(b"")

@@ -29,11 +29,11 @@ from anchor.etcd.grpc.flow_control import CONNECTION_WINDOW, STREAM_WINDOW, Rece
 from anchor.etcd.grpc.frames import MAX_HEADER_BYTES, parse_request_headers
 from anchor.etcd.grpc.request_body import MAX_REQUEST_BYTES, TOO_LARGE
 from anchor.etcd.grpc.writer import ResponseMemory
+from anchor.event_loop.yielding import MIN_SLEEP_SECONDS, YIELD_INTERVAL_SECONDS
 from anchor.http2 import frames
 from anchor.http2.connection import Http2Connection, Limits
 from anchor.http2.frames import ProtocolError
 from anchor.http2.grpc_framing import CallFailed, Compressed
-from anchor.system.yielding import MIN_SLEEP_SECONDS, YIELD_INTERVAL_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable

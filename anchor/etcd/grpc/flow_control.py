@@ -42,9 +42,9 @@ from anchor.etcd.grpc.resources import (
     TOO_MANY,
 )
 from anchor.etcd.grpc.writer import CONTENDED_LAG_SECONDS, MIN_BYTES_PER_SECOND, ResponseWriter
+from anchor.event_loop.budget import Budget
+from anchor.event_loop.yielding import yield_fairly
 from anchor.http2.grpc_framing import PREFIX_BYTES
-from anchor.system.budget import Budget
-from anchor.system.yielding import yield_fairly
 
 if TYPE_CHECKING:
     from anchor.etcd.grpc.call import Call

@@ -7,7 +7,7 @@ import struct
 from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 from anchor.http2.frames import DATA, END_HEADERS, END_STREAM, FRAME_HEADER, HEADERS, frame
 from anchor.http2.grpc_framing import (
     PREFIX_BYTES,

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from gevent import get_hub
 
-from anchor.system.yielding import MIN_SLEEP_SECONDS
+from anchor.event_loop.yielding import MIN_SLEEP_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable

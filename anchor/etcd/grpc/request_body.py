@@ -10,8 +10,8 @@ from gevent.event import Event
 from google.protobuf.message import DecodeError
 
 from anchor.etcd.errors import Code, EtcdError
+from anchor.event_loop.yielding import yield_fairly
 from anchor.http2.grpc_framing import CallFailed, Compressed, MessageAssembler
-from anchor.system.yielding import yield_fairly
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -10,8 +10,8 @@ from gevent import get_hub
 
 from anchor.etcd.errors import Code
 from anchor.etcd.grpc.read_turns import ReadTurns
-from anchor.system.budget import Budget
-from anchor.system.yielding import TimeSlice
+from anchor.event_loop.budget import Budget
+from anchor.event_loop.yielding import TimeSlice
 
 if TYPE_CHECKING:
     from anchor.etcd.grpc.call import Call

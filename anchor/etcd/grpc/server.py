@@ -19,7 +19,7 @@ from anchor.admission.control import AdmissionControl
 from anchor.admission.fair_queue import Ticket
 from anchor.admission.policy import latest_start
 from anchor.admission.priorities import priority_of_call
-from anchor.client_limits import Holdings, LimitUse
+from anchor.conventions.client_limits import Holdings, LimitUse
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.grpc import frames
 from anchor.etcd.grpc.call import KEEP_ALIVE, NEVER, PLAIN_HTTP, Call, Handler
@@ -38,10 +38,8 @@ from anchor.etcd.methods import AUTH_METHODS, METHODS, WAITING_METHODS
 from anchor.etcd.require_leader import check_leader, require_leader
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import serialize
-from anchor.http2.frames import NO_ERROR, rst_stream
-from anchor.security.access_policy import CALL_REQUIREMENTS, Requirement
-from anchor.system import aligned_timers
-from anchor.system.request_trace import (
+from anchor.event_loop import aligned_timers
+from anchor.event_loop.request_trace import (
     Trace,
     client_address,
     current_message,
@@ -51,6 +49,8 @@ from anchor.system.request_trace import (
     spawn_with_context,
     stream_reporter,
 )
+from anchor.http2.frames import NO_ERROR, rst_stream
+from anchor.security.access_policy import CALL_REQUIREMENTS, Requirement
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -8,7 +8,7 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
     from socket import socket as Socket  # noqa: N812 - an attribute below has its name
 
-    from anchor.client_limits import Holdings
+    from anchor.conventions.client_limits import Holdings
 
 
 class Flushable(Protocol):

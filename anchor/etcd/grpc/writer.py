@@ -21,11 +21,11 @@ from anchor.etcd.errors import Code
 from anchor.etcd.grpc import frames
 from anchor.etcd.grpc.call import EMPTY, PLAIN_HTTP
 from anchor.etcd.responses.chunked import ChunkedMessage
+from anchor.event_loop.budget import Budget
+from anchor.event_loop.request_trace import Sending
+from anchor.event_loop.yielding import yield_to_loop
 from anchor.http2.frames import DEFAULT_FRAME_BYTES, INTERNAL_ERROR, NO_ERROR, rst_stream
 from anchor.http2.grpc_framing import PREFIX_BYTES
-from anchor.system.budget import Budget
-from anchor.system.request_trace import Sending
-from anchor.system.yielding import yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

@@ -21,6 +21,8 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.permissions import ROOT, permission_range, to_permissions
+from anchor.event_loop.budget import Budget
+from anchor.event_loop.request_trace import current_requester
 from anchor.node.requests.cancellation import has_client_gone
 from anchor.replica.errors import NodeError
 from anchor.security.access_policy import current_caller
@@ -44,17 +46,15 @@ from anchor.security.users import (
     token_record_name,
     verify_password,
 )
-from anchor.system.budget import Budget
-from anchor.system.request_trace import current_requester
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import TypeVar
 
     from anchor.etcd.context import ServiceContext
+    from anchor.event_loop.request_trace import Requester
     from anchor.fsm import KeyRange
     from anchor.security.users import Accounts
-    from anchor.system.request_trace import Requester
 
     _T = TypeVar("_T")
 

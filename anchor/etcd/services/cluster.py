@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, Any, cast
 
 import gevent
 
+from anchor.conventions.numeric_id import numeric_id
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.health_pb2 import HealthCheckRequest, HealthCheckResponse
+from anchor.event_loop import aligned_timers
 from anchor.node.consistency import Consistency
 from anchor.node.diskspace.alarms import CORRUPT, NOSPACE, Alarm
 from anchor.replica.errors import NodeError, UpgradeInProgress
-from anchor.system import aligned_timers
-from anchor.system.numeric_id import numeric_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping

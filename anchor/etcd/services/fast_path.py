@@ -30,6 +30,7 @@ from anchor.etcd.services.txn import (
     writes_with_prev_kv,
 )
 from anchor.etcd.txn_limits import parse_txn
+from anchor.event_loop.request_trace import Requester, current_requester, current_trace
 from anchor.fsm import (
     Status,
     encode_command,
@@ -44,7 +45,6 @@ from anchor.node.reads.context import CHUNK_BYTES
 from anchor.node.requests.request import Read, Txn, Write, author_tag
 from anchor.replica.errors import NodeError
 from anchor.settings import MAX_KEY_BYTES
-from anchor.system.request_trace import Requester, current_requester, current_trace
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -26,7 +26,7 @@ from gevent.event import Event
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from anchor.system.request_trace import (
+from anchor.event_loop.request_trace import (
     Trace,
     current_requester,
     current_trace,

@@ -9,7 +9,7 @@ from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import error_after_write, to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
@@ -36,6 +36,8 @@ from anchor.etcd.services.txn import (
     writes_with_prev_kv,
 )
 from anchor.etcd.services.watch_events import scope_to_authorize
+from anchor.event_loop.request_trace import current_requester, note_keys
+from anchor.event_loop.yielding import yield_fairly
 from anchor.fsm import (
     AbortReason,
     Compact,
@@ -56,8 +58,6 @@ from anchor.node.read_only_txn import evaluate_read_only
 from anchor.node.reads.context import INLINE_BYTES, ReadContext
 from anchor.node.requests.request import Read, execute
 from anchor.replica.errors import Compacted, FutureRevision, NodeError
-from anchor.system.request_trace import current_requester, note_keys
-from anchor.system.yielding import yield_fairly
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -23,13 +23,13 @@ from anchor.etcd.responses.key_values import to_key_value
 from anchor.etcd.services.range import first_record
 from anchor.etcd.services.range_source import RangeSource
 from anchor.etcd.services.watch_events import EventFormat
+from anchor.event_loop.request_trace import current_requester, note_long_wait, spawn_with_context
 from anchor.fsm import KEY_PREFIX, decode_value, prefix_end
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
 from anchor.node.watch.fan_out import WatchScope
 from anchor.replica.errors import Compacted, NodeError, NoLeader, Overloaded, RequestTimeout
 from anchor.settings import MAX_KEY_BYTES
-from anchor.system.request_trace import current_requester, note_long_wait, spawn_with_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

@@ -11,6 +11,7 @@ import re
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
+from anchor.conventions.numeric_id import numeric_id
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
@@ -24,7 +25,6 @@ from anchor.replica.errors import (
     NodeError,
     RequestTimeout,
 )
-from anchor.system.numeric_id import numeric_id
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

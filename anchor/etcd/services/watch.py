@@ -24,7 +24,7 @@ import gevent
 from gevent import get_hub, getcurrent
 from gevent.event import Event
 
-from anchor.client_limits import Holdings, LimitUse, client_name
+from anchor.conventions.client_limits import Holdings, LimitUse, client_name
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import cancel_reason, denial_to_etcd_error
 from anchor.etcd.errors import EtcdError
@@ -38,14 +38,14 @@ from anchor.etcd.services.watcher import (
     SharedResponses,
     Watcher,
 )
+from anchor.event_loop.request_trace import client_address, spawn_with_context
+from anchor.event_loop.yielding import Yielder
 from anchor.node.consistency import Consistency
 from anchor.node.recorders.load_meter import ETCD_JSON, GRPC, Position
 from anchor.node.watch.unsynced import ChunkCache, HistoryChunk
 from anchor.replica.errors import Compacted, Forbidden, NodeError, NoLeader, Unauthenticated
 from anchor.security.access_policy import current_caller
 from anchor.settings import WATCH_PROGRESS_MS
-from anchor.system.request_trace import client_address, spawn_with_context
-from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -60,7 +60,9 @@ MAX_UNSENT_BYTES = 64 << 10
 """This many bytes of events may be queued for a client, or a reference to one larger payload."""
 
 MAX_STREAM_WATCHES = 100_000
-MAX_WATCHES = 200_000  # on all streams of a node, by the rule of :mod:`anchor.client_limits`
+MAX_WATCHES = (
+    200_000  # on all streams of a node, by the rule of :mod:`anchor.conventions.client_limits`
+)
 _FEW_WATCHES = 100  # a stream that ends releases so many without a greenlet
 
 _SHARED_COST_BYTES = 40  # of a payload that is already queued for another watch

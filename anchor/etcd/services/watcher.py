@@ -11,8 +11,8 @@ from anchor.etcd.errors import Code, server_error
 from anchor.etcd.gateway.encoding import encode_stream_response
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.services.watch_events import batch_at
+from anchor.event_loop.yielding import Yielder, yield_to_loop
 from anchor.replica.errors import Compacted
-from anchor.system.yielding import Yielder, yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
+from anchor.conventions.text import counted
 from anchor.etcd.etcd_pb2 import KeyValue
 from anchor.etcd.snapshot.bbolt import Database, SnapshotError, corruption_error, quoted
 from anchor.etcd.snapshot.snapshot_pb2 import Lease, Role, User
 from anchor.fsm import MAX_TTL_MS
 from anchor.settings import MAX_KEY_BYTES, MAX_VALUE_BYTES_LIMIT
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

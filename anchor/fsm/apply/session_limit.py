@@ -6,9 +6,9 @@ never had a key or a keepalive. Its client opens another one without harm. Every
 cannot make sequenced writes, and a new session, whose purpose is not known yet. A session from
 before protocol 7 has no record of its past, so only its present keys count.
 
-A client may open a session if :func:`anchor.client_limits.admits` allows it, with only the
-protected sessions counted. If the evictable ones have taken the room, the least recently used of
-them is evicted. A refused request evicts nothing, so a client that leaks leases disturbs nobody
+A client may open a session if :func:`anchor.conventions.client_limits.admits` allows it, with only
+the protected sessions counted. If the evictable ones have taken the room, the least recently used
+of them is evicted. A refused request evicts nothing, so a client that leaks leases disturbs nobody
 once it has reached the limit.
 
 Before protocol 7, a request has no client, and evicts any session that has no keys.
@@ -19,7 +19,7 @@ from __future__ import annotations
 from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING
 
-from anchor.client_limits import Holdings
+from anchor.conventions.client_limits import Holdings
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

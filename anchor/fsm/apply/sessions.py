@@ -28,7 +28,7 @@ from __future__ import annotations
 from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
-from anchor.client_limits import admits, client_name
+from anchor.conventions.client_limits import admits, client_name
 from anchor.fsm.apply.context import NEVER_MS, NO_GRACE, Grace
 from anchor.fsm.apply.session_limit import EvictionQueue, ProtectedSessions
 from anchor.fsm.commands import (

@@ -29,12 +29,12 @@ from typing import TYPE_CHECKING
 import gevent
 from gevent.event import Event
 
+from anchor.conventions.units import format_size
 from anchor.fsm import takes_space
 from anchor.node.diskspace.alarms import Alarm, alarm_rejection, needs_quota
 from anchor.raft import FreeSpace
 from anchor.replica.errors import DiskFull, NodeError, QuotaExceeded
 from anchor.storage.disk_space import Inodes
-from anchor.system.units import format_size
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

@@ -59,10 +59,10 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.conventions.text import counted
 from anchor.node.membership.coordinator import probe
 from anchor.raft import Configuration, Member
 from anchor.settings import join_address, split_address
-from anchor.system.text import counted
 from anchor.transport import ClientPort
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import gevent
 
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 from anchor.raft import (
     ChangeInProgress,
     InvalidConfiguration,

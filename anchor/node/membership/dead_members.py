@@ -38,12 +38,12 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.conventions.units import format_duration
+from anchor.event_loop import aligned_timers
 from anchor.node.membership.coordinator import probe_members
 from anchor.node.membership.promotion import is_caught_up
 from anchor.raft import Configuration, Role
 from anchor.replica.errors import NodeError
-from anchor.system import aligned_timers
-from anchor.system.units import format_duration
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping

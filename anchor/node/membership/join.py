@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.conventions.text import counted
 from anchor.node.membership.bootstrap_expect import ExpectBootstrap
 from anchor.node.membership.promotion import promotable, promote, promote_together
 from anchor.node.membership.views import role_of
-from anchor.system.text import counted
 from anchor.transport import JoinRequest, TransportError
 
 if TYPE_CHECKING:

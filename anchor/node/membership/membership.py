@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.event_loop import aligned_timers
 from anchor.node.membership.add import AutoReplaceCheck, MemberAdder
 from anchor.node.membership.addresses import AddressAnnouncer, check_plans_enabled
 from anchor.node.membership.coordinator import ChangeCoordinator, call_leader
@@ -34,7 +35,6 @@ from anchor.replica.errors import (
     RequestTimeout,
 )
 from anchor.settings import OLDEST_PROTOCOL, VERSION
-from anchor.system import aligned_timers
 from anchor.transport import (
     AdminRequest,
     AdminResponse,

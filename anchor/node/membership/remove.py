@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.conventions.text import counted
+from anchor.event_loop import aligned_timers
 from anchor.node.membership.coordinator import call_leader, probe, probe_members
 from anchor.raft import Configuration, Role
 from anchor.replica.errors import LAST_VOTER, QUORUM_WOULD_BE_LOST, MembershipError
-from anchor.system import aligned_timers
-from anchor.system.text import counted
 from anchor.transport import RemoveRequest
 
 if TYPE_CHECKING:

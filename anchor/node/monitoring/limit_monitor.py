@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.admission.refusals import Overload
-    from anchor.client_limits import LimitUse
+    from anchor.conventions.client_limits import LimitUse
 
 _log = logging.getLogger("anchor.limits")
 
@@ -20,7 +20,7 @@ WARNING_SECONDS = 60.0  # the least time between warnings about one limit
 
 
 class LimitMonitor:
-    """Knows every limit of :mod:`anchor.client_limits`. The code that enforces one registers it."""
+    """Knows every limit of :mod:`anchor.conventions.client_limits`. Each enforcer registers one."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.refusals = Refusals()  # by admission control, for lack of time

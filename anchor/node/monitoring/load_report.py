@@ -13,10 +13,10 @@ from hashlib import blake2b
 from operator import add
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
+from anchor.event_loop.yielding import Yielder
 from anchor.fsm import KEY_PREFIX
 from anchor.node.recorders.load_meter import LoadMeter
 from anchor.security.permissions import ALL_KEYS, contains_key, contains_range, prefix_range
-from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

@@ -9,12 +9,12 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
 
 from anchor.backup.timelines import Marker
+from anchor.conventions.quorum import count_quorum, parse_witness
 from anchor.node.monitoring.health import run_checks
 from anchor.node.recorders.timing import Histogram
 from anchor.raft import Role
 from anchor.settings import VERSION
 from anchor.system.line_writer import dropped_stderr_lines
-from anchor.system.quorum import count_quorum, parse_witness
 from anchor.transport.rpc.connection import TRAFFIC
 
 if TYPE_CHECKING:

@@ -30,8 +30,8 @@ from typing import TYPE_CHECKING, Any
 import gevent
 from gevent.monkey import get_original
 
-from anchor.system import permanent
-from anchor.system.text import counted
+from anchor.conventions.text import counted
+from anchor.event_loop import permanent
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -16,7 +16,7 @@ import logging
 import time
 from typing import TYPE_CHECKING
 
-from anchor.system.units import format_flag_duration
+from anchor.conventions.units import format_flag_duration
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping

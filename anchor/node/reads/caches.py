@@ -12,9 +12,9 @@ from anchor.fsm.queries import WindowCache
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
+    from anchor.event_loop.budget import ReclaimingBudget
     from anchor.fsm import StateMachine
     from anchor.fsm.mvcc.records import Change
-    from anchor.system.budget import ReclaimingBudget
 
 KEEP_SECONDS = 10.0
 """The interval of ``discard_unused``."""

@@ -5,18 +5,18 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from anchor.event_loop.budget import ReclaimingBudget
+from anchor.event_loop.request_trace import current_requester
+from anchor.event_loop.yielding import Yielder
 from anchor.replica.errors import RequestTimeout
-from anchor.system.budget import ReclaimingBudget
 from anchor.system.cgroup_limits import memory_bytes
-from anchor.system.request_trace import current_requester
-from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from types import TracebackType
 
+    from anchor.event_loop.request_trace import Requester
     from anchor.node.reads.snapshot import ReadSnapshot
-    from anchor.system.request_trace import Requester
 
 INLINE_BYTES = 64 << 10
 """A response with at most this many bytes of records is built at once, outside of any budget."""

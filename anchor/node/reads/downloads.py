@@ -11,12 +11,12 @@ import gevent
 from gevent.event import Event
 
 from anchor.backup.file_writer import Backup, backup_header
+from anchor.event_loop.yielding import Yielder
 from anchor.fsm import StateMachine
 from anchor.node.reads.listing import EntryStream
 from anchor.replica.errors import NoLeader, Overloaded, Stopping
 from anchor.storage import StorageError
 from anchor.storage.state.view import StateView
-from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

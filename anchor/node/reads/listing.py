@@ -1,8 +1,8 @@
 """Lists keys and locks from a snapshot of the state, a page or a chunk at a time.
 
 The RocksDB binding holds the GIL while it reads, so a native thread would not help. Listings
-therefore run on the event loop and yield regularly (:mod:`anchor.system.yielding`). They do not see
-writes that are applied meanwhile.
+therefore run on the event loop and yield regularly (:mod:`anchor.event_loop.yielding`). They do not
+see writes that are applied meanwhile.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ import time
 from heapq import heapify, heappop
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.event_loop.yielding import YIELD_INTERVAL_SECONDS, Yielder, yield_to_loop
 from anchor.fsm import KEY_PREFIX, ListedKey, export_entries, list_keys, list_locks
 from anchor.fsm.commands import NUMBER_BYTES
 from anchor.storage import StorageError
-from anchor.system.yielding import YIELD_INTERVAL_SECONDS, Yielder, yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

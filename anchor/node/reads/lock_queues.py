@@ -21,12 +21,12 @@ import gevent
 from gevent.event import Event
 from gevent.lock import Semaphore
 
+from anchor.event_loop.yielding import Yielder
 from anchor.fsm import KEY_PREFIX, prefix_end
 from anchor.fsm.encoding.records import expires, expiry_of, header_bytes, unpack_header
 from anchor.node.reads.context import ReadContext
 from anchor.node.watch.fan_out import NullFormat, WatchScope
 from anchor.replica.errors import Compacted
-from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.event_loop.request_trace import Queueing, current_requester
 from anchor.fsm import PurgeNeededError
 from anchor.fsm.queries import HistorySource
 from anchor.node.consistency import Consistency
@@ -31,12 +32,12 @@ from anchor.node.reads.lock_queues import LockQueues, QueueWatch
 from anchor.node.reads.scanner import Cursor, Scanner
 from anchor.node.reads.session_keys import SessionKeys
 from anchor.replica.errors import Compacted, FutureRevision
-from anchor.system.request_trace import Queueing, current_requester
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from anchor.client.history.points import Point
+    from anchor.event_loop.request_trace import Requester
     from anchor.fsm import KeyRange, KeyValue, ListQuery, SessionInfo, Transaction
     from anchor.fsm.queries import Difference, LoggedChange
     from anchor.node.dependencies import NodeDependencies
@@ -45,7 +46,6 @@ if TYPE_CHECKING:
     from anchor.node.reads.listing import ListedSession
     from anchor.node.watch.fan_out import WatchHub
     from anchor.node.work_loop import WorkLoop
-    from anchor.system.request_trace import Requester
 
 _MAX_KEYS_AT_ONCE = 250  # of a session; more are read from a snapshot
 _PURGE_POLL_SECONDS = 0.01

@@ -16,6 +16,8 @@ from weakref import WeakSet
 
 import gevent
 
+from anchor.event_loop import aligned_timers
+from anchor.event_loop.yielding import YIELD_INTERVAL_SECONDS
 from anchor.fsm import KEY_PREFIX
 from anchor.fsm.mvcc.key_counts import END_OF_KEYS, Scanned
 from anchor.fsm.reads import Scan
@@ -24,8 +26,6 @@ from anchor.node.reads.caches import KEEP_SECONDS, ReadCaches
 from anchor.node.reads.context import SPARE_BYTES, ReadContext
 from anchor.node.reads.snapshot import ReadSnapshot, is_distant, read_at_once
 from anchor.storage.state.view import StateView, scan_keys
-from anchor.system import aligned_timers
-from anchor.system.yielding import YIELD_INTERVAL_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator

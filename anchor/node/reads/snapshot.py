@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
+from anchor.event_loop.yielding import Yielder
 from anchor.fsm import (
     KEY_PREFIX,
     HistoryReader,
@@ -16,7 +17,6 @@ from anchor.fsm.reads import Scan, batches_of, stored_batches
 from anchor.fsm.transaction import common_prefix
 from anchor.replica.errors import Compacted
 from anchor.security.permissions import is_single_key
-from anchor.system.yielding import Yielder
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

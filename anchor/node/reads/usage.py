@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import gevent
 from gevent.lock import BoundedSemaphore
 
+from anchor.event_loop.request_trace import current_requester
 from anchor.fsm import KEY_PREFIX, MalformedStateError
 from anchor.fsm.encoding.records import HEADER_BYTES_BY_FORMAT
 from anchor.fsm.mvcc.key_counts import END_OF_KEYS
@@ -22,7 +23,6 @@ from anchor.node.reads.snapshot import pause_of
 from anchor.replica.errors import RequestTimeout
 from anchor.storage.file_usage import measure_files
 from anchor.storage.state.view import StateView
-from anchor.system.request_trace import current_requester
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -15,11 +15,11 @@ import random
 import time
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, TypeVar
 
+from anchor.event_loop.request_trace import client_address
 from anchor.fsm import Put, Range, Transaction, prefix_end
 from anchor.fsm.transaction import FROM_KEY, common_prefix
 from anchor.node.sync import Timer
 from anchor.security.access_policy import current_caller
-from anchor.system.request_trace import client_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -6,8 +6,8 @@ Theory of operation
 A fast request pays for a few clock readings. Its time is split only if it turns out to be slow.
 
 1. The protocol adapter notes when a request arrives, and compares the duration with the threshold
-   when it ends. A request with a greenlet has a trace (:mod:`anchor.system.request_trace`), which
-   adds up its waits in queues, for the store and for its client.
+   when it ends. A request with a greenlet has a trace (:mod:`anchor.event_loop.request_trace`),
+   which adds up its waits in queues, for the store and for its client.
 2. A request that waits for the store (``PendingRequest``) notes when it was submitted, sent to the
    leader and decided.
 3. The node keeps one timeline (``timing.py``) of what its oldest unapplied entry waits for.
@@ -27,15 +27,15 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
+from anchor.conventions.text import counted
+from anchor.event_loop.request_trace import Stages
 from anchor.fsm import prefix_end
 from anchor.security.access_policy import current_caller
 from anchor.settings import MAX_KEY_BYTES
-from anchor.system.request_trace import Stages
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
+    from anchor.event_loop.request_trace import Trace
     from anchor.node.inspection import Document
-    from anchor.system.request_trace import Trace
 
 
 # --------------------------------------------------------------------- log

@@ -12,16 +12,16 @@ from collections import deque
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from anchor.conventions.text import counted
 from anchor.fsm import StateMachine
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
+    from anchor.event_loop.request_trace import WaitStages
     from anchor.fsm import AppliedEntry, BatchOutcome, StateStore
     from anchor.node.events import Events
     from anchor.replica.replica import Replica
-    from anchor.system.request_trace import WaitStages
 
 # --------------------------------------------------------------------- histograms
 # Latency histograms, stored as plain lists of counts.

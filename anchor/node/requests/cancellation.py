@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from anchor.fsm import DeleteRange, OpenSession, Transaction, Write, decode_command
 
 if TYPE_CHECKING:
-    from anchor.system.request_trace import Requester
+    from anchor.event_loop.request_trace import Requester
 
 MIN_WAIT_SECONDS = 0.1
 """A younger request is not checked, because that takes a system call for HTTP."""

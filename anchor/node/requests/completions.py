@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from gevent import get_hub
 
-from anchor.system.request_trace import delivery
-from anchor.system.yielding import MIN_SLEEP_SECONDS
+from anchor.event_loop.request_trace import delivery
+from anchor.event_loop.yielding import MIN_SLEEP_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from anchor.event_loop.request_trace import WaitStages
     from anchor.node.requests.request import OnDone, Request
-    from anchor.system.request_trace import WaitStages
 
 _log = logging.getLogger("anchor.node")
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.event_loop.request_trace import delivery
 from anchor.fsm import BatchOutcome, Result, decode_value
 from anchor.fsm.encoding.commands import decode_renewal
 from anchor.node.consistency import Consistency
@@ -32,7 +33,6 @@ from anchor.replica.errors import (
     StalledWrite,
     WrongCluster,
 )
-from anchor.system.request_trace import delivery
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from gevent import get_hub
 
+from anchor.event_loop.request_trace import Trace, current_requester, current_trace
 from anchor.fsm import (
     ANY_TOKEN,
     KeepAlive,
@@ -36,7 +37,6 @@ from anchor.node.requests.completions import mark_sent
 from anchor.node.requests.renewal_policy import RenewalPolicy
 from anchor.raft import Role
 from anchor.replica.errors import CommitUnknown, PermissionsChanged
-from anchor.system.request_trace import Trace, current_requester, current_trace
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

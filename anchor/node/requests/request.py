@@ -17,21 +17,21 @@ from gevent import get_hub, getcurrent
 from gevent.exceptions import BlockingSwitchOutError
 from gevent.hub import Waiter
 
-from anchor.fsm import encode_author
-from anchor.security.access_policy import current_caller
-from anchor.system.request_trace import (
+from anchor.event_loop.request_trace import (
     client_address,
     current_message,
     current_requester,
     current_trace,
 )
+from anchor.fsm import encode_author
+from anchor.security.access_policy import current_caller
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from anchor.event_loop.request_trace import Requester
     from anchor.fsm import KeyValue, Result, SessionResult
     from anchor.node.consistency import Consistency
-    from anchor.system.request_trace import Requester
 
 
 class Read(NamedTuple):

@@ -19,12 +19,12 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 import gevent
 from gevent.lock import BoundedSemaphore
 
+from anchor.event_loop import aligned_timers
 from anchor.node.recorders.timing import Histogram
 from anchor.replica.errors import Stopping
 from anchor.storage import CorruptionError, DiskFullError, StorageError
 from anchor.storage.errors import describe_full_disk
 from anchor.storage.log.rocks_log import max_log_bytes
-from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -28,10 +28,10 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from gevent import get_hub
 
+from anchor.event_loop.yielding import MIN_SLEEP_SECONDS
 from anchor.fsm import RevokedChanges
 from anchor.node.recorders.load_meter import LaggingStreams
 from anchor.replica.errors import Compacted, Stopping
-from anchor.system.yielding import MIN_SLEEP_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence

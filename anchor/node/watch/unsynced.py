@@ -16,9 +16,9 @@ from bisect import bisect_right
 from collections import OrderedDict
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
+from anchor.event_loop.yielding import FairLock, TimeSlice, Yielder, yield_fairly, yield_to_loop
 from anchor.fsm import RevokedChanges
 from anchor.replica.errors import Compacted
-from anchor.system.yielding import FairLock, TimeSlice, Yielder, yield_fairly, yield_to_loop
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 from gevent.event import Event
 from gevent.pool import Pool
 
+from anchor.conventions.quorum import MAX_WITNESS_LATENCY_SECONDS
 from anchor.node.witness.stores.interface import UnsafeStorageError, WitnessError
 from anchor.node.witness.stores.store import open_store
 from anchor.raft import WitnessState
-from anchor.system.quorum import MAX_WITNESS_LATENCY_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable

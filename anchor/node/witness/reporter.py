@@ -5,9 +5,9 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
+from anchor.conventions.quorum import WITNESS_ADVICE, WitnessStatus
 from anchor.node.witness_status import holders_of, is_current, state_of, waiting_reason
 from anchor.raft import WitnessState
-from anchor.system.quorum import WITNESS_ADVICE, WitnessStatus
 
 if TYPE_CHECKING:
     from anchor.node.events import Events

@@ -17,6 +17,8 @@ import gevent
 from gevent.event import Event
 from gevent.pool import Group
 
+from anchor.conventions.quorum import PENDING
+from anchor.event_loop import aligned_timers
 from anchor.node.membership.coordinator import call_leader
 from anchor.node.membership.membership import FORWARDED_TIMEOUT_SHARE
 from anchor.node.membership.stale_directory import stale_directory_message
@@ -37,9 +39,7 @@ from anchor.replica.errors import (
 )
 from anchor.storage import StorageError
 from anchor.storage.directory import WITNESS_FILE
-from anchor.system import aligned_timers
 from anchor.system.fsync import atomic_write
-from anchor.system.quorum import PENDING
 from anchor.transport import AdminRequest, AdminResponse
 from anchor.transport.requests import ChangeWitness, WitnessAction
 

@@ -8,13 +8,13 @@ from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from anchor.conventions.text import counted
 from anchor.raft import Compacted, Entry, EntryKind, HardState, LogError, Unavailable
 from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError
 from anchor.storage.log import stable
 from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, pack_index
 from anchor.system.failpoints import point
-from anchor.system.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

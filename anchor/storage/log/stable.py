@@ -18,8 +18,8 @@ import json
 import struct
 from dataclasses import dataclass
 
+from anchor.conventions.text import counted
 from anchor.raft import Configuration, HardState, SnapshotMetadata
-from anchor.system.text import counted
 
 # One format number covers the whole directory: these records, the state's, entries, manifests and
 # the sync mark. A directory starts with the first format, so that older releases can open it, and

@@ -11,6 +11,7 @@ from gevent.event import Event
 from gevent.pool import Group
 from gevent.socket import socket as Socket  # noqa: N812 - a class
 
+from anchor.event_loop.acceptor import Acceptor
 from anchor.http2.frames import CANCEL, END_STREAM, INADEQUATE_SECURITY, NO_ERROR
 from anchor.http2.grpc_framing import (
     RESPONSE_HEADERS,
@@ -21,7 +22,6 @@ from anchor.http2.grpc_framing import (
     trailers,
 )
 from anchor.security.tls import HANDSHAKE_TIMEOUT_SECONDS
-from anchor.system.acceptor import Acceptor
 from anchor.system.listening import listen
 from anchor.transport.rpc.call import Call, noop
 from anchor.transport.rpc.connection import PLAINTEXT, WRONG_PORT, Handshake, RpcConnection

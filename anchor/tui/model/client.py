@@ -14,7 +14,7 @@ from anchor.client.core.responses import json_object, not_anchor, parsing
 from anchor.client.entries import bytes_of, entry_of, page_of, path_of, seconds_left_in
 from anchor.client.partial_listing import page_request, readable_page
 from anchor.client.sync_io import run_sync
-from anchor.system.units import format_short_duration
+from anchor.conventions.units import format_short_duration
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Mapping

@@ -12,14 +12,14 @@ import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from anchor.system.quorum import combine_witness, count_quorum
+from anchor.conventions.quorum import combine_witness, count_quorum
 from anchor.tui.model.rates import ClusterRates
 
 if TYPE_CHECKING:
     import datetime as dt
     from collections.abc import Sequence
 
-    from anchor.system.quorum import Quorum, WitnessStatus
+    from anchor.conventions.quorum import Quorum, WitnessStatus
     from anchor.tui.model.status import Event, Peer, Status
 
 REFUSED = "connection refused"

@@ -10,7 +10,7 @@ import functools
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar, get_args, get_origin, get_type_hints
 
-from anchor.system.quorum import WitnessStatus, parse_witness
+from anchor.conventions.quorum import WitnessStatus, parse_witness
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

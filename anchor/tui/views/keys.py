@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.system.units import format_short_duration, format_short_size
+from anchor.conventions.units import format_short_duration, format_short_size
 from anchor.tui.canvas import Style, clip
 from anchor.tui.views.key_list import DELIMITER, KeyList, parent_of
 from anchor.tui.views.value_pane import ValuePane

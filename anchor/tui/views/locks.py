@@ -6,7 +6,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from anchor.client import Refused
-from anchor.system.units import format_short_duration
+from anchor.conventions.units import format_short_duration
 from anchor.tui.canvas import UNKNOWN, Style, clip, format_count
 from anchor.tui.widgets import Column, Cursor, FilterInput, draw_table
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.system.text import counted
-from anchor.system.units import format_short_duration, format_short_size
+from anchor.conventions.text import counted
+from anchor.conventions.units import format_short_duration, format_short_size
 from anchor.tui.canvas import UNKNOWN, Style, clip, format_count, or_unknown, width_of
 from anchor.tui.views.overview import (
     GLYPHS,

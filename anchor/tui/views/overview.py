@@ -5,8 +5,8 @@ from __future__ import annotations
 from statistics import median
 from typing import TYPE_CHECKING
 
-from anchor.system.text import counted
-from anchor.system.units import format_short_duration, format_short_latency, format_short_size
+from anchor.conventions.text import counted
+from anchor.conventions.units import format_short_duration, format_short_latency, format_short_size
 from anchor.tui.canvas import UNKNOWN, Style, clip, format_count, or_unknown
 from anchor.tui.model.cluster import Cluster, Health, MemberState
 from anchor.tui.model.rates import p99_columns, rate_columns, total_of
@@ -26,7 +26,7 @@ from anchor.tui.widgets import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from anchor.system.quorum import WitnessStatus
+    from anchor.conventions.quorum import WitnessStatus
     from anchor.tui.canvas import Canvas
     from anchor.tui.model.cluster import Member, ViewModel
     from anchor.tui.model.rates import ClusterRates, RequestStats

@@ -10,8 +10,8 @@ import math
 from typing import TYPE_CHECKING
 
 from anchor.client import PreconditionFailed
-from anchor.effects import Effect
-from anchor.system.units import format_short_size
+from anchor.conventions.effects import Effect
+from anchor.conventions.units import format_short_size
 from anchor.tui.canvas import Style, cells_of, clip, escape, format_count
 from anchor.tui.model.client import recheck_delay
 from anchor.tui.views.history_pane import HistoryPane

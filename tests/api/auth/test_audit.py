@@ -15,11 +15,11 @@ from anchor.api.limits import Limits
 from anchor.api.store import with_authorization
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
+from anchor.event_loop.request_trace import client_address
 from anchor.node.events import Events
 from anchor.replica.errors import Unauthenticated
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.credentials import DAY_SECONDS, Credentials
-from anchor.system.request_trace import client_address
 from tests.api.auth.secured_app import SecuredApp
 from tests.security.pki import create_pki, files_in
 

@@ -18,8 +18,8 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from anchor.etcd.gateway.decoding import parse_request
 from anchor.etcd.methods import METHODS
-from anchor.system import json_limits
-from anchor.system.json_limits import JsonLimitError, check_json_limits
+from anchor.event_loop import json_limits
+from anchor.event_loop.json_limits import JsonLimitError, check_json_limits
 
 if TYPE_CHECKING:
     from collections.abc import Callable

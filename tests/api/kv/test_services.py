@@ -10,12 +10,12 @@ import gevent
 import pytest
 from falcon.testing import StartResponseMock, create_environ
 
+from anchor.event_loop import yielding
 from anchor.fsm import encode_put
 from anchor.node.reads import context
 from anchor.replica.errors import NodeError, NoLeader, RequestTimeout
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import Permissions, prefix_range, single_key_range
-from anchor.system import yielding
 from tests.api.auth.secured_app import SecuredApp
 
 

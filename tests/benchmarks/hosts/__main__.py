@@ -16,7 +16,7 @@ import time
 from contextlib import contextmanager
 from pathlib import Path
 
-from anchor.instances import PREFIX
+from anchor.conventions.instances import PREFIX
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from tests.benchmarks.comparison.clusters import Anchor, Etcd, running
 from tests.benchmarks.discovery import registered

@@ -13,12 +13,15 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli import commands, delivery, discovery, errors
-from anchor.cli.commands import dispatch, snapshot
-from anchor.cli.commands.snapshot import RunSnapshot
-from anchor.cli.output import table
+from anchor import delivery, discovery
+from anchor.cli import commands
+from anchor.cli.commands import dispatch
+from anchor.cli.commands.backups import snapshot
+from anchor.cli.commands.backups.snapshot import RunSnapshot
 from anchor.cli.parse import subcommands
 from anchor.cli.parse.actions import RunSubcommand
+from anchor.cli.terminal import errors
+from anchor.cli.terminal.output import table
 from tests.cli.processes import COMMAND, environment, on_terminal, run
 from tests.client.fakes import (
     Act,

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.commands.dashboard import supports_unicode
+from anchor.cli.commands.monitor.dashboard import supports_unicode
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import Plan, RunCluster, RunDashboard, RunNode, Show, UsageErrors
 from anchor.tui.terminal import THEMES

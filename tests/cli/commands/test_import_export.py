@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.cli.commands import import_export
-from anchor.cli.importers import ImportFormatError, text
 from anchor.cli.parse.actions import RunSubcommand
 from anchor.client import Client, CommitUnknown, Refused, Unreachable
+from anchor.formats import ImportFormatError, text
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, json_reply, problem
 

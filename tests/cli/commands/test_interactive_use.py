@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from anchor.cli.streams import GuardedOutput
+from anchor.cli.terminal.streams import GuardedOutput
 from anchor.client import Client
 from tests.cli.processes import COMMAND, environment
 from tests.cluster.forking import ForkedProcess, can_fork

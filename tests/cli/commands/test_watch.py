@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from anchor.cli.children import EventQueue
-from anchor.cli.commands.watch import CHANGED, CommandRunner, PendingChanges
+from anchor.cli.commands.read_write.watch import CHANGED, CommandRunner, PendingChanges
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
+from anchor.cli.serve.children import EventQueue
 from anchor.client import Change, Client, Compacted
 from tests.cli.processes import COMMAND, environment, read_to_end, run
 from tests.client.fakes import FakeNode, Reply, json_reply

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from anchor.cli.commands.history import hunks, value_lines
+from anchor.cli.commands.changes.history import hunks, value_lines
 from anchor.client import Entry
 from anchor.reports.lines import Style
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.commands.snapshot import RunSnapshot
+from anchor.cli.commands.backups.snapshot import RunSnapshot
 from anchor.cli.options import address_checks
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunCluster, RunNode

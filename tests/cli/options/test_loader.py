@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.commands.snapshot import RunSnapshot
+from anchor.cli.commands.backups.snapshot import RunSnapshot
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import Plan, RunNode, RunSubcommand, UsageErrors
 from tests.cli.processes import ROOT

@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from anchor.cli.commands.completion import all_commands
+from anchor.cli.commands.installation.completion import all_commands
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunNode, UsageErrors
 from anchor.cli.parse.aliases import COMMAND_ALIASES, COMMAND_HINTS

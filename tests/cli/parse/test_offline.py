@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from anchor.cli.commands.recover import RunRecover
-from anchor.cli.commands.snapshot import RunSnapshot
+from anchor.cli.commands.backups.recover import RunRecover
+from anchor.cli.commands.backups.snapshot import RunSnapshot
 from anchor.cli.options.value_types import members
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import Plan, Show, UsageErrors

@@ -11,11 +11,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.cli.local_cluster import node_arguments
 from anchor.cli.options.options import NODE_OPTIONS
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunCluster, RunNode, RunSubcommand, Show, UsageErrors
 from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS
+from anchor.cli.serve.local_cluster import node_arguments
 from anchor.settings import VERSION, Settings
 from tests.cli.parse.support import node, plan, usage_errors
 

@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.commands.install import RunInstall
-from anchor.cli.commands.install import parse as plan_install
-from anchor.cli.commands.uninstall import RunUninstall
+from anchor.cli.commands.installation.install import RunInstall
+from anchor.cli.commands.installation.install import parse as plan_install
+from anchor.cli.commands.installation.uninstall import RunUninstall
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import Show, UsageErrors
 from anchor.cli.parse.parser import read_local
-from anchor.cli.systemd import DATA_DIRECTORY
+from anchor.cli.serve.systemd import DATA_DIRECTORY
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -7,7 +7,7 @@ import tracemalloc
 import pytest
 
 from anchor.api.kv.transactions import MAX_BYTES
-from anchor.cli import progress
+from anchor.cli.terminal import progress
 from anchor.cli.undo import plan, writer
 from anchor.client import Client, Key
 from anchor.fsm import MAX_OPERATIONS

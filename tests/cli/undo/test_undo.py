@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from anchor.cli.commands.undo import parse_revisions
+from anchor.cli.commands.changes.undo import parse_revisions
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.cli.undo.plan import describe_values

@@ -15,8 +15,8 @@ from itertools import count, product
 import grpc
 import pytest
 
+from anchor.conventions.numeric_id import numeric_id
 from anchor.etcd.health_pb2 import HealthCheckRequest, HealthCheckResponse
-from anchor.system.numeric_id import numeric_id
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.cluster.processes import NodeProcess, running_cluster
 from tests.etcd.servers import program

@@ -15,7 +15,7 @@ from anchor.client.connections import Request
 from anchor.client.core import token_file
 from anchor.client.download import open_download
 from anchor.client.sync_io import Connection
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 from anchor.tui.model.watcher import WatchThread
 from tests.cli import processes
 from tests.cluster.harness.secure import make_secure, new_token, running_secure_cluster

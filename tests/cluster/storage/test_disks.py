@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from anchor.conventions.numeric_id import numeric_id
 from anchor.storage.disk_space import BALLAST_FILE, MINIMUM_BYTES
-from anchor.system.numeric_id import numeric_id
 from tests.cluster.crash import FLAGS, CrashCampaign
 from tests.cluster.harness.small_disk import MIB, fill, mounted, small_disk, status_of
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster

@@ -1,8 +1,8 @@
 """Reports of healthy members, for tests without a cluster."""
 
-from anchor.cli.local_cluster import node_arguments
 from anchor.cli.parse.launch import describe_launch
 from anchor.cli.parse.parser import parse_command_line
+from anchor.cli.serve.local_cluster import node_arguments
 from anchor.diagnostics import doctor
 from anchor.diagnostics.findings import Cluster
 from anchor.node.inspection import Report

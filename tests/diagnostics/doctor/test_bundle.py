@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from anchor.cli.support_bundle import redact
+from anchor.cli.commands.monitor.support_bundle import redact
 from anchor.security.users import new_token as random_token
 from tests.cli.processes import run
 from tests.cluster.harness.secure import make_secure, new_token, request_as

@@ -7,7 +7,7 @@ import pytest
 
 from anchor.admission.refusals import Overload
 from anchor.cli.parse.parser import parse_command_line
-from anchor.client_limits import LimitUse
+from anchor.conventions.client_limits import LimitUse
 from anchor.diagnostics import doctor
 from anchor.diagnostics.checks import CHECKS
 from anchor.diagnostics.deployments import deployment_of

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import gevent
 import pytest
 
+from anchor.event_loop.request_trace import current_requester
 from anchor.fsm import KEY_PREFIX, StateMachine
 from anchor.fsm.encoding.records import FORMAT_WITH_REVISIONS, pack_header_with_revisions
 from anchor.node.consistency import Consistency
@@ -19,7 +20,6 @@ from anchor.replica.errors import RequestTimeout
 from anchor.security.permissions import contains_key, intersect_ranges, prefix_range
 from anchor.storage import DataDirectory
 from anchor.storage.file_usage import measure_files
-from anchor.system.request_trace import current_requester
 from tests.scale import scaled
 
 HEADER = pack_header_with_revisions(FORMAT_WITH_REVISIONS, 1, 1, 1, 1, 1)

@@ -9,6 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from anchor.event_loop.request_trace import Queueing, Trace, current_trace, delivery
+from anchor.event_loop.yielding import FairLock
 from anchor.node.inspection import MAX_DOCUMENT_BYTES
 from anchor.node.recorders.slow_requests import (
     MAX_PER_SECOND,
@@ -19,8 +21,6 @@ from anchor.node.recorders.slow_requests import (
 )
 from anchor.node.recorders.timing import MAX_CHANGES, Timeline
 from anchor.settings import MAX_KEY_BYTES
-from anchor.system.request_trace import Queueing, Trace, current_trace, delivery
-from anchor.system.yielding import FairLock
 from tests.waiting import run_until
 
 

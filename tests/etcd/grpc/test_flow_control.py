@@ -17,8 +17,8 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.grpc import GrpcServer, flow_control
 from anchor.etcd.grpc import resources as grpc_resources
+from anchor.event_loop.budget import Budget
 from anchor.http2.frames import CANCEL, rst_stream
-from anchor.system.budget import Budget
 from tests.etcd.grpc.accounting import admit_all, discarding
 from tests.etcd.grpc.raw_client import (
     DATA,

@@ -26,13 +26,13 @@ from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.gateway.decoding import PATHS
 from anchor.etcd.methods import AUTH_METHODS, METHODS
 from anchor.etcd.services.watch import WatchService
+from anchor.event_loop.request_trace import current_requester, spawn_with_context
 from anchor.fsm import encode_put
 from anchor.node.watch.fan_out import NullFormat, WatchScope
 from anchor.replica.errors import NoLeader
 from anchor.security.access_policy import CALL_REQUIREMENTS, NO_CALLER, current_caller
 from anchor.security.permissions import Permissions
 from anchor.security.users import USER, hash_password, verify_password
-from anchor.system.request_trace import current_requester, spawn_with_context
 from tests.api.auth.secured_app import AFTER_AUTH_ENABLE, IN_BOTH_MODES, SecuredApp
 from tests.api.serving import serving
 from tests.api.stores import NodeStore, running_store

@@ -11,12 +11,12 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.services import txn
 from anchor.etcd.services.range import build_range_response
+from anchor.event_loop import yielding
 from anchor.fsm import MAX_SCANNED_KEYS, encode_put
 from anchor.fsm.mvcc.recent_changes import MAX_CHANGES
 from anchor.replica.errors import CommitUnknown
 from anchor.settings import MAX_KEY_BYTES
 from anchor.storage.state import separation
-from anchor.system import yielding
 from tests.etcd.nodes import BufferingService, failing_submit
 
 if TYPE_CHECKING:

@@ -17,12 +17,12 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
-from tests.cli.importers.samples import run_workload
 from tests.cli.processes import run
 from tests.cluster.harness.secure import make_secure
 from tests.cluster.processes import Cluster
 from tests.etcd.servers import LOGIN_TIMEOUT, Stubs, program, running_etcd
 from tests.etcd.snapshot.databases import keys_of, restored_state, ttls_of
+from tests.formats.samples import run_workload
 from tests.security.pki import create_pki
 
 if TYPE_CHECKING:

@@ -5,15 +5,15 @@ from contextlib import ExitStack
 import gevent
 import pytest
 
-from anchor.client_limits import LimitUse
+from anchor.conventions.client_limits import LimitUse
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.services import watch
 from anchor.etcd.services.watch import WatchService
 from anchor.etcd.services.watcher import Watcher
+from anchor.event_loop import yielding
+from anchor.event_loop.request_trace import client_address
 from anchor.node.watch import fan_out
 from anchor.replica.errors import NoLeader
-from anchor.system import yielding
-from anchor.system.request_trace import client_address
 from tests.etcd.watch.client import TIMEOUT_SECONDS, open_watch_stream
 from tests.etcd.watch.memory_node import running_memory_node
 

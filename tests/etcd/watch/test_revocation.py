@@ -7,7 +7,7 @@ from base64 import b64encode
 import pytest
 
 from anchor import client as python_client
-from anchor.cli.output import describe_error
+from anchor.cli.terminal.output import describe_error
 from tests.cluster.harness.passwords import ETCDCTL_TIMEOUTS
 from tests.cluster.processes import running_cluster
 from tests.etcd.logins import END, PASSWORD, Call, Client, create_watch, enable_auth

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from anchor.client_limits import LimitUse
+from anchor.conventions.client_limits import LimitUse
 from anchor.fsm import (
     CloseSession,
     KeepAlive,

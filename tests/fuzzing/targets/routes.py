@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING, Any
 from unittest import mock
 from urllib.parse import unquote_to_bytes
 
-from anchor import bench
 from anchor.api import etcd_gateway
 from anchor.api.admin import events
 from anchor.api.app import create_app
 from anchor.api.kv import queries
 from anchor.api.limits import Limits
+from anchor.reports import load_test as bench
 from anchor.security.access_policy import NO_CALLER, current_caller
 from tests.api.auth.secured_app import TABLE, SecuredApp
 from tests.api.stores import running_store

@@ -11,10 +11,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli import systemd
-from anchor.cli.commands.install import RunInstall
-from anchor.cli.commands.recover import MEMBERS_OPTION
-from anchor.cli.commands.secure import SECURE_OPTIONS
+from anchor.cli.commands.access.secure import SECURE_OPTIONS
+from anchor.cli.commands.backups.recover import MEMBERS_OPTION
+from anchor.cli.commands.installation.install import RunInstall
 from anchor.cli.options.options import (
     DASHBOARD_OPTIONS,
     NODE_OPTIONS,
@@ -23,14 +22,15 @@ from anchor.cli.options.options import (
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.cli.parse.subcommands import SUBCOMMANDS
+from anchor.cli.serve import systemd
+from anchor.conventions.text import printable
 from anchor.settings import split_address
-from anchor.system.text import printable
 from tests.fuzzing.target import Target, kind_of, require
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from anchor.cli.systemd import Setting
+    from anchor.cli.serve.systemd import Setting
     from anchor.settings import Settings
 
 OPTIONS = [

@@ -50,7 +50,7 @@ PARSERS = (
     Mutant(
         "short-csv-row-unhandled",
         "a CSV row with one column causes a traceback",
-        "cli/importers/csv_table.py",
+        "formats/csv_table.py",
         "    except ValueError as error:",
         "    except UnicodeError as error:",
         _found_by("imports", "Error"),

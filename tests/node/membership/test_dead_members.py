@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, cast
 import gevent
 import pytest
 
+from anchor.conventions.units import format_duration
 from anchor.node.events import Events
 from anchor.node.membership.dead_members import (
     MIN_STABLE_SECONDS,
@@ -17,7 +18,6 @@ from anchor.node.membership.dead_members import (
     no_member_ever_left,
 )
 from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
-from anchor.system.units import format_duration
 from anchor.transport import Identification, Unreachable
 from tests.node.membership.harness import membership_of, run_during
 from tests.replica.replicas import IDS, World

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
+from anchor.event_loop.yielding import yield_to_loop
 from anchor.node.monitoring import stalls
 from anchor.node.monitoring.stalls import RecentMaximum, StallMonitor
-from anchor.system.yielding import yield_to_loop
 from tests.node.monitoring.fake_node import FakeNode
 
 if TYPE_CHECKING:

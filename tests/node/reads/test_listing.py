@@ -8,6 +8,7 @@ import gevent
 import pytest
 from gevent.util import wrap_errors
 
+from anchor.event_loop import yielding
 from anchor.fsm import ListedKey, ListQuery, encode_delete, encode_put
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import PAGE_SLOTS, ReadContext
@@ -15,7 +16,6 @@ from anchor.node.reads.downloads import MAX_BACKUPS
 from anchor.node.reads.listing import PAGE_BYTES, ReadPosition, page_of
 from anchor.replica.errors import Overloaded, Stopping
 from anchor.storage import StorageError
-from anchor.system import yielding
 from tests.api.stores import running_store
 from tests.waiting import run_until
 

@@ -11,13 +11,13 @@ import gevent
 import pytest
 from gevent.event import AsyncResult
 
+from anchor.event_loop.request_trace import current_requester
 from anchor.fsm import KeepAlive, OpenSession, SessionResult, encode_command
 from anchor.node.requests import renewal_policy, renewals
 from anchor.node.requests.completions import PendingRequest
 from anchor.node.requests.forwarding import Forwarding
 from anchor.node.requests.request import Write
 from anchor.replica.errors import CommitUnknown
-from anchor.system.request_trace import current_requester
 from anchor.transport import ForwardRequest, TransportError
 from tests.node.requests.callbacks import completion_queue
 from tests.replica.replicas import World, submit

@@ -13,6 +13,7 @@ from greenlet import GreenletExit, getcurrent, greenlet
 
 from anchor.etcd.errors import EtcdError
 from anchor.etcd.service import EtcdService
+from anchor.event_loop.budget import ReclaimingBudget
 from anchor.fsm import LiveKeys, load_revocations
 from anchor.node.consistency import Consistency
 from anchor.node.reads.caches import ReadCaches
@@ -20,7 +21,6 @@ from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.node.requests.request import Write
 from anchor.replica.errors import NodeError, Removed
 from anchor.settings import HISTORY_PROTOCOL, PROTECTED_LEASES_PROTOCOL
-from anchor.system.budget import ReclaimingBudget
 from tests.fsm.counting import counter_of, finish
 from tests.simulation.world.node import TICK_MS
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from anchor.cli import preflight
 from anchor.cli.parse.parser import parse_command_line
+from anchor.cli.serve import preflight
 from anchor.security.witness_location import WitnessCredentials, parse_location
 
 

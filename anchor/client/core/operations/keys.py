@@ -17,7 +17,7 @@ from anchor.client.history.points import to_point
 from anchor.client.history.reader import read_point, resolve
 from anchor.client.items import ItemReader
 from anchor.client.transactions import Outcome, checked_part, outcome_of, ttl_text
-from anchor.effects import Effect
+from anchor.conventions.effects import Effect
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -23,6 +23,7 @@ from anchor.client.core.resolver import name_of
 from anchor.client.endpoints import host_and_port
 from anchor.client.errors import BadCredentials
 from anchor.client.sync_io import connect
+from anchor.conventions.numeric_id import numeric_id
 from anchor.node.witness.stores.interface import (
     MAX_RECORD_BYTES,
     Stored,
@@ -30,7 +31,6 @@ from anchor.node.witness.stores.interface import (
     WitnessError,
 )
 from anchor.security.witness_location import origins_of
-from anchor.system.numeric_id import numeric_id
 
 if TYPE_CHECKING:
     from anchor.security.witness_location import WitnessCredentials

@@ -1,4 +1,4 @@
-// Finds rollouts and reads their keys, whose layout anchor/cli/delivery/rollout.py describes.
+// Finds rollouts and reads their keys, whose layout anchor/delivery/rollout/host.py describes.
 // Names, keys and values are byte strings.
 
 import { getJson } from "../../lib/api.js";

@@ -1,5 +1,5 @@
 // Derives each host's state with regard to the current keys, as `survey` in
-// anchor/cli/delivery/status.py does for the `rollout` subcommand.
+// anchor/cli/commands/configure/rollout.py does for the `rollout` subcommand.
 
 /**
  * Return the hosts in order, including those that died during a change.

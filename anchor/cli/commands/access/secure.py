@@ -1,0 +1,226 @@
+"""The ``secure`` subcommand: creates certificates, keys and the administrator token."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shlex
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from anchor.cli.options import value_types
+from anchor.cli.options.loader import unknown_variables
+from anchor.cli.options.options import OWN, Option
+from anchor.cli.parse.actions import LocalPlan, Plan
+from anchor.cli.parse.sources import Sources
+from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax
+from anchor.cli.terminal.errors import fail, print_note
+from anchor.cli.terminal.output import ERROR, OK
+from anchor.cli.usage.help import format_options
+from anchor.conventions.text import printable
+from anchor.security.names import (
+    ADMIN_HASH_FILE,
+    ADMIN_TOKEN_FILE,
+    ANY_NODE,
+    CA_FILE,
+    CA_KEY_FILE,
+    linked_directory,
+    set_default_directory,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+HOST_OPTIONS = (
+    Option("node", "ID=HOST,...", value_types.nodes_and_hosts, OWN,
+           "a node's ID, and the IP addresses and host names that clients use for it", "list"),
+    Option("any-node", "HOST,...", value_types.certificate_hosts, OWN,
+           "one certificate shared by all nodes, such as the pods of a StatefulSet; *.NAME is a "
+           "wildcard", "list"),
+)  # fmt: skip
+SECURE_OPTIONS = (
+    *HOST_OPTIONS,
+    Option("user", "NAME,...", value_types.user_names, OWN,
+           "with add: issue a client certificate for this user", "list"),
+)  # fmt: skip
+
+_ACTIONS = {
+    "new": Syntax(HOST_OPTIONS, summary="create a CA", takes_path=True),
+    "add": Syntax(SECURE_OPTIONS, summary="issue more certificates", takes_path=True),
+    "renew": Syntax(summary="reissue all certificates", takes_path=True),
+    "admin": Syntax(summary="replace the administrator token", takes_path=True),
+}
+_ACTIONS_WITHOUT_FLAGS = ("renew", "admin")
+
+
+@dataclass(frozen=True, slots=True)
+class RunSecure(LocalPlan):
+    """Run ``secure ACTION`` on ``directory``. ``nodes`` maps node IDs to host names."""
+
+    action: str
+    directory: Path
+    nodes: Mapping[str, tuple[str, ...]]
+    users: tuple[str, ...] = ()
+
+
+def run(plan: RunSecure) -> int:
+    """Run the subcommand and return the exit code."""
+    from anchor.security import pki_directory  # noqa: PLC0415 - loads cryptography
+
+    directory = plan.directory
+    try:
+        if plan.action == "new":
+            paths = pki_directory.create(directory, plan.nodes)
+        elif plan.action == "add":
+            paths = pki_directory.add(directory, plan.nodes, plan.users)
+        elif plan.action == "renew":
+            paths = pki_directory.renew(directory)
+        else:
+            paths = pki_directory.replace_administrator(directory)
+        warning = (
+            pki_directory.ca_expiry_warning(directory) if plan.action in {"add", "renew"} else ""
+        )
+    except pki_directory.PkiError as error:
+        return fail(f"secure {plan.action}", str(error), ERROR)
+    except OSError as error:
+        reason = f"{error.filename or directory}: {error.strerror or error}"
+        return fail(f"secure {plan.action}", reason, ERROR)
+    action = "Renewed" if plan.action == "renew" else "Created"
+    if plan.action == "admin":
+        print(_admin_token_message(directory), flush=True)
+    else:
+        print(f"{action} {', '.join(map(_display_path, paths))}.\n{_next_steps(plan)}", flush=True)
+    if warning:
+        print_note(warning)
+    return OK
+
+
+def _admin_token_message(directory: Path) -> str:
+    from anchor.security.users import hash_token, token_id  # noqa: PLC0415 - loads protobuf
+
+    token = directory / ADMIN_TOKEN_FILE
+    shown_id = token_id(hash_token(token.read_bytes().strip()))
+    lines = [f"New administrator token: {_display_path(token)} (ID {shown_id} in 'token list')."]
+    if (directory / CA_FILE).exists():
+        lines.append(
+            f"To activate it, copy the new {ADMIN_HASH_FILE} to a running node's directory."
+        )
+        lines += _make_default(directory)
+    else:
+        lines += [
+            f"To activate it, run a node with --secure {_display_path(directory)} in addition to",
+            "--tls-cert or the other TLS flags (anchor.pyz help certificates).",
+            f"Nodes need only {ADMIN_HASH_FILE}.",
+        ]
+    return "\n".join(lines)
+
+
+def _next_steps(plan: RunSecure) -> str:
+    if plan.action == "renew":
+        return "Copy the files to their machines. Running nodes reload them automatically."
+    if not plan.nodes:
+        return (
+            "Copy the certificate and key to the client. Then grant the user permissions:\n"
+            f"  anchor.pyz user grant {shlex.quote(plan.users[0])} --read PREFIX"
+        )
+    lines = [
+        "Copy each node's directory to its machine, and add this flag to the node's options:",
+        "  --secure DIR",
+    ]
+    if plan.action == "new":
+        files = [_display_path(plan.directory / name) for name in
+                 (CA_FILE, ADMIN_TOKEN_FILE, CA_KEY_FILE)]  # fmt: skip
+        lines += [
+            f"Clients need {files[0]}. {files[1]} grants full access, and",
+            f"{files[2]} can sign a certificate for any identity: keep both secret.",
+        ]
+        lines += _make_default(plan.directory)
+    return "\n".join(lines)
+
+
+def _make_default(directory: Path) -> list[str]:
+    with contextlib.suppress(OSError):  # clients then need --ca and --token-file
+        previous = linked_directory(os.environ)
+        set_default_directory(directory, os.environ)
+        lines = ["Your subcommands and Python clients on this machine now use these by default."]
+        if previous is not None and _read_ca(previous) != _read_ca(directory):
+            ca_path, token = (
+                _display_path(previous / name) for name in (CA_FILE, ADMIN_TOKEN_FILE)
+            )
+            lines += [
+                f"The previous default was {_display_path(previous)}. For that cluster, pass:",
+                f"  --ca {ca_path} --token-file {token}",
+            ]
+        return lines
+    return []
+
+
+def _read_ca(directory: Path) -> bytes:
+    return (directory / CA_FILE).read_bytes()
+
+
+def _display_path(path: Path) -> str:
+    with contextlib.suppress(OSError, ValueError):
+        return f"./{path.absolute().relative_to(Path.cwd())}"
+    return str(path)
+
+
+def _parse(line: CommandLine) -> Plan:
+    flags, problems = line.flags, line.problems
+    sources = Sources(flags.options)
+    nodes = dict(sources.get("node", {}))
+    if "any-node" in sources.given:
+        nodes[ANY_NODE] = sources.get("any-node", ())
+    users = sources.get("user", ())
+    action, *operands = line.operands or ("",)
+    directory = _directory_operand(operands, action, problems)
+    if action not in _ACTIONS:
+        problem = f"unknown action {printable(action, 60)}" if action else "missing action"
+        problems[:] = [f"secure: {problem}; use new, add, renew or admin"]
+    elif action in _ACTIONS_WITHOUT_FLAGS and flags.options:
+        problems.append(f"secure {action}: applies to the whole directory; remove the flags")
+    elif action == "new" and users:
+        problems.append("--user: applies only to secure add")
+    elif action not in _ACTIONS_WITHOUT_FLAGS and not (flags.options or flags.unknown):
+        problems.append(f"secure {action}: specify a node, such as --node node1=10.0.0.1")
+    if problems:
+        return line.usage_errors()
+    return RunSecure(
+        action, directory, nodes, users, warnings=tuple(unknown_variables(line.environ))
+    )
+
+
+def _directory_operand(operands: Sequence[str], action: str, problems: list[str]) -> Path:
+    if len(operands) != 1:
+        problems.append(f"secure {action}: usage: secure {action} DIR")
+        return Path()
+    try:
+        return value_types.directory(operands[0])
+    except ValueError as error:
+        problems.append(f"secure {action}: {error}")
+        return Path()
+
+
+def _help(program: str) -> str:
+    return f"""\
+{program} secure new DIR --node ID=HOST,... --node ...
+  create a CA and certificates, for a new cluster or to enable TLS on one
+{program} secure add DIR [--node ID=HOST,...] [--user NAME]
+  issue certificates for more nodes or users
+{program} secure renew DIR
+  reissue all certificates for another 825 days
+{program} secure admin DIR
+  replace a lost administrator token; DIR may also be a node's subdirectory
+
+DIR gets one subdirectory per node. Copy it to the node's machine and start the
+node with --secure SUBDIRECTORY. Certificates are also valid for localhost. Only
+renew overwrites existing certificates; running nodes reload them automatically.
+Clients need ca.crt. admin.token is the administrator's token. ca.key signs new
+certificates: do not store it on any node.
+
+Options
+{format_options(SECURE_OPTIONS)}"""
+
+
+SUBCOMMANDS = {"secure": LocalSubcommand(_parse, _help, Syntax(SECURE_OPTIONS), actions=_ACTIONS)}

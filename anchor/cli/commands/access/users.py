@@ -1,0 +1,279 @@
+"""The ``token …`` and ``user …`` subcommands, which manage users and their permissions."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from datetime import UTC, datetime
+from functools import partial
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
+
+from anchor.cli.options import value_types
+from anchor.cli.options.options import OWN, Option, switch
+from anchor.cli.parse.subcommands import Subcommand
+from anchor.cli.terminal.errors import INFO, fail, print_error, print_line
+from anchor.cli.terminal.output import ERROR, OK, USAGE, print_ok, table, write, write_json
+from anchor.cli.terminal.streams import OutputError
+from anchor.client import Client, Refused
+from anchor.conventions.text import printable
+from anchor.conventions.units import format_exact_duration
+from anchor.security.tokens import MAX_TTL_DAYS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from anchor.cli.parse.actions import RunSubcommand
+
+GRANT_OPTIONS: tuple[Option, ...] = (
+    Option("read", "PREFIX,...", value_types.keys, OWN,
+           "permission to read keys with this prefix; '' means all keys", "list"),
+    Option("write", "PREFIX,...", value_types.keys, OWN,
+           "permission to write and delete keys with this prefix", "list"),
+    Option("read-key", "KEY,...", value_types.keys, OWN, "permission to read this key", "list"),
+    Option("write-key", "KEY,...", value_types.keys, OWN,
+           "permission to write this key", "list"),
+)  # fmt: skip
+GRANT_SWITCHES = (
+    switch("state", "permission to read status, events and metrics"),
+    switch("compact", "permission to compact the history"),
+    switch("admin", "all permissions"),
+)
+
+_TOKEN_OPTIONS = (
+    Option("ttl", "TIME", value_types.milliseconds(1000, MAX_TTL_DAYS * 86_400_000, 1000), OWN,
+           "let the token expire after this time, such as 30d"),
+    Option("label", "TEXT", str, OWN, "what the token is for, shown by 'token list'"),
+)  # fmt: skip
+
+_ACTIONS = ("read", "write")
+
+
+def new_token(client: Client, plan: RunSubcommand) -> int:
+    """Create a token and print only the token on stdout, so that scripts can capture it."""
+    (name,) = plan.operands
+    grants = requested_grants(plan)
+    body = dict(grants)
+    if "ttl" in plan.options:
+        body["ttl"] = format_exact_duration(plan.options["ttl"])
+    if "label" in plan.options:
+        body["label"] = plan.options["label"]
+    response = client.administer("POST", f"{_user_path(name)}/tokens", body or None)
+    try:
+        write(f"{response['token']}\n".encode())
+    except OutputError as error:
+        reason = f"{error}; revoke the lost token with 'token revoke {response['id']}'"
+        return fail(f"token new {name}", reason, ERROR)
+    expires = response.get("expires")
+    expiry = f"expires at {_format_time(expires)}" if expires else "never expires"
+    print_line(f"the token has the ID {response['id']} and {expiry}", INFO)
+    if response.get("origin") == "open":
+        print_error(
+            "warning: the cluster is open, so anybody can create tokens; after 'etcdctl auth "
+            "enable', 'doctor' asks you to replace this one"
+        )
+    _warn_about_wildcards(grants)
+    return OK
+
+
+def tokens(client: Client, plan: RunSubcommand) -> int:
+    """Print one row per token."""
+    absent = {"expires": None, "label": "", "origin": None}  # older nodes omit them
+    listed = [
+        {"id": token["id"], "user": user["name"], **absent, **token}
+        for user in client.administer("GET", "/users")["users"]
+        for token in user["tokens"]
+    ]
+    if plan.as_json:
+        write_json({"tokens": listed})
+        return OK
+    rows = [
+        (
+            token["id"],
+            token["user"],
+            _format_date(token["created"]),
+            _format_expiry(token["expires"]),
+            token["label"],
+        )
+        for token in listed
+    ]
+    write(table(("ID", "USER", "CREATED", "EXPIRES", "LABEL"), rows).encode())
+    return OK
+
+
+def revoke_token(client: Client, plan: RunSubcommand) -> int:
+    """Revoke a token."""
+    client.administer("DELETE", f"/tokens/{quote(plan.operands[0], safe='')}")
+    return print_ok()
+
+
+def users(client: Client, plan: RunSubcommand) -> int:  # noqa: ARG001 - common handler signature
+    """Print one row per user."""
+    rows = [
+        (
+            user["name"],
+            len(user["tokens"]),
+            ", ".join(f"{action} {target}" for action, target in _permissions(user)),
+        )
+        for user in client.administer("GET", "/users")["users"]
+    ]
+    write(table(("NAME", "TOKENS", "MAY"), rows).encode())
+    return OK
+
+
+def show(client: Client, plan: RunSubcommand) -> int:
+    """Print one row per permission of a user."""
+    user = client.administer("GET", _user_path(plan.operands[0]))
+    write(table(("MAY", "WHAT"), [*_permissions(user)]).encode())
+    return OK
+
+
+def remove(client: Client, plan: RunSubcommand) -> int:
+    """Delete a user and its tokens."""
+    client.administer("DELETE", _user_path(plan.operands[0]))
+    return print_ok()
+
+
+def change_permissions(client: Client, plan: RunSubcommand) -> int:
+    """Grant or revoke a user's permissions."""
+    operation = plan.subcommand.removeprefix("user ")
+    grants = requested_grants(plan)
+    if not grants:
+        reason = "specify the permissions, such as --read app/"
+        return fail(f"user {operation} {plan.operands[0]}", reason, USAGE)
+    path = _user_path(plan.operands[0])
+    if operation == "revoke":
+        _revoke(client, path, grants)
+    else:
+        client.administer("POST", path, {"grant": grants})
+        _warn_about_wildcards(grants)
+    return print_ok()
+
+
+def requested_grants(plan: RunSubcommand) -> dict[str, object]:
+    """Return the permissions that the flags name, in the HTTP API's format."""
+    grants: dict[str, object] = {
+        name: [
+            *({"prefix": prefix} for prefix in plan.options.get(name, ())),
+            *({"key": key} for key in plan.options.get(f"{name}-key", ())),
+        ]
+        for name in _ACTIONS
+    }
+    grants |= {each.name: each.flag in plan.switches for each in GRANT_SWITCHES}
+    return {name: granted for name, granted in grants.items() if granted}
+
+
+def _warn_about_wildcards(grants: Mapping[str, Any]) -> None:
+    """Warn about each ``*``, which ``user list`` prints after a prefix but which matches itself."""
+    for action in _ACTIONS:
+        for grant in grants.get(action, ()):
+            flag = f"--{action}-key" if "key" in grant else f"--{action}"
+            text = grant.get("key") or grant.get("prefix", "")
+            if "*" in text:
+                prefix = shlex.quote(text.partition("*")[0])
+                print_error(
+                    f"warning: {flag} {shlex.quote(text)}: '*' is no wildcard and matches only "
+                    f"itself; for all keys that start with {prefix}, use --{action} {prefix}"
+                )
+
+
+def _revoke(client: Client, path: str, grants: Mapping[str, Any]) -> None:
+    """Revoke permissions, each spelled as it was granted or else as ``user list`` prints it."""
+    try:
+        user = client.administer("GET", path)
+    except Refused as error:
+        if error.status != 404:
+            raise
+        user = {}
+    revoked, warnings = dict(grants), []
+    for action in grants.keys() & _ACTIONS:
+        held = user.get(action, [])
+        by_text = {printable(_describe(grant)): grant for grant in held}
+        whole = ",".join(grant["prefix"] for grant in grants[action] if "prefix" in grant)
+        requested = grants[action]
+        if "," in whole and whole in by_text:  # one grant, which the flag's parser has split
+            requested = [{"prefix": whole}, *(grant for grant in requested if "key" in grant)]
+        revoked[action] = [
+            grant if grant in held else by_text.get(grant.get("prefix", ""), grant)
+            for grant in requested
+        ]
+        warnings += [
+            f"warning: revoked the prefix with a literal '*', but the user may still {action} "
+            f"{text}; run the command again to revoke that too"
+            for text, grant in by_text.items()
+            if {"prefix": text} in revoked[action] and grant not in revoked[action]
+        ]
+    client.administer("POST", path, {"revoke": revoked})
+    for warning in warnings:
+        print_error(warning)
+
+
+def _describe(grant: Mapping[str, str]) -> str:
+    return f"the key {grant['key']}" if "key" in grant else f"{grant['prefix']}*"
+
+
+def _permissions(user: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    for action in _ACTIONS:
+        for grant in user[action]:
+            yield action, _describe(grant)
+    if user["state"]:
+        yield "see", "the state"
+    if user.get("compact"):  # older nodes omit it
+        yield "compact", "the history"
+    if user["admin"]:
+        yield "do", "everything"
+    for role in user["roles"]:
+        yield "do", f"what the role {role} may"
+
+
+def _user_path(name: str) -> str:
+    return f"/users/{quote(name, safe='@')}"
+
+
+def _format_date(seconds: float) -> str:
+    return datetime.fromtimestamp(seconds, UTC).date().isoformat()
+
+
+def _format_time(seconds: float) -> str:
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def _format_expiry(expires: int | None) -> str:
+    if expires is None:
+        return "never"
+    return _format_time(expires) if expires > time.time() else "expired"
+
+
+_subcommand = partial(
+    Subcommand,
+    no_route_reason="this node has users only with --secure; upgrade it (see 'help security')",
+)
+
+SUBCOMMANDS = {
+    "token new": _subcommand(
+        new_token, (1, 1),
+        "Prints the token, which cannot be retrieved later, and its ID on stderr. A new user is "
+        "created with the given permissions. An existing user gets an additional token with its "
+        "current permissions.",
+        options=(*GRANT_OPTIONS, *_TOKEN_OPTIONS), switches=GRANT_SWITCHES,
+    ),
+    "token list": _subcommand(tokens, (0, 0)),
+    "token revoke": _subcommand(
+        revoke_token, (1, 1),
+        "ID is shown by 'token list'. The last administrator token cannot be revoked.",
+    ),
+    "user list": _subcommand(users, (0, 0)),
+    "user show": _subcommand(show, (1, 1)),
+    "user grant": _subcommand(
+        change_permissions, (1, 1),
+        "Creates the user if necessary, for example one that authenticates with a certificate.",
+        options=GRANT_OPTIONS, switches=GRANT_SWITCHES,
+    ),
+    "user revoke": _subcommand(
+        change_permissions, (1, 1),
+        "Specify each permission as it was granted, or as 'user show' prints it. Watches that "
+        "depend on it are canceled immediately.",
+        options=GRANT_OPTIONS, switches=GRANT_SWITCHES,
+    ),
+    "user remove": _subcommand(remove, (1, 1)),
+}  # fmt: skip

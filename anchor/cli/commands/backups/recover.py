@@ -1,0 +1,310 @@
+"""The ``recover`` subcommand: shows a stopped node's state and forces a new membership.
+
+:mod:`anchor.backup.recovery` explains what it changes on disk and why that is safe.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+import textwrap
+import uuid
+from dataclasses import dataclass
+from types import MappingProxyType
+from typing import TYPE_CHECKING
+
+from anchor.cli.commands.backups.snapshot import RESTORE_OPTIONS, SKIP_HASH_SWITCH
+from anchor.cli.options import value_types
+from anchor.cli.options.loader import read_environment, unknown_variables
+from anchor.cli.options.options import JSON_SWITCH, NODE_OPTIONS, OWN, YES_SWITCH, Option, switch
+from anchor.cli.parse.actions import LocalPlan, Plan
+from anchor.cli.parse.node import COMMON_SETTINGS
+from anchor.cli.parse.sources import Sources
+from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
+from anchor.cli.terminal.errors import fail
+from anchor.cli.terminal.output import ERROR, OK, USAGE, table
+from anchor.cli.usage.help import EXIT_CODES, WIDTH, format_columns, format_options
+from anchor.conventions.effects import Effect
+from anchor.conventions.text import printable
+from anchor.security.witness_location import WitnessCredentials
+from anchor.settings import Settings
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+    from pathlib import Path
+
+    from anchor.backup.recovery import Survivor
+    from anchor.cli.commands.backups.recover_witness import WitnessReport
+
+# A flag only: an environment variable must not trigger a recovery.
+MEMBERS_OPTION = Option(
+    "members", "ID=HOST:PORT,...", value_types.members, OWN,
+    "the new set of voters, including this node; usually only this node", "list",
+)  # fmt: skip
+_SHOW_SWITCH = switch("show", "show the node's state without changing anything")
+_NO_FENCE_SWITCH = switch("no-fence", "leave the witness to the old cluster")
+
+# These find the data, and the credentials for its witness.
+_NODE_OPTIONS = tuple(
+    option for option in NODE_OPTIONS if option.name == "dir" or option.name.startswith("witness")
+)
+
+
+@dataclass(frozen=True, slots=True)
+class RunRecover(LocalPlan):
+    """Force a new membership on a stopped node's data directory, or only ``show`` its state."""
+
+    directory: Path
+    members: Mapping[str, str]
+    witness_credentials: WitnessCredentials
+    show: bool = False
+    as_json: bool = False
+    confirmed: bool = False
+    may_fence: bool = True
+
+
+def run(plan: RunRecover) -> int:
+    """Run the subcommand and return the exit code."""
+    from anchor.backup import recovery  # noqa: PLC0415 - loads RocksDB
+    from anchor.cli.commands.backups.recover_witness import WitnessReport  # noqa: PLC0415 - the same
+    from anchor.storage import StorageError  # noqa: PLC0415 - the same
+
+    os.umask(0o077)
+    try:
+        state = recovery.examine(plan.directory)
+        witness = WitnessReport.read(state, plan.witness_credentials)
+        if plan.show:
+            print((_as_json if plan.as_json else _describe)(state, witness), flush=True)
+            return OK
+        if errors := recovery.validate_members(state, plan.members):
+            return _fail(USAGE, (f"--members: {message}" for message in errors))
+        if not plan.confirmed and not sys.stdin.isatty():
+            return _fail(USAGE, ["cannot ask for confirmation without a terminal; pass --yes"])
+        print(_describe(state, witness), _warning(state, witness, plan), sep="\n\n", flush=True)
+        if not plan.confirmed and not _is_confirmed(state):
+            return _fail(ERROR, [Effect.NONE.explain("not confirmed", "changed")])
+        if witness is not None and plan.may_fence:
+            witness.fence()  # first, because the recovered directory no longer knows the witness
+        recovered = recovery.recover(state, plan.members, uuid.uuid4().hex)
+    except StorageError as error:
+        return _fail(ERROR, [str(error)])
+    print("\n" + _next_steps(recovered), flush=True)
+    return OK
+
+
+def _is_confirmed(state: Survivor) -> bool:
+    node_id = state.identity.node_id
+    try:
+        return input(f"\nType {node_id} to confirm: ").strip() == node_id
+    except EOFError:
+        return False
+
+
+def _as_json(state: Survivor, witness: WitnessReport | None) -> str:
+    configuration = state.configuration
+    fields: dict[str, object] = {
+        "directory": str(state.path),
+        "node_id": state.identity.node_id,
+        "cluster_id": state.identity.cluster_id,
+        "term": state.term,
+        "last_log_term": state.last_term,
+        "last_log_index": state.last_index,
+        "first_log_index": state.first_index,
+        "applied_index": state.applied_index,
+        "configuration_index": state.configuration_index,
+        "members": [
+            {"id": member.id, "address": member.address, "role": _role(state, member.id)}
+            for _, member in sorted(configuration.members.items())
+        ],
+    }
+    if witness is not None:
+        fields["witness"] = witness.as_json()
+    return json.dumps(fields, indent=2)
+
+
+def _role(state: Survivor, member_id: str) -> str:
+    configuration = state.configuration
+    if member_id in configuration.learners:
+        return "learner"
+    return "voter" if member_id in configuration.voters else "leaving"
+
+
+def _describe(state: Survivor, witness: WitnessReport | None) -> str:
+    identity = state.identity
+    members = [
+        (
+            member.id,
+            member.address,
+            _role(state, member.id),
+            "this node" if member.id == identity.node_id else "",
+        )
+        for _, member in sorted(state.configuration.members.items())
+    ]
+    committed = f"to {state.applied_index} for certain"
+    return "\n".join(
+        (
+            printable(f"{identity.node_id} of cluster {identity.cluster_id}, in {state.path}"),
+            "",
+            table(
+                ("LAST TERM", "LAST INDEX", "COMMITTED", "CURRENT TERM"),
+                [(state.last_term, state.last_index, committed, state.term)],
+            ),
+            table(("MEMBER", "ADDRESS", "PART", ""), members).rstrip(),
+            *(() if witness is None else ("", _wrap(witness.describe()))),
+            *(("", _wrap(advice)) if (advice := _restore_advice(state)) else ()),
+        )
+    )
+
+
+def _restore_advice(state: Survivor) -> str:
+    """Offer the archive, which may have the writes that only the lost nodes had."""
+    from anchor.backup.scheduled.location_memory import read_remembered  # noqa: PLC0415 - as in run
+
+    remembered = read_remembered(state.path)
+    if not any("@" in name for name in remembered.holdings.names):
+        return ""
+    location = printable(remembered.address, 1000)
+    return (
+        f"The cluster has continuous backup. Check 'snapshot info {location}' first: if it "
+        f"has later writes, 'snapshot restore {location}' keeps them, and a recovery does not."
+    )
+
+
+def _warning(state: Survivor, witness: WitnessReport | None, plan: RunRecover) -> str:
+    """Describe the recovery and the writes that it may lose."""
+    index, term, committed = state.last_index, state.last_term, state.applied_index
+    removed = sorted(state.configuration.members.keys() - plan.members.keys())
+    removal = f"{', '.join(removed)} will be removed"
+    lines = [
+        "The new members will be " + ", ".join(f"{i} at {a}" for i, a in plan.members.items()) + "."
+        if len(plan.members) > 1
+        else f"{state.identity.node_id} will be the only member of a new cluster.",
+        (
+            f"Every write after entry {index} of term {term} will be LOST, including acknowledged "
+            "writes that only other nodes have. Run --show on each surviving node, and recover the "
+            "one with the highest last term, then the highest last index."
+        ),
+    ]
+    if index > committed:
+        lines.append(
+            f"Entries {committed + 1} to {index} may never have been committed. They will be now."
+        )
+    if removed and len(plan.members) > 1:
+        lines.append(
+            f"{removal} and must NEVER be restarted with the current data: wipe the data "
+            "directories. Do not recover the other members: they will follow this node."
+        )
+    elif removed:
+        lines.append(
+            f"{removal} and cannot join the new cluster with the current data. Wipe the data "
+            "directories, then join the nodes again."
+        )
+    if witness is not None:
+        lines.append(witness.warning(removed, may_fence=plan.may_fence))
+    return "\n".join(map(_wrap, lines))
+
+
+def _wrap(paragraph: str) -> str:
+    return textwrap.fill(paragraph, WIDTH, break_long_words=False, break_on_hyphens=False)
+
+
+def _next_steps(recovered: Survivor) -> str:
+    members = recovered.configuration.members
+    own = members[recovered.identity.node_id]
+    return _wrap(
+        f"Recovered cluster {recovered.identity.cluster_id} at entry {recovered.last_index} "
+        f"of term {recovered.last_term}, with the members {', '.join(sorted(members))}. "
+        f"Start {own.id} with the peer address {own.address}."
+    )
+
+
+def _fail(code: int, lines: Iterable[str]) -> int:
+    for line in lines:
+        fail("recover", line, code)
+    return code
+
+
+def _parse(line: CommandLine) -> Plan:
+    flags, problems = line.flags, line.problems
+    from_environment = read_environment(line.environ, _NODE_OPTIONS, problems, flags.options)
+    sources = Sources({**from_environment, **flags.options})
+    show, yes = "--show" in flags.switches, "--yes" in flags.switches
+    problems += [
+        f"{printable(argument, 60)}: unexpected argument; separate members with commas"
+        for argument in line.operands
+    ]
+    if "dir" not in sources.given:
+        problems.append("--dir: is required; specify the data directory of a stopped node")
+    if show and ("members" in sources.given or yes):
+        problems.append("--show: cannot be combined with --members or --yes")
+    if "--json" in flags.switches and not show:
+        problems.append("--json: requires --show")
+    if not show and "members" not in sources.given and not flags.unknown:
+        problems.append(
+            "--members: is required; usually only this node, such as --members node1=localhost:7001"
+        )
+    if problems:
+        return line.usage_errors()
+    return RunRecover(
+        sources.get("dir"),
+        MappingProxyType(sources.get("members", {})),
+        _witness_credentials(sources),
+        show,
+        "--json" in flags.switches,
+        yes,
+        "--no-fence" not in flags.switches,
+        warnings=tuple(unknown_variables(line.environ)),
+    )
+
+
+def _witness_credentials(sources: Sources) -> WitnessCredentials:
+    given = {
+        COMMON_SETTINGS[name]: sources.get(name) for name in sources.given if "witness" in name
+    }
+    return WitnessCredentials.from_settings(Settings("", 0, sources.get("dir"), **given))
+
+
+def _help(program: str) -> str:
+    directory = format_columns([("--dir PATH", "data directory of the stopped node")])
+    as_json = switch("json", "with --show: print JSON")
+    options = format_options((MEMBERS_OPTION, _SHOW_SWITCH, as_json, YES_SWITCH, _NO_FENCE_SWITCH))
+    return f"""\
+{program} recover --dir PATH --show [--json]
+  show the state of a stopped node
+{program} recover --dir PATH --members ID=HOST:PORT,... [--yes]
+  force a new membership on that node
+
+Use recover only if a majority of the voters have lost their data. Writes that
+they acknowledged without this node are lost. Run --show on every surviving node
+and choose the one whose last log entry has the highest term, then the highest
+index. recover shows what may be lost and asks for confirmation.
+
+If --members lists only this node, it starts a new cluster with a new cluster
+ID, which rejects members of the old one. Wipe the other nodes' data directories
+and join them again. If it lists several nodes, the others keep their data and
+follow this one; never start the omitted members again. Recover only one node.
+
+If the cluster has a witness, recover fences it, so that an omitted member
+cannot lead again. Pass the node's --witness flags and AWS_* variables.
+
+Step-by-step instructions: {program} help backups
+
+Options
+{directory}
+{options}
+
+{EXIT_CODES}"""
+
+
+SUBCOMMANDS = {
+    "recover": LocalSubcommand(
+        _parse,
+        _help,
+        Syntax(
+            (*_NODE_OPTIONS, MEMBERS_OPTION),
+            (JSON_SWITCH, _SHOW_SWITCH, YES_SWITCH, _NO_FENCE_SWITCH),
+        ),
+        inapplicable("recover", *RESTORE_OPTIONS, SKIP_HASH_SWITCH),
+    )
+}

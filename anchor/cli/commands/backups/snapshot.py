@@ -1,0 +1,300 @@
+"""The ``snapshot save``, ``info`` and ``restore`` subcommands.
+
+:mod:`anchor.cli.archive` does the work, for one file or a whole location. ``snapshot restore``
+accepts node options, because it creates a node's data directory.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from anchor.cli.commands.dispatch import connect
+from anchor.cli.options import value_types
+from anchor.cli.options.loader import Flags, read_flags, unknown_variables
+from anchor.cli.options.options import (
+    JSON_SWITCH,
+    NODE_CONFIG_OPTION,
+    NODE_OPTIONS,
+    OWN,
+    SUBCOMMAND_OPTIONS,
+    Option,
+    switch,
+)
+from anchor.cli.parse.actions import LocalPlan, Plan, RunNode, RunSubcommand
+from anchor.cli.parse.client_commands import connection_plan
+from anchor.cli.parse.node import plan_node
+from anchor.cli.parse.sources import Sources, client_sources, merge_sources
+from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
+from anchor.cli.remote.history import INFO_OPTIONS, ArchiveOptions, unquoted_times
+from anchor.cli.terminal.errors import describe_file_error, endpoints_hint, fail, print_note
+from anchor.cli.terminal.output import ERROR, NO_LEADER, OK, UNREACHABLE, USAGE, describe_error
+from anchor.cli.terminal.streams import is_standard_output, looks_like_prefix
+from anchor.cli.usage.help import EXIT_CODES, POINT_HELP, format_options
+from anchor.client import ClientError, NoLeader, Unreachable
+from anchor.conventions.text import printable
+from anchor.etcd.snapshot.bbolt import SnapshotError
+from anchor.settings import S3_SCHEME, Settings
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from anchor.client.history.points import Point
+
+RESTORE_OPTIONS = (
+    Option("to", "POINT", value_types.restore_point, OWN,
+           "restore to this point in the archive (default: the latest)"),
+    *INFO_OPTIONS,
+)  # fmt: skip
+SKIP_HASH_SWITCH = switch("skip-hash-check", "accept an etcd database that has no hash")
+
+# ``snapshot restore`` rejects these as flags. It ignores them in the environment and the
+# configuration file, where they are meant for the node's later starts.
+JOIN_OPTIONS = ("peers", "bootstrap-expect", "learner", "replace", "replace-lost")
+_SINGLE_NODE_OPTIONS = [
+    each for each in NODE_OPTIONS if each.name not in {"cluster", *JOIN_OPTIONS}
+]
+
+_ACTIONS = {
+    "save": Syntax((*SUBCOMMAND_OPTIONS, NODE_CONFIG_OPTION), (), "save a backup", takes_path=True),
+    "info": Syntax(
+        INFO_OPTIONS, (JSON_SWITCH, SKIP_HASH_SWITCH), "describe a backup", takes_path=True
+    ),
+    "restore": Syntax(
+        (*_SINGLE_NODE_OPTIONS, *RESTORE_OPTIONS),
+        (SKIP_HASH_SWITCH,),
+        "restore a backup",
+        takes_path=True,
+    ),
+}
+
+_FILE_SUFFIXES = (".backup", ".age", ".db", ".gz", ".zip")
+
+
+@dataclass(frozen=True, slots=True)
+class RunSnapshot(LocalPlan):
+    """Run ``snapshot save``, ``info`` or ``restore`` (the ``action``) on ``file``."""
+
+    action: str
+    file: Path | str
+    """A string is an ``s3://`` address."""
+    source: RunSubcommand | None = None
+    """The connection options for ``save``."""
+    settings: Settings | None = None
+    """The settings of the node whose data directory ``restore`` creates."""
+    as_json: bool = False
+    skip_hash_check: bool = False
+    """Whether to accept an etcd database that has no hash."""
+    archive: ArchiveOptions | None = None
+    """Set if the operand is a location with many backups, rather than one file."""
+    point: Point | None = None
+    identity: Path | None = None
+    notes: tuple[str, ...] = ()
+
+
+def run(plan: RunSnapshot) -> int:
+    """Run the subcommand and return the exit code."""
+    from anchor.storage import StorageError  # noqa: PLC0415 - loads RocksDB
+
+    os.umask(0o077)  # a backup is as sensitive as a data directory
+    subject = f"snapshot {plan.action}"
+    try:
+        return _dispatch(plan)
+    except NoLeader as error:
+        hint = "--consistency stale works without a leader"
+        return fail(subject, f"no leader: {error}; {hint}", NO_LEADER)
+    except Unreachable as error:
+        hint = endpoints_hint(plan.source.endpoints, error) if plan.source is not None else ""
+        return fail(subject, f"unreachable: {error}{hint}", UNREACHABLE)
+    except ClientError as error:
+        return fail(subject, describe_error(error), ERROR)
+    except (SnapshotError, StorageError) as error:
+        prefix = f"{plan.file}: " if isinstance(error, SnapshotError) else ""
+        return fail(subject, f"{prefix}{error}", ERROR)
+    except OSError as error:
+        return fail(subject, describe_file_error(error), ERROR)
+
+
+def _dispatch(plan: RunSnapshot) -> int:
+    if plan.source is not None and is_standard_output(str(plan.file)) and sys.stdout.isatty():
+        return fail("snapshot save", "a backup is binary; name a file or redirect it", USAGE)
+    if plan.archive is not None:
+        return _run_on_archive(plan, plan.archive)
+    from anchor.cli.archive import backup_file  # noqa: PLC0415 - loads RocksDB
+
+    if plan.source is not None:
+        with connect(plan.source) as client:
+            backup_file.save(client, plan.file, plan.source.consistency)
+        return OK
+    with backup_file.open_backup(plan.file, plan.identity) as stream:
+        backup_file.describe_or_restore(
+            stream,
+            plan.file,
+            plan.settings,
+            as_json=plan.as_json,
+            needs_hash=not plan.skip_hash_check,
+        )
+    return OK
+
+
+def _run_on_archive(plan: RunSnapshot, archive: ArchiveOptions) -> int:
+    from anchor.cli.archive import source  # noqa: PLC0415 - loads RocksDB
+
+    for note in plan.notes:
+        print_note(note)
+    if plan.settings is None:
+        return source.describe(archive, as_json=plan.as_json)
+    source.restore(archive, plan.point, plan.settings)
+    return OK
+
+
+def _parse(line: CommandLine) -> Plan:
+    problems = line.problems
+    problems.clear()  # the flags are read again, with the options of the action
+    action, *operands = line.operands or ("",)
+    if action not in _ACTIONS:
+        problem = f"unknown action {printable(action, 60)}" if action else "missing action"
+        problems.append(f"snapshot: {problem}; use save, info or restore")
+        return line.usage_errors()
+    if len(operands) != 1 and not line.flags.unknown:
+        problems.append(f"snapshot {action}: usage: snapshot {action} FILE")
+        problems += unquoted_times(line.arguments, RESTORE_OPTIONS)
+    file = _file_operand(action, operands[0], problems) if operands else Path()
+    flags = _read_action_flags(line, action)
+    plan = RunSnapshot(
+        action,
+        file,
+        as_json="--json" in flags.switches,
+        skip_hash_check=SKIP_HASH_SWITCH.flag in flags.switches,
+        warnings=tuple(unknown_variables(line.environ)),
+    )
+    if action == "save":
+        sources = client_sources(flags, line.environ, SUBCOMMAND_OPTIONS, problems)
+        source = connection_plan("snapshot", sources, flags)
+        return line.usage_errors() if problems else replace(plan, source=source)
+    if action == "restore":
+        node = _plan_restored_node(flags, line.environ, problems)
+        plan = replace(plan, settings=node.settings, warnings=node.warnings)
+    if operands:
+        plan = _with_location(plan, operands[0], line.flags, problems)
+    return line.usage_errors(plan.warnings) if problems else plan
+
+
+def _file_operand(action: str, operand: str, problems: list[str]) -> Path:
+    if action == "save" and operand.startswith(S3_SCHEME):
+        problems.append("snapshot save: cannot write to S3; start the nodes with --backup-to")
+    elif action == "save" and operand and looks_like_prefix(operand):
+        name = printable(operand, 80)
+        problems.append(f"snapshot save: {name} is not a file name; name the backup's file")
+    try:
+        return value_types.directory(operand)
+    except ValueError as error:
+        problems.append(f"snapshot {action}: {error}")
+        return Path()
+
+
+def _read_action_flags(line: CommandLine, action: str) -> Flags:
+    syntax = _ACTIONS[action]
+    # A restore reads all node options, so that it can explain why it rejects some.
+    options = (*NODE_OPTIONS, *RESTORE_OPTIONS) if action == "restore" else syntax.options
+    others = {JSON_SWITCH, SKIP_HASH_SWITCH} - {*syntax.switches}
+    misplaced = inapplicable(f"snapshot {action}", *RESTORE_OPTIONS, *others)
+    return read_flags(line.arguments, options, syntax.switches, line.problems, misplaced)
+
+
+def _plan_restored_node(flags: Flags, environ: Mapping[str, str], problems: list[str]) -> RunNode:
+    if "cluster" in flags.options:
+        problems.append("--cluster: restore the backup to one node, then join the others to it")
+    problems += [
+        f"--{name}: a restore creates a new single-node cluster; remove this flag"
+        for name in JOIN_OPTIONS
+        if name in flags.options
+    ]
+    decided = {*flags.options, *JOIN_OPTIONS, "cluster"}
+    sources = merge_sources(flags, environ, NODE_OPTIONS, problems, decided)
+    for name in JOIN_OPTIONS:
+        sources.given.pop(name, None)
+    return plan_node(sources, (*unknown_variables(environ), *sources.warnings()))
+
+
+def _with_location(
+    plan: RunSnapshot, operand: str, flags: Flags, problems: list[str]
+) -> RunSnapshot:
+    """Complete the plan of ``snapshot info`` or ``restore``, whose operand may be an archive."""
+    sources = Sources({**flags.options})
+    plan = replace(plan, identity=sources.get("identity"))
+    try:
+        location = value_types.location(operand)
+    except ValueError as error:
+        if "://" in operand:  # the problem with a path was already reported
+            problems.append(f"snapshot {plan.action}: {error}")
+        return plan
+    misplaced = [name for name in ("to", "cluster-id") if name in flags.options]
+    if not _is_archive(location, is_expected=bool(misplaced)):
+        problems += [
+            f"--{name}: {printable(operand, 80)} is one backup; give the location that holds it"
+            for name in misplaced
+        ]
+        return replace(plan, file=location)
+    archive = ArchiveOptions(location, plan.identity, sources.get("cluster-id", ""))
+    notes = sources.point_notes(RESTORE_OPTIONS)
+    return replace(plan, archive=archive, point=sources.get("to"), notes=notes)
+
+
+def _is_archive(location: Path | str, *, is_expected: bool) -> bool:
+    if not isinstance(location, Path):
+        return not location.endswith(_FILE_SUFFIXES) or location.count("/") == 2
+    if str(location) == "-":
+        return False
+    try:
+        return location.is_dir() or (is_expected and not location.exists())
+    except OSError:  # opening it reports the reason
+        return is_expected
+
+
+def _help(program: str) -> str:
+    return f"""\
+{program} snapshot save FILE [--endpoints HOST:PORT,...]
+  save a backup of all data to FILE
+{program} snapshot info FILE [--json]
+  verify a backup or an etcd snapshot, and describe it
+{program} snapshot restore FILE --id NAME [node options]
+  create a new cluster from a backup or an etcd snapshot
+{program} snapshot info LOCATION [--json]
+  verify an archive, and show the periods that can be restored
+{program} snapshot restore LOCATION [--to POINT] --id NAME [node options]
+  create a new cluster from a point in an archive
+
+save works against any node while the cluster keeps serving. The backup is a
+consistent snapshot that includes every write acknowledged before the request.
+With --consistency stale it holds that node's current data instead, which needs
+no leader. The download is verified, and FILE appears only when it is complete.
+
+restore creates the data directory of a single-node cluster with a new cluster
+ID. Pass the options that you will start the node with: --id, --port,
+--http-port, --host, --advertise and --dir, which must be empty. Then start the
+node with its usual flags, and any other members with empty data directories.
+
+An etcd snapshot keeps its revisions, leases, users and roles. info and restore
+accept a member's db file, which has no hash, only with --skip-hash-check.
+
+LOCATION is the directory or s3://BUCKET/PREFIX of --backup-to ('help archive').
+A single backup in S3 is s3://BUCKET/PREFIX/NAME.backup.
+{POINT_HELP}
+
+Options for save
+{format_options(SUBCOMMAND_OPTIONS)}
+
+Options for info and restore
+{format_options(RESTORE_OPTIONS)}
+
+{EXIT_CODES}"""
+
+
+_SYNTAX = Syntax(
+    (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS, *RESTORE_OPTIONS), (JSON_SWITCH, SKIP_HASH_SWITCH)
+)
+SUBCOMMANDS = {"snapshot": LocalSubcommand(_parse, _help, _SYNTAX, actions=_ACTIONS)}

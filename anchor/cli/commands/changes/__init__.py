@@ -1,0 +1,1 @@
+"""The subcommands that show, undo and discard changes."""

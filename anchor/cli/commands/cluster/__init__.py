@@ -1,0 +1,1 @@
+"""The subcommands that change a cluster's members and witness."""

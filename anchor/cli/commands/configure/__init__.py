@@ -1,0 +1,1 @@
+"""The subcommands that deliver configuration to programs."""

@@ -1,0 +1,1 @@
+"""The subcommands that install anchor on a host."""

@@ -1,0 +1,439 @@
+"""The ``install`` subcommand: writes the program, its settings and its unit, and starts it.
+
+It accepts node options and stores them in the service's configuration file. Options that are
+omitted keep their values from that file, or from the file named by ``--config``. A repeated
+``install`` changes only what differs.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import sys
+import time
+import zipfile
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from anchor.cli.options import value_types
+from anchor.cli.options.loader import OptionValue, read_environment, read_flags, unknown_variables
+from anchor.cli.options.options import NODE_OPTIONS, SETTINGS_FILE, Option
+from anchor.cli.parse.actions import LocalPlan, Plan
+from anchor.cli.parse.node import plan_node
+from anchor.cli.parse.sources import Sources, merge_sources
+from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
+from anchor.cli.serve import preflight, systemd
+from anchor.cli.serve.preflight import StartError
+from anchor.cli.serve.systemd import (
+    AWS_FILE,
+    CACHE,
+    CERTIFICATE_DIRECTORY,
+    DATA_DIRECTORY,
+    NAME,
+    PROGRAM,
+    REPLACE_FILE,
+    STATE,
+    UNIT,
+    is_hidden,
+    quoted_program,
+    tree_without_links,
+    unit,
+)
+from anchor.cli.terminal.errors import print_error
+from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES
+from anchor.security.witness_location import WitnessCredentials
+from anchor.settings import LOCK_FILE, S3_SCHEME, Settings
+from anchor.system.fsync import atomic_write
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterator, Mapping, Sequence
+
+    from anchor.cli.serve.systemd import Setting
+
+_UNSUPPORTED_FLAGS = {
+    "--cluster": "is for local testing; a service runs one node",
+    "--tui": "a service has no terminal; use the dashboard subcommand",
+}
+_OPTIONS = tuple(option for option in NODE_OPTIONS if option.flag not in _UNSUPPORTED_FLAGS)
+
+_REPLACE_VARIABLE = "ANCHOR_REPLACE"
+
+
+@dataclass(frozen=True, slots=True)
+class RunInstall(LocalPlan):
+    """Install a node as a systemd service.
+
+    The service's configuration is ``file``, if any, with ``changes`` applied. ``secure`` is the
+    directory to copy certificates from.
+    """
+
+    settings: Settings
+    file: Path | None
+    changes: Mapping[str, Setting]
+    secure: Path | None
+
+
+def run(plan: RunInstall) -> int:
+    """Install the service and print each change. Checks raise StartError before any change."""
+    systemd.check("install")
+    os.umask(0o022)  # the service must be able to enter the directories that are created
+    program, python = _program(), systemd.interpreter()
+    state = systemd.state()
+    is_unchanged = True
+    try:
+        _check(plan, is_stopped=state in {"inactive", "failed"})
+        is_new = not (plan.settings.directory / LOCK_FILE).exists()
+        for line in _steps(plan, program, python, is_active=state in {"active", "reloading"}):
+            is_unchanged = False
+            print(line, flush=True)
+    except OSError as error:
+        if error.filename is None:
+            raise
+        reason = f"{error.filename}: {error.strerror}"
+        raise StartError(f"install: {reason}; fix that and install again") from None
+    if is_unchanged:
+        print("nothing to do: the service is up to date")
+    print("", *_next_steps(plan.settings, is_new=is_new), sep="\n", flush=True)
+    return 0
+
+
+def _steps(plan: RunInstall, program: Path, python: str, *, is_active: bool) -> Iterator[str]:
+    """Perform the installation, yielding a message for each step that changed something."""
+    if "\nDynamicUser=yes" in _read_text(UNIT):
+        # otherwise its dynamic user would look like an existing account
+        systemd.systemctl("stop", NAME)
+        is_active = False
+    if systemd.create_user():
+        yield f"created the user {NAME}"
+    for path in _external_tls_files(plan):  # only now can the operator give the user access
+        if not systemd.can_read(path.absolute()):
+            raise StartError(
+                f"{path}: the user {NAME} cannot read this file; run chgrp {NAME} and chmod g+r on "
+                "it, check that the user can enter its directory, and install again"
+            )
+    if plan.secure is not None and _copy_certificates(plan.secure):
+        yield f"copied the certificates to {CERTIFICATE_DIRECTORY}"
+    yield from _prepare_directories(plan.settings)
+    has_changed = yield from _write_files(plan, program, python)
+    systemd.systemctl("daemon-reload")
+    systemd.systemctl("enable", "--quiet", NAME)
+    if has_changed or plan.settings.replace or not is_active:
+        _start(replaces=plan.settings.replace)
+        yield f"{'restarted' if is_active else 'started'} {NAME}.service"
+    _remove_old_builds(program)
+
+
+def _write_files(plan: RunInstall, program: Path, python: str) -> Generator[str, None, bool]:
+    """Write the program, its settings and the unit; return whether any of them changed."""
+    settings, installed = plan.settings, _read_text(SETTINGS_FILE)
+    before = systemd.HEADER if plan.file is None else _read_text(plan.file)
+    after = systemd.apply_changes(before, plan.changes)
+    command = f"{quoted_program(python)} {PROGRAM} --config {SETTINGS_FILE}"
+    text = unit(
+        command,
+        _external(settings.directory.absolute()),
+        (settings.port, settings.http_port),
+        shared=_external(settings.backup_to, preflight.witness_directory(settings)),
+        has_witness=bool(settings.witness),
+    )
+    has_changed, variables = False, _aws_text(settings)
+    if variables and _write_if_changed(AWS_FILE, variables.encode(errors="surrogateescape"), 0o600):
+        has_changed = True
+        yield f"wrote {AWS_FILE}"
+    for path, content, mode in (
+        (PROGRAM, program.read_bytes(), 0o755),
+        (SETTINGS_FILE, after.encode(errors="surrogateescape"), 0o644),
+        (UNIT, text.encode(errors="surrogateescape"), 0o644),
+    ):
+        if _write_if_changed(path, content, mode):
+            has_changed = True
+            yield f"wrote {path}"
+    if installed:
+        yield from (f"  {line}" for line in systemd.differences(installed, after))
+    return has_changed
+
+
+def _program() -> Path:
+    program = Path(sys.argv[0])
+    if not zipfile.is_zipfile(program):
+        raise StartError(
+            "install: must be run from anchor.pyz; build it with python3 build_zipapp.py"
+        )
+    return program
+
+
+def _read_text(path: Path) -> str:
+    try:
+        return path.read_text(errors="surrogateescape")
+    except OSError:
+        return ""
+
+
+def _aws_text(settings: Settings) -> str:
+    """Return the new content of the file with the variables for S3, or "" if S3 is not used."""
+    if not (isinstance(settings.backup_to, str) or settings.witness.startswith(S3_SCHEME)):
+        return ""
+    return systemd.updated(_read_text(AWS_FILE), os.environ)
+
+
+def _check(plan: RunInstall, *, is_stopped: bool) -> None:
+    """Raise StartError for anything that would keep the service from starting."""
+    settings = plan.settings
+    preflight.load_credentials(settings)
+    preflight.check_witness_files(settings)
+    try:
+        preflight.check_s3_variables(settings, systemd.variables_in(_aws_text(settings)))
+    except StartError as error:
+        hint = f"Put the variables in {AWS_FILE}, or pass them with sudo --preserve-env"
+        raise StartError(f"{error}. {hint}") from None
+    paths = [("--dir", settings.directory), ("--backup-to", settings.backup_to)]
+    paths.append(("--witness", witness := preflight.witness_directory(settings)))
+    for flag, path in (*paths, *(("TLS file", file) for file in _external_tls_files(plan))):
+        if isinstance(path, Path) and is_hidden(path.resolve()):
+            raise StartError(
+                f"{flag} {path}: the service cannot access this path; use one under {STATE}"
+            )
+    if witness is not None and not witness.is_dir():  # the service may not write to its parent
+        raise StartError(
+            f"--witness {witness}: is not a directory; create it on the shared storage, and let "
+            f"the user {NAME} of every node write to it"
+        )
+    _check_directory(settings.directory)
+    if is_stopped:  # otherwise the service itself may hold the ports, even while restarting
+        preflight.check_port_free(settings.host, settings.port, "--port")
+        preflight.check_port_free(settings.host, settings.http_port, "--http-port")
+
+
+def _external_tls_files(plan: RunInstall) -> list[Path]:
+    """Return the TLS files that are not copied, so that the service sees their renewals."""
+    credentials = plan.settings.credentials
+    copied = [plan.secure / name for name in (CA_FILE, *NODE_FILES)] if plan.secure else []
+    paths = [path for path in (credentials.paths if credentials else ()) if path not in copied]
+    witness_files = WitnessCredentials.from_settings(plan.settings).files.values()
+    paths += map(Path, filter(None, witness_files))
+    ca_bundle = systemd.variables_in(_aws_text(plan.settings)).get(systemd.CA_VARIABLE)
+    return [*paths, Path(ca_bundle)] if ca_bundle else paths
+
+
+def _check_directory(directory: Path) -> None:
+    if (directory / LOCK_FILE).exists():
+        return
+    if any(_names_in(directory)):
+        raise StartError(f"--dir {directory}: is not empty and is not a node's data directory")
+    with suppress(OSError, ValueError):
+        installed = systemd.parse_settings(SETTINGS_FILE.read_text())
+        before = Path(str(installed.get("dir", DATA_DIRECTORY)))
+        if (before / LOCK_FILE).exists():
+            raise StartError(
+                f"--dir {directory}: is empty, but the service has data in {before}; stop the "
+                f"service (systemctl stop {NAME}), then move or delete that data"
+            )
+
+
+def _names_in(directory: Path) -> Iterator[str]:
+    with suppress(FileNotFoundError):
+        yield from (path.name for path in directory.iterdir() if path.name != "lost+found")
+
+
+def _external(*locations: Path | str | None) -> list[Path]:
+    """Return the locations that are directories outside the service's state directory."""
+    return [path for path in locations if isinstance(path, Path) and not path.is_relative_to(STATE)]
+
+
+def _prepare_directories(settings: Settings) -> Iterator[str]:
+    for directory in filter(Path.exists, (SETTINGS_FILE.parent, CERTIFICATE_DIRECTORY)):
+        if not systemd.can_read(directory):  # it was created under a strict umask
+            directory.chmod(0o755)
+            yield f"made {directory} readable"
+    for directory in _external(settings.directory.absolute()):
+        if _chown_to_service(directory):
+            yield f"changed the owner of {directory} to {NAME}"
+    for directory in _external(settings.backup_to):
+        yield from _prepare_backup_directory(directory)
+
+
+def _prepare_backup_directory(directory: Path) -> Iterator[str]:
+    """Create the directory for the service. An existing one may be shared, and keeps its owner."""
+    if not directory.exists():
+        directory.mkdir(mode=0o700, parents=True)
+        shutil.chown(directory, NAME, NAME)
+        yield f"created {directory}"
+    elif not systemd.can_write(directory):
+        print_error(
+            f"warning: --backup-to {directory}: the user {NAME} cannot write to it, so backups "
+            f"will fail; if only this host uses it, run chown -R {NAME}: on it, and otherwise give "
+            f"it the mode 2770 and a group that {NAME} is in on every host"
+        )
+
+
+def _chown_to_service(directory: Path) -> bool:
+    """Create the data directory and chown it to the service user; return whether that changed."""
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if systemd.is_owner(directory):
+        return False
+    for path in tree_without_links(directory):
+        shutil.chown(path, NAME, NAME)
+    return True
+
+
+def _copy_certificates(directory: Path) -> bool:
+    """Copy the certificates, readable only by the service; return whether any changed."""
+    CERTIFICATE_DIRECTORY.mkdir(mode=0o755, parents=True, exist_ok=True)
+    changed = [
+        _write_if_changed(
+            CERTIFICATE_DIRECTORY / name,
+            (directory / name).read_bytes(),
+            0o644 if name == CA_FILE else 0o600,
+            owner=NAME,
+        )
+        for name in (CA_FILE, *NODE_FILES, ADMIN_HASH_FILE)
+        if (directory / name).exists()
+    ]
+    return any(changed)
+
+
+def _write_if_changed(path: Path, content: bytes, mode: int, *, owner: str = "root") -> bool:
+    """Write a file atomically unless it already has this content; return whether it changed."""
+    with suppress(OSError):
+        if path.read_bytes() == content:
+            if not mode & 0o077:  # a secret that the operator may have written
+                path.chmod(mode)
+            return False
+    path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+    with atomic_write(path) as file:
+        os.fchmod(file.fileno(), mode)
+        shutil.chown(file.fileno(), owner, owner)
+        file.write(content)
+    return True
+
+
+def _start(*, replaces: bool) -> None:
+    """Start or restart the service. Raises StartError with the last logged error if it fails.
+
+    ``replaces`` sets ``--replace`` for this start only. The unit deletes that setting when the
+    service stops, so it does not remain if this process is killed.
+    """
+    since = f"--since=@{int(time.time())}"
+    try:
+        systemd.systemctl("unset-environment", _REPLACE_VARIABLE)  # left by an earlier version
+        if replaces:
+            systemd.systemctl("stop", NAME)
+            REPLACE_FILE.write_text(f"{_REPLACE_VARIABLE}=yes\n")
+        systemd.systemctl("restart", NAME)
+    except StartError:
+        systemd.run("journalctl", "--sync")
+        command = ("journalctl", "--unit", NAME, since, "--priority", "err", "--lines", "1")
+        reason = (
+            systemd.run(*command, "--output", "cat", "--quiet").strip().removeprefix("anchor: ")
+        )
+        raise StartError(
+            f"{NAME}.service failed to start and will keep retrying: "
+            f"{reason or f'see journalctl -u {NAME}'}"
+        ) from None
+    finally:
+        REPLACE_FILE.unlink(missing_ok=True)
+
+
+def _remove_old_builds(program: Path) -> None:
+    """Delete the files that other versions of the program unpacked into the cache."""
+    with zipfile.ZipFile(program) as archive:
+        build = json.loads(archive.read("environment.json"))["build_id"]
+    for path in CACHE.glob(f"{PROGRAM.name}_*"):
+        if not path.name.startswith(f"{PROGRAM.name}_{build}"):  # then comes the Python version
+            shutil.rmtree(path, ignore_errors=True)
+
+
+def _next_steps(settings: Settings, *, is_new: bool) -> list[str]:
+    url = f"{'https' if settings.credentials else 'http'}://{settings.http_address}"
+    lines = [
+        f"{settings.node_id} serves clients at {url}; its data is in {settings.directory}",
+        f"Log: journalctl -u {NAME}",
+        f"Settings: edit {SETTINGS_FILE}, then run systemctl restart {NAME}",
+    ]
+    if is_new and settings.bootstrap_expect:
+        lines.append("Install the other nodes too: the cluster bootstraps once all are running")
+    return lines
+
+
+def parse(line: CommandLine, file: Path = SETTINGS_FILE) -> Plan:
+    """Return the plan. ``file`` is the configuration of an already installed service, if any."""
+    flags, environ = line.flags, line.environ
+    line.reject_operands()
+    if not (flags.options.keys() & {"config"} or environ.get("ANCHOR_CONFIG")) and file.exists():
+        flags.options["config"] = OptionValue(file, f"--config {file}")
+    sources = merge_sources(flags, environ, _OPTIONS, line.problems, flags.options.keys())
+    sources.given.setdefault("dir", OptionValue(DATA_DIRECTORY, f"--dir {DATA_DIRECTORY}"))
+    node = plan_node(sources, (*unknown_variables(environ), *sources.warnings()))
+    if line.problems:
+        return line.usage_errors(node.warnings)
+    changes = _explicit_settings(line.arguments, environ, sources) | _absolute_paths(sources)
+    if "log-format" not in sources.given:
+        changes["log-format"] = "text"  # people read it with journalctl
+    changes.pop("replace", None)  # applies to one start only
+    if node.settings.witness:
+        changes["witness"] = node.settings.witness  # with an absolute path
+    secure = sources.get("secure")
+    if secure is not None:
+        changes["secure"] = str(CERTIFICATE_DIRECTORY)
+    return RunInstall(node.settings, sources.get("config"), changes, secure, warnings=node.warnings)
+
+
+def _explicit_settings(
+    arguments: Sequence[str], environ: Mapping[str, str], sources: Sources
+) -> dict[str, Setting]:
+    """Return the flags and variables as TOML values, keeping the user's spelling (``1.5s``)."""
+    unparsed = [
+        replace(option, parse=str, warning_for=value_types.no_warning) for option in _OPTIONS
+    ]
+    explicit = read_environment(environ, unparsed, [])
+    explicit |= read_flags(arguments, unparsed, (), []).options
+    return {
+        option.name: _toml_value(option, str(explicit[option.name].value), sources.get(option.name))
+        for option in _OPTIONS
+        if option.name in explicit and option.name != "config"
+    }
+
+
+def _toml_value(option: Option, text: str, value: object) -> Setting:
+    if option.is_switch:
+        return bool(value)
+    if option.accepts == "list":
+        return [part.strip() for part in text.split(",") if part.strip()]
+    return int(text) if option.accepts == "number" and text.isdecimal() else text
+
+
+def _absolute_paths(sources: Sources) -> dict[str, Setting]:
+    """Return the path options as absolute paths; the service has another working directory."""
+    return {
+        name: str(given.value.absolute())
+        for name, given in sources.given.items()
+        if isinstance(given.value, Path) and name not in {"config", "secure"}
+    }
+
+
+def _help(program: str) -> str:
+    return f"""\
+sudo {program} install --id NAME [node options]
+  install a node as a systemd service, and start it now and at boot
+
+Pass the options that you would start the node with. install does the following:
+- copies this file to /usr/local/bin
+- writes the options to /etc/anchor/anchor.toml
+- copies the certificates in --secure to /etc/anchor/secure
+- creates a system user and a systemd unit, both named anchor
+Data is stored in /var/lib/anchor/data unless you pass --dir.
+
+Run install again to change options, to upgrade to another version of this file,
+or to replace the certificates. Options that you omit keep their values.
+
+Details: {program} help systemd"""
+
+
+SUBCOMMANDS = {
+    "install": LocalSubcommand(
+        parse, _help, Syntax(_OPTIONS), inapplicable("install") | _UNSUPPORTED_FLAGS
+    )
+}

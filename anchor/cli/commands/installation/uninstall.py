@@ -1,0 +1,116 @@
+"""The ``uninstall`` subcommand: removes the service and keeps its data."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from anchor.cli.options.options import SETTINGS_FILE
+from anchor.cli.parse.actions import LocalPlan, Plan
+from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, inapplicable
+from anchor.cli.serve import systemd
+from anchor.cli.serve.systemd import (
+    AWS_FILE,
+    CACHE,
+    CERTIFICATE_DIRECTORY,
+    DATA_DIRECTORY,
+    NAME,
+    PROGRAM,
+    STATE,
+    UNIT,
+    tree_without_links,
+)
+from anchor.settings import S3_SCHEME
+
+
+@dataclass(frozen=True, slots=True)
+class RunUninstall(LocalPlan):
+    """Remove the systemd service and keep its data."""
+
+
+def run(_plan: RunUninstall) -> int:
+    """Remove the service and print what remains."""
+    systemd.check("uninstall")
+    if not (UNIT.exists() or SETTINGS_FILE.exists() or PROGRAM.exists()):
+        print("nothing to do: no service is installed", flush=True)
+        return 0
+    settings = {}
+    with suppress(OSError, ValueError):
+        settings = systemd.parse_settings(SETTINGS_FILE.read_text())
+    if UNIT.exists():
+        systemd.systemctl("disable", "--now", "--quiet", NAME)
+    for path in (UNIT, SETTINGS_FILE, AWS_FILE, PROGRAM):
+        path.unlink(missing_ok=True)
+    for directory in (CERTIFICATE_DIRECTORY, CACHE.resolve()):
+        shutil.rmtree(directory, ignore_errors=True)
+    with suppress(OSError):
+        SETTINGS_FILE.parent.rmdir()  # fails if it contains other files
+    CACHE.unlink(missing_ok=True)  # a symbolic link if the unit used DynamicUser
+    systemd.systemctl("daemon-reload")
+    data_directories = [Path(str(settings.get("dir", DATA_DIRECTORY)))]
+    shared = [Path(str(settings[name])) for name in ("backup-to", "witness") if name in settings]
+    for directory in (STATE, *data_directories):
+        _chown_to_root(directory, shared)
+    # Other hosts may use the backup directory, so all its files keep their owners.
+    if not str(settings.get("backup-to", S3_SCHEME)).startswith(S3_SCHEME):
+        data_directories.append(Path(str(settings["backup-to"])))
+    if any(map(_belongs_to_service, data_directories[1:])):
+        print(f"removed {NAME}.service, its settings and {PROGRAM}")
+        print(f"The user {NAME} remains, because it owns the backups; userdel {NAME} removes it")
+    else:
+        systemd.remove_user()
+        print(f"removed {NAME}.service, its settings, its user and {PROGRAM}")
+    if existing := [str(path) for path in filter(os.path.exists, data_directories)]:
+        print(f"The data remains in {' and '.join(existing)}; delete it if you do not need it")
+    if settings.get("peers"):
+        node_id = settings.get("id", "ID")
+        print(
+            f"{node_id} is still a member of its cluster. To remove it permanently, run on "
+            f"another node: {PROGRAM.name} member remove {node_id}"
+        )
+    return 0
+
+
+def _belongs_to_service(directory: Path) -> bool:
+    try:
+        return systemd.is_owner(directory)
+    except OSError:  # network storage may be down
+        return False
+
+
+def _chown_to_root(directory: Path, shared: list[Path]) -> None:
+    """Chown the service's files to root, because a future user could get the same UID."""
+    try:
+        for path in tree_without_links(directory):
+            if not any(map(path.is_relative_to, shared)) and _owner(path) in {NAME, None}:
+                with suppress(FileNotFoundError):
+                    shutil.chown(path, "root", "root")
+    except OSError as error:  # Network storage may be down, or may deny root.
+        print(f"the files in {directory} keep the ID of the user {NAME}: {error.strerror}")
+
+
+def _owner(path: Path) -> str | None:
+    """Return the name of the file's owner, or None if its UID has no account."""
+    try:
+        return path.owner()
+    except FileNotFoundError:
+        return "root"
+    except KeyError:
+        return None
+
+
+def _parse(line: CommandLine) -> Plan:
+    line.reject_operands()
+    return line.usage_errors() if line.problems else RunUninstall()
+
+
+def _help(program: str) -> str:
+    return f"""\
+sudo {program} uninstall
+  stop the service and remove what install created, except for the data"""
+
+
+SUBCOMMANDS = {"uninstall": LocalSubcommand(_parse, _help, misplaced=inapplicable("uninstall"))}

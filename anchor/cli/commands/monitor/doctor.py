@@ -1,0 +1,159 @@
+"""The ``doctor`` subcommand: prints the findings of ``GET /doctor``, and writes a bundle."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import sys
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from anchor.cli.options import value_types
+from anchor.cli.options.options import OWN, Option
+from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
+from anchor.cli.parse.launch import command_for
+from anchor.cli.parse.subcommands import Subcommand
+from anchor.cli.remote.history import credential_flags, write_lines
+from anchor.cli.remote.routes import fetch_from, reading
+from anchor.cli.terminal.errors import fail, print_note
+from anchor.cli.terminal.output import ERROR, OK, write_json
+from anchor.cli.terminal.streams import is_standard_output
+from anchor.client import ClientError, Refused, Unreachable
+from anchor.client.core.responses import UPGRADING, json_object
+from anchor.reports.doctor import finding_lines, summary_line
+
+if TYPE_CHECKING:
+    from anchor.cli.parse.actions import RunSubcommand
+    from anchor.client import Client
+
+
+def run(client: Client, plan: RunSubcommand) -> int:
+    """Run the checks. The exit code is 1 if one fails, or if the bundle cannot be written."""
+    target = plan.options.get("bundle")
+    columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else sys.maxsize
+    with reading("/doctor"):
+        document = consult(client, plan, with_reports=target is not None)
+        reports = document.pop("reports", {})
+        lines = [*finding_lines(document["findings"], columns), [], summary_line(document)]
+        has_failed = document["result"] == "fail"
+    is_piped = target is not None and is_standard_output(str(target))
+    if is_piped:
+        print_note("\n".join("".join(text for text, _ in line) for line in lines))
+    elif plan.as_json:
+        write_json(document)
+    else:
+        write_lines(lines)
+    if target is not None:
+        from anchor.cli.commands.monitor import support_bundle  # noqa: PLC0415 - loads tarfile
+
+        try:
+            gaps = support_bundle.write(str(target), client, document, reports)
+        except OSError as error:
+            return fail("doctor", f"cannot write {target}: {error.strerror or error}", ERROR)
+        note = f"; its manifest.json lists the {gaps} that could not be read" if gaps else ""
+        print_note(f"Wrote the support bundle to {target}{note}.")
+    return ERROR if has_failed else OK
+
+
+# --------------------------------------------------------------------- consultation
+# Gets the findings from the node that sees most of the cluster, or explains why none responds.
+
+Document = dict[str, Any]
+
+_SECOND_OPINION_SECONDS = 10.0  # more than a node needs for all checks
+
+
+def consult(client: Client, plan: RunSubcommand, *, with_reports: bool) -> Document:
+    """Return a document like that of ``GET /doctor``. Raises ClientError if access is denied."""
+    path = "/doctor?reports=true" if with_reports else "/doctor"
+    try:
+        document = client.administer("GET", path)
+    except Unreachable as error:
+        return _unreachable(plan, error)
+    except Refused as error:
+        if error.code != UPGRADING:
+            raise
+        return _ask_others(client, path, _other_addresses(client)) or _too_old()
+    if _has_quorum(document) or len(client.endpoints) == 1:
+        return document
+    # That node may be the one that is cut off.
+    others = _ask_others(client, path, list(client.endpoints))
+    return others if others is not None and _has_quorum(others) else document
+
+
+def _has_quorum(document: Document) -> bool:
+    findings = document["findings"]
+    return not any(each["check"] == "quorum" and each["result"] == "fail" for each in findings)
+
+
+def _ask_others(client: Client, path: str, endpoints: list[str]) -> Document | None:
+    """Return the first document with a quorum, or else any."""
+    document = None
+    for endpoint in endpoints:
+        with suppress(ClientError):
+            seconds = min(client.timeout, _SECOND_OPINION_SECONDS)
+            document = json_object(fetch_from(client, endpoint, path, seconds))
+            if _has_quorum(document):
+                break
+    return document
+
+
+def _other_addresses(client: Client) -> list[str]:
+    peers = client.status().get("peers", ())
+    return [peer["http_address"] for peer in peers if peer["connected"] and peer["http_address"]]
+
+
+def _too_old() -> Document:
+    return _failure(
+        "versions",
+        "every node that responds runs an older version, which has no checks",
+        "Upgrade at least one node. To see the steps, run",
+        "help upgrading",
+    )
+
+
+def _unreachable(plan: RunSubcommand, error: Unreachable) -> Document:
+    endpoints, message = plan.endpoints, f"no node responds: {error}"
+    if error.certificate == "expired":
+        advice = "Renew the certificate, and copy it to its host. If it is from 'secure new', run"
+        return _failure("certificates", message, advice, "secure renew ./secure")
+    if error.certificate:
+        advice = "Set CA to the file with the certificate of the cluster's CA"
+        command = f'doctor --endpoints {shlex.quote(",".join(endpoints))} --ca "${{CA:?}}"'
+        return _failure(
+            "connection", message, advice, command + credential_flags(plan, without="ca")
+        )
+    subject = "the nodes' client addresses, such as host1:8001,host2:8001"
+    advice = f"Start the nodes, or set ENDPOINTS to {subject}"
+    if endpoints != DEFAULT_ENDPOINTS:
+        advice = (
+            f"Start the nodes, check their --host and the firewall, or set ENDPOINTS to {subject}"
+        )
+    command = 'doctor --endpoints "${ENDPOINTS:?}"' + credential_flags(plan)
+    return _failure("connection", message, advice, command)
+
+
+def _failure(check: str, message: str, advice: str, subcommand: str) -> Document:
+    command = f"{shlex.join(command_for(sys.argv[0]))} {subcommand}"
+    finding = {"check": check, "result": "fail", "members": [], "message": message}
+    findings = [finding | {"advice": advice, "command": command}]
+    return {"result": "fail", "node_id": None, "missing": [], "findings": findings}
+
+
+OPTIONS = (
+    Option("bundle", "FILE", value_types.directory, OWN,
+           "also write a support archive without values or secrets"),
+)  # fmt: skip
+
+SUBCOMMANDS = {
+    "doctor": Subcommand(
+        run, (0, 0),
+        "Checks the quorum, lag, disks, network, clocks, settings, versions, TLS and backups of "
+        "all members, and prints a command for each warning or failure. It changes nothing and "
+        "needs no leader. Exits with 1 if a check fails or no node responds. The bundle is a "
+        ".tar.gz file with the findings and each member's status, settings, metrics and events. "
+        "The default --timeout is 20s (see 'help diagnostics').",
+        options=OPTIONS,
+        timeout_ms=20_000,  # it may wait twice for a slow member
+    ),
+}  # fmt: skip

@@ -1,0 +1,321 @@
+"""The ``get``, ``put``, ``del`` and ``ls`` subcommands."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import sys
+from base64 import b64encode
+from functools import partial
+from typing import TYPE_CHECKING
+
+from anchor.api.http.key_json import metadata_fields
+from anchor.cli.options import value_types
+from anchor.cli.options.options import (
+    DRY_RUN_SWITCH,
+    MESSAGE_OPTION,
+    OWN,
+    PREFIX_SWITCH,
+    Option,
+    switch,
+)
+from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.cli.remote.history import (
+    AT_OPTION,
+    REVISION_OPTION,
+    arguments_for,
+    history_errors,
+    list_pages,
+    prefix_of,
+    revision_of,
+)
+from anchor.cli.remote.routes import reading
+from anchor.cli.terminal.errors import fail, print_error, print_note
+from anchor.cli.terminal.output import (
+    ERROR,
+    NOT_FOUND,
+    OK,
+    PRECONDITION_FAILED,
+    USAGE,
+    print_ok,
+    write,
+    write_keys,
+)
+from anchor.client import ClientError, PreconditionFailed
+from anchor.client.connections import Request
+from anchor.client.core.arguments import message_headers
+from anchor.client.entries import bytes_of, path_of
+from anchor.client.sync_io import run_sync
+from anchor.conventions.effects import Effect
+from anchor.conventions.text import counted, printable
+from anchor.settings import MAX_VALUE_BYTES_LIMIT
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from anchor.cli.parse.actions import RunSubcommand
+    from anchor.client import Client, Entry
+
+TTL_OPTION = Option(
+    "ttl", "TIME", value_types.milliseconds(1000, 31_536_000_000, default_unit_ms=1000), OWN,
+    "expire the key this long after the write, such as 15s (default: never)",
+)  # fmt: skip
+IF_REVISION_OPTION = Option(
+    "if-revision", "N", value_types.revision, OWN,
+    "write only if the key's mod_revision is N, as get --json shows it",
+)  # fmt: skip
+
+
+def get(client: Client, plan: RunSubcommand) -> int:
+    """Print a value, or all keys and values with a prefix."""
+    if "--prefix" in plan.switches:
+        return _get_prefix(client, plan)
+    key = os.fsencode(plan.operands[0])
+    revision, at = plan.options.get("revision"), plan.options.get("at")
+    if plan.as_json:
+        value = _read_as_json(client, plan, revision or revision_of(client, at, plan.consistency))
+    else:
+        value = client.get(key, consistency=plan.consistency, revision=revision, at=at)
+    if value is None:
+        code = fail(f"get {plan.operands[0]}", "not found", NOT_FOUND)
+        suggest_prefix(client, plan)
+        return code
+    write(value + b"\n" if sys.stdout.isatty() and not plan.as_json else value)
+    return OK
+
+
+def _read_as_json(client: Client, plan: RunSubcommand, revision: int | None) -> bytes | None:
+    """Return the node's own document, which unlike an ``Entry`` describes the expiry."""
+    path = path_of(os.fsencode(plan.operands[0]), f"revision={revision}" if revision else "")
+    headers = {"Accept": "application/json", "X-Consistency": plan.consistency}
+    response = client._call(Request("GET", path, None, headers), None)  # noqa: SLF001 - see above
+    return None if response.status == 404 else response.body
+
+
+def suggest_prefix(client: Client, plan: RunSubcommand) -> None:
+    """Mention ``--prefix`` if the operand is no key, but other keys start with it."""
+    name = plan.operands[0]
+    try:
+        page = client.keys(os.fsencode(name), limit=1, consistency="stale")
+    except ClientError:  # The user may be allowed only the key itself.
+        return
+    first = [each.key for each in page.entries]
+    if first and first != [os.fsencode(name)]:
+        name += "/" * first[0].startswith(os.fsencode(f"{name}/"))  # app also matches apple
+        command = arguments_for(plan, plan.subcommand, "--prefix", *["--"] * (name[0] == "-"), name)
+        shown = printable(plan.operands[0], 100)
+        print_note(f"{shown} is not a key, but other keys start with it; use: {command}")
+
+
+def _get_prefix(client: Client, plan: RunSubcommand) -> int:
+    """Print the keys with a prefix and their values: text on a terminal, otherwise JSON lines."""
+    prefix = os.fsencode(plan.operands[0])
+    is_text = sys.stdout.isatty() and not plan.as_json
+    format_entry = _text_line if is_text else partial(_json_line, with_metadata=plan.as_json)
+    revision, at = plan.options.get("revision"), plan.options.get("at")
+    for entry in client.items(prefix, revision=revision, at=at, consistency=plan.consistency):
+        sys.stdout.buffer.write(format_entry(entry))
+    sys.stdout.buffer.flush()
+    return OK
+
+
+def _text_line(entry: Entry) -> bytes:
+    key, value = (printable(os.fsdecode(each)) for each in (entry.key, entry.value))
+    return os.fsencode(f"{key}  {value}\n")
+
+
+def _json_line(entry: Entry, *, with_metadata: bool) -> bytes:
+    """Encode an entry as ``export`` does."""
+    fields: dict[str, object] = {"key": "", "value": ""}
+    parts = (("key", "key_encoding", entry.key), ("value", "encoding", entry.value))
+    for name, encoding_name, content in parts:
+        try:
+            fields[name] = content.decode()
+        except UnicodeDecodeError:
+            fields |= {name: b64encode(content).decode(), encoding_name: "base64"}
+    if with_metadata:
+        fields |= {**metadata_fields(entry), "expires": entry.expires}
+    return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode() + b"\n"
+
+
+def put(client: Client, plan: RunSubcommand) -> int:
+    """Write a value."""
+    if len(plan.operands) == 2 and plan.operands[1] != "-":
+        value = os.fsencode(plan.operands[1])
+    elif len(plan.operands) == 1 and sys.stdin.isatty():
+        return fail("put", "missing VALUE; pass '-' to type it and end with Ctrl-D", USAGE)
+    else:
+        value = sys.stdin.buffer.read(MAX_VALUE_BYTES_LIMIT + 1)
+        if len(value) > MAX_VALUE_BYTES_LIMIT:
+            return fail("put", "the value exceeds the maximum size of 3 MiB", ERROR)
+        if not value and len(plan.operands) == 1:
+            key, equals, rest = printable(plan.operands[0], 200).partition("=")
+            hint = f"; did you mean put {shlex.join((key, rest))}?" if equals else ""
+            cause = "no VALUE was given and standard input is empty, so the value is empty"
+            print_error(f"warning: put {printable(plan.operands[0], 200)}: {cause}{hint}")
+    if (reason := _write(client, plan, value)) is not None:
+        return fail(
+            f"put {plan.operands[0]}", Effect.NONE.explain(reason, "written"), PRECONDITION_FAILED
+        )
+    return print_ok()
+
+
+def _write(client: Client, plan: RunSubcommand, value: bytes) -> str | None:
+    """Return why the condition does not hold, or None if the value was written."""
+    key = os.fsencode(plan.operands[0])
+    ttl, message = plan.seconds("ttl"), plan.options.get("message")
+    if "--if-absent" in plan.switches:
+        try:
+            client.put_if(key, value, 0, ttl=ttl, message=message)
+        except PreconditionFailed:
+            return "the key exists"
+    elif revision := plan.options.get("if-revision"):
+        entry = client.entry(key)
+        if entry is None or entry.mod_revision != revision:
+            return (
+                f"its mod_revision is {entry.mod_revision}" if entry else "the key does not exist"
+            )
+        try:
+            client.put_if(key, value, entry.mod_index, ttl=ttl, message=message)
+        except PreconditionFailed:
+            return "the key has just been changed"
+    else:
+        client.put(key, value, ttl=ttl, message=message)
+    return None
+
+
+def delete(client: Client, plan: RunSubcommand) -> int:
+    """Delete a key, or all keys with a prefix."""
+    key = os.fsencode(plan.operands[0])
+    if plan.is_dry_run:
+        return _preview_deletion(client, plan)
+    if "--prefix" in plan.switches:
+        return _delete_prefix(client, plan)
+    request = Request("DELETE", path_of(key), None, message_headers(plan.options.get("message")))
+    response = run_sync(client._operations._write(request, None))  # noqa: SLF001 - for its headers
+    print_ok()
+    if response.headers.get("X-Deleted") == "0":
+        outcome = Effect.NONE.phrase("deleted")
+        print_error(f"warning: del {printable(plan.operands[0], 200)}: no such key, so {outcome}")
+        suggest_prefix(client, plan)
+    return OK
+
+
+def _delete_prefix(client: Client, plan: RunSubcommand) -> int:
+    """Delete the keys with a prefix. The count comes first in the result, for scripts."""
+    from anchor.cli.undo.runs import Run  # noqa: PLC0415 - keeps get and put fast
+
+    prefix, count, revision, has_more = os.fsencode(plan.operands[0]), 0, 0, True
+    with Run(client, plan, plan.options.get("message"), prefix) as run:
+        run.begin()
+        while has_more:
+            with run.sending():
+                batch = client._operations.delete_batch(prefix, run.message, None)  # noqa: SLF001 - a run needs each revision
+                deleted, revision, has_more = run_sync(batch)
+                count += deleted
+                if deleted:
+                    run.record(revision)
+                    run.purpose = "restore it" if count == 1 else "restore them"
+        result = "1 key is deleted" if count == 1 else f"{count} keys are deleted"
+        if run.first != run.last:
+            result += f" from revision {run.first} to revision {run.last}"
+        elif revision := run.last or revision:
+            result += f" at revision {revision}"
+        write(f"{result}\n".encode())
+    return OK
+
+
+def _preview_deletion(client: Client, plan: RunSubcommand) -> int:
+    """List the keys that ``del`` would delete, at one revision, and summarize on standard error."""
+    operand = os.fsencode(plan.operands[0])
+    if "--prefix" in plan.switches:
+        count = _list_at_one_revision(client, operand)
+    else:
+        count = int(client.get(operand) is not None)
+        write_keys([operand] * count)
+    print_note(f"dry run: {counted(count, 'key')} would be deleted")
+    return OK
+
+
+def _list_at_one_revision(client: Client, prefix: bytes) -> int:
+    count, revision = 0, None
+    after: bytes | None = b""
+    while after is not None:
+        page = client.keys(prefix, after=after, revision=revision)
+        write_keys(entry.key for entry in page.entries)
+        count += len(page.entries)
+        after, revision = page.next, revision or page.revision or None
+    return count
+
+
+def list_keys(client: Client, plan: RunSubcommand) -> int:
+    """Print keys, one per line. Control characters are escaped only on a terminal."""
+    prefix = prefix_of(plan)
+    at = plan.options.get("at")
+    revision = plan.options.get("revision") or revision_of(client, at, plan.consistency)
+    for page in list_pages(client, "/kv", prefix, plan.consistency, revision=revision):
+        with reading("/kv"):
+            keys = [bytes_of(each["key"], each["key_encoding"]) for each in page["entries"]]
+        write_keys(keys)
+    return OK
+
+
+def check_key(line: CommandLine) -> Iterator[str]:
+    """Reject an empty key, as every node would."""
+    if line.operands[:1] == ("",) and "--prefix" not in line.flags.switches:
+        yield f"{line.subcommand}: the key is empty; a key must have at least one byte"
+
+
+def check_read(line: CommandLine) -> Iterator[str]:
+    """Yield the usage errors of a subcommand that reads a key at or since a point in history."""
+    yield from check_key(line)
+    yield from history_errors(line)
+
+
+def _check_put(line: CommandLine) -> Iterator[str]:
+    yield from check_key(line)
+    if "--if-absent" in line.flags.switches and "if-revision" in line.flags.options:
+        yield "--if-absent: cannot be combined with --if-revision; specify one of them"
+
+
+def _check_delete(line: CommandLine) -> Iterator[str]:
+    yield from check_key(line)
+    if line.operands[:1] == ("",) and "--prefix" in line.flags.switches:
+        yield "del: an empty prefix would delete all keys"
+
+
+SUBCOMMANDS = {
+    "get": Subcommand(
+        get, (1, 1),
+        "Writes the value to standard output unchanged; on a terminal, control characters are "
+        "escaped and a newline is added. "
+        "--prefix prints all keys with the prefix and their values, at one revision and one per "
+        "line: as text on a terminal, otherwise as JSON in the format of export. --json adds the "
+        "revisions, the version and the expiry.",
+        options=(AT_OPTION, REVISION_OPTION), switches=(PREFIX_SWITCH,),
+        check=check_read, is_read=True,
+    ),
+    "put": Subcommand(
+        put, (1, 2),
+        "Without VALUE, or with '-', the value is read from standard input. If a condition does "
+        "not hold, nothing is written and the exit code is 4.",
+        options=(TTL_OPTION, IF_REVISION_OPTION, MESSAGE_OPTION),
+        switches=(switch("if-absent", "write only if the key does not exist"),),
+        check=_check_put, what_to_check="the key",
+    ),
+    "del": Subcommand(
+        delete, (1, 1),
+        "Deleting a missing key is not an error. --prefix deletes without confirmation and prints "
+        "the number of deleted keys and the revision, which undo accepts. The prefix app also "
+        "matches apple/x, so preview the keys with --dry-run.",
+        options=(MESSAGE_OPTION,), switches=(PREFIX_SWITCH, DRY_RUN_SWITCH),
+        check=_check_delete, what_to_check="the key",
+    ),
+    "ls": Subcommand(
+        list_keys, (0, 1),
+        "Prints the keys that you may read, one per line, in byte order. Keys written during the "
+        "listing may be missing.",
+        options=(AT_OPTION, REVISION_OPTION), check=history_errors, is_read=True, has_prefix=True,
+    ),
+}  # fmt: skip

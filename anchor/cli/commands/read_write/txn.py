@@ -1,0 +1,47 @@
+"""The ``txn`` subcommand, which sends a transaction in the format of ``POST /txn``."""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING
+
+from anchor.cli.options.options import MESSAGE_OPTION
+from anchor.cli.parse.subcommands import Subcommand
+from anchor.cli.terminal.errors import fail
+from anchor.cli.terminal.output import ERROR, OK, PRECONDITION_FAILED, USAGE, write_json
+from anchor.cli.terminal.streams import STDIO, open_input
+
+if TYPE_CHECKING:
+    from anchor.cli.parse.actions import RunSubcommand
+    from anchor.client import Client
+
+MAX_TRANSACTION_BYTES = 8 << 20
+"""Exceeds the largest transaction that any node accepts."""
+
+
+def transact(client: Client, plan: RunSubcommand) -> int:
+    """Run the transaction and print the result as JSON."""
+    if not plan.operands and sys.stdin.isatty():
+        return fail("txn", "missing FILE; pass '-' to type it and end with Ctrl-D", USAGE)
+    name = plan.operands[0] if plan.operands else STDIO
+    try:
+        with open_input(name) as file:
+            body = file.read(MAX_TRANSACTION_BYTES + 1)
+    except OSError as error:
+        return fail("txn", f"{name}: {error.strerror or error}", ERROR)
+    if len(body) > MAX_TRANSACTION_BYTES:
+        return fail("txn", "the transaction exceeds the maximum size of 8 MiB", ERROR)
+    outcome = client.txn_json(body, message=plan.options.get("message"))
+    write_json(outcome)
+    return OK if outcome.get("succeeded") else PRECONDITION_FAILED
+
+
+SUBCOMMANDS = {
+    "txn": Subcommand(
+        transact, (0, 1),
+        'Reads {"if": [...], "then": [...], "else": [...]} from FILE or standard input, for '
+        'example {"if": [{"key": "a", "version": 0}], "then": [{"put": "a", "value": "1"}]}. '
+        "Prints the result as JSON. Exits with 4 if the conditions were not met.",
+        options=(MESSAGE_OPTION,), what_to_check="the keys",
+    ),
+}  # fmt: skip

@@ -1,0 +1,1 @@
+"""What the subcommands share to send requests to a cluster."""

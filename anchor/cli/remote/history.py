@@ -1,0 +1,294 @@
+"""Where a subcommand reads history: the options that select it, and the cluster as a source."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import sys
+from base64 import b64encode
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Protocol
+from urllib.parse import urlencode
+
+from anchor.cli.options import value_types
+from anchor.cli.options.options import CLIENT_OPTIONS, OWN, TOKEN_VARIABLE, Option
+from anchor.cli.parse.actions import DEFAULT_ENDPOINTS, RunSubcommand
+from anchor.cli.parse.subcommands import CommandLine, load
+from anchor.cli.terminal.errors import print_note
+from anchor.cli.terminal.streams import write_unescaped
+from anchor.cli.usage.help import program_name
+from anchor.client import ClientError, Refused
+from anchor.client.connections import Request
+from anchor.client.core.responses import json_object, parsing
+from anchor.client.download import open_download
+from anchor.client.entries import next_key_in
+from anchor.client.partial_listing import page_request, readable_page
+from anchor.conventions.text import counted, printable_lines
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from pathlib import Path
+
+    from anchor.client import Client, HistoryChange
+    from anchor.client.history.points import Point
+    from anchor.reports.lines import Line
+
+RESTRICTED_NOTE = "only the keys that you may read are shown"
+
+
+@dataclass(frozen=True, slots=True)
+class LogQuery:
+    """The changes after ``since`` and up to ``until``, or only the newest ``limit`` of them."""
+
+    prefix: bytes
+    is_exact: bool = False
+    """Whether ``prefix`` is one whole key."""
+    since: Point | None = None
+    until: Point | None = None
+    limit: int | None = None
+    with_values: bool = False
+    with_expiring: bool = True
+
+
+class Source(Protocol):
+    """A store with a history."""
+
+    def log(self, query: LogQuery) -> Iterable[HistoryChange]:
+        """Yield the changes, ordered by revision and key."""
+
+    def export(self, prefix: bytes, at: Point | None) -> Iterable[bytes]:
+        """Yield the keys that do not expire as JSON lines, in chunks of any size."""
+
+
+class ClusterSource:
+    """A running cluster. Its methods raise ClientError."""
+
+    def __init__(self, client: Client, consistency: str) -> None:
+        self._client = client
+        self._consistency = consistency
+
+    def log(self, query: LogQuery) -> Iterable[HistoryChange]:
+        """Yield the changes to the keys that the user may read."""
+        changes = self._client.log(
+            b"" if query.is_exact else query.prefix,
+            key=query.prefix if query.is_exact else None,
+            since=query.since,
+            until=query.until,
+            limit=query.limit,
+            values=query.with_values,
+            expiring=query.with_expiring,
+            readable=not query.is_exact,
+            consistency=self._consistency,
+        )
+        if changes.restricted:
+            print_note(RESTRICTED_NOTE)
+        return changes
+
+    def export(self, prefix: bytes, at: Point | None) -> Iterator[bytes]:
+        """Yield one node's export."""
+        # Released servers export at a revision, but cannot resolve a point.
+        revision = at and (at.revision or revision_of(self._client, at, self._consistency))
+        parameters = {"prefix": prefix, "revision": revision}
+        query = urlencode({name: value for name, value in parameters.items() if value})
+        headers = {"Accept": "application/x-ndjson", "X-Consistency": self._consistency}
+        request = Request("GET", f"/kv?{query}" if query else "/kv", headers=headers)
+        with open_download(self._client, request) as download:
+            count = 0
+            while chunk := download.read(1 << 16):
+                count += chunk.count(b"\n")
+                yield chunk
+            exported_at = download.headers.get("X-Revision", "")
+        if exported_at.isdecimal():
+            note_expiring_keys(self._count(prefix, int(exported_at)) - count)
+
+    def _count(self, prefix: bytes, revision: int) -> int:
+        """Count the keys without reading them, which only etcd's API can. Return 0 on failure."""
+        stem = prefix.rstrip(b"\xff")
+        end = stem[:-1] + bytes((stem[-1] + 1,)) if stem else b"\0"
+        key, range_end = (b64encode(each).decode() for each in (prefix or b"\0", end))
+        query = {"key": key, "range_end": range_end, "revision": revision, "count_only": True}
+        try:
+            found = self._client.administer("POST", "/v3/kv/range", {**query, "serializable": True})
+            return int(found.get("count", 0))
+        except (ClientError, TypeError, ValueError):
+            return 0
+
+
+def note_expiring_keys(count: int) -> None:
+    """Report the keys that an export has left out."""
+    if count > 0:
+        keys = counted(count, "key")
+        print_note(f"skipped {keys} with a TTL or lease; 'get --prefix' includes them")
+
+
+def command_line(plan: RunSubcommand, *words: str) -> str:
+    """Return a shell command that runs a subcommand on the plan's cluster, as the plan's user."""
+    program = program_name(sys.argv[0])
+    program = program if program == "python -m anchor" else _shell_word(program)
+    return f"{program} {arguments_for(plan, *words)}"
+
+
+def arguments_for(plan: RunSubcommand, *words: str) -> str:
+    """Return the words and the plan's connection options, quoted for a shell.
+
+    Options from the environment are included, because it may have applied to one command only.
+    """
+    flags = []
+    if plan.endpoints != DEFAULT_ENDPOINTS or os.environ.get("ANCHOR_ENDPOINTS"):
+        flags.append(f"--endpoints={','.join(plan.endpoints)}")
+    end = words.index("--") if "--" in words else len(words)
+    parts = (*words[:end], *flags), words[end:]
+    before, after = (" ".join(map(_shell_word, part)) for part in parts)
+    return f"{before}{credential_flags(plan)} {after}".rstrip()
+
+
+def credential_flags(plan: RunSubcommand, *, without: str = "") -> str:
+    """Return the flags that name the plan's credential files, each quoted and after a space."""
+    files = dict(plan.variables)
+    if uses_token_variable(plan):
+        files.pop("ANCHOR_TOKEN_FILE", None)  # as a flag, it would take precedence
+    options = (each for each in CLIENT_OPTIONS if each.variable in files and each.name != without)
+    return "".join(f" {each.flag}={_shell_word(files[each.variable])}" for each in options)
+
+
+def uses_token_variable(plan: RunSubcommand) -> bool:
+    """Return whether the plan's token is in ``ANCHOR_TOKEN``, and so cannot be printed."""
+    return bool(dict(plan.variables).get(TOKEN_VARIABLE, os.environ.get(TOKEN_VARIABLE)))
+
+
+def _shell_word(word: str) -> str:
+    """Quote a word. What a terminal cannot show is escaped in ``$'...'`` (POSIX.1-2024)."""
+    if word.isprintable():
+        return shlex.quote(word)
+    escaped = re.sub(rb"[^ -~]|['\\]", lambda match: b"\\%03o" % match[0][0], os.fsencode(word))
+    return f"$'{escaped.decode()}'"
+
+
+def prefix_of(plan: RunSubcommand) -> bytes:
+    """Return the optional PREFIX operand."""
+    return os.fsencode("".join(plan.operands))
+
+
+def list_pages(
+    client: Client, route: str, prefix: bytes, consistency: str, **parameters: bytes | int | None
+) -> Iterator[dict[str, Any]]:
+    """Yield the pages of ``/kv`` or ``/locks``, with a note if the user may read only a part."""
+    call, is_restricted = client._call, False  # noqa: SLF001 - no public method lists a part
+    after: bytes | None = b""
+    while after is not None:
+        request = page_request(route, consistency, prefix=prefix, after=after, **parameters)
+        try:
+            response = (
+                readable_page(call, request, prefix) if is_restricted else call(request, None)
+            )
+        except Refused as error:
+            if is_restricted or error.code != "forbidden":
+                raise
+            response, is_restricted = readable_page(call, request, prefix), True
+            print_note(RESTRICTED_NOTE)
+        page = json_object(response)
+        with parsing(response):
+            after = next_key_in(page)
+        yield page
+
+
+def revision_of(client: Client, at: Point | None, consistency: str) -> int | None:
+    """Return the revision of a point, if there is one."""
+    return None if at is None else client.revision_at(at, consistency=consistency)
+
+
+# --------------------------------------------------------------------- options
+# The options that select a point in history or an archive, and their checks.
+
+_DATE, _TIME = r"[0-9]{4}-[0-9]{2}-[0-9]{2}", r"[0-9]{1,2}:[0-9]{2}"
+
+
+def point_option(name: str, help_text: str) -> Option:
+    """Return an option whose value is a point in history."""
+    return Option(name, "POINT", value_types.point, OWN, help_text)
+
+
+AT_OPTION = point_option("at", "read the state at this point in history (default: now)")
+REVISION_OPTION = Option(
+    "revision", "N", value_types.revision, OWN, "read at this revision (default: the latest)",
+)  # fmt: skip
+
+INFO_OPTIONS = (
+    Option("identity", "FILE", value_types.directory, OWN,
+           "the private key of encrypted backups, as written by age-keygen"),
+    Option("cluster-id", "ID", value_types.cluster_id, OWN,
+           "the cluster to read, if the location has several"),
+)  # fmt: skip
+ARCHIVE_OPTIONS = (
+    Option("archive", "LOCATION", value_types.location, OWN,
+           "read history from this directory or s3://BUCKET/PREFIX, instead of from the cluster"),
+    *INFO_OPTIONS,
+)  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveOptions:
+    """The archive to read: a directory or an ``s3://`` address, and a cluster in it."""
+
+    location: Path | str
+    identity: Path | None = None
+    cluster_id: str = ""
+
+
+def archive_in(options: Mapping[str, Any]) -> ArchiveOptions | None:
+    """Return the archive that the values of ``ARCHIVE_OPTIONS`` name, if any."""
+    if "archive" not in options:
+        return None
+    return ArchiveOptions(
+        options["archive"], options.get("identity"), options.get("cluster-id", "")
+    )
+
+
+def history_errors(line: CommandLine) -> Iterator[str]:
+    """Yield the usage errors of a client subcommand that has some of these options."""
+    given = line.flags.options
+    yield from unquoted_times(line.arguments, load(line.subcommand).options)
+    if {"at", "revision"} <= given.keys():
+        yield "--at: cannot be combined with --revision; specify one of them"
+    for option in INFO_OPTIONS:
+        if option.name in given and "archive" not in given:
+            yield f"{option.flag}: requires --archive LOCATION"
+
+
+def unquoted_times(arguments: Sequence[str], options: Iterable[Option]) -> list[str]:
+    """Return an error for each ``--at 2026-03-01 09:30``, whose time would become an operand."""
+    flags = {option.flag for option in options if option.metavar == "POINT"}
+    words = [word for each in arguments for word in each.split("=", 1)]
+    return [
+        f"{flag}: a time with a space needs quotes: {flag} '{date} {time}'"
+        for flag, date, time in zip(words, words[1:], words[2:], strict=False)
+        if flag in flags and re.fullmatch(_DATE, date) and re.match(_TIME, time)
+    ]
+
+
+# --------------------------------------------------------------------- printer
+# Writes lines to standard output, in color on a terminal.
+
+_CHUNK_CHARACTERS = 1 << 16
+
+
+def write_lines(lines: Iterable[Line]) -> None:
+    """Write lines and flush them. On a terminal, control characters in the text are escaped."""
+    is_terminal = sys.stdout.isatty()
+    has_color = is_terminal and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
+    encoding = sys.stdout.encoding if is_terminal else "utf-8"
+    chunk: list[str] = []
+    size = 0
+    for line in lines:
+        for text, style in line:
+            shown = printable_lines(text) if is_terminal else text
+            is_styled = has_color and style.value and text
+            chunk.append(f"\x1b[{style.value}m{shown}\x1b[m" if is_styled else shown)
+            size += len(shown)
+        chunk.append("\n")
+        size += 1
+        if size >= _CHUNK_CHARACTERS:
+            write_unescaped("".join(chunk).encode(encoding, "backslashreplace"))
+            chunk, size = [], 0
+    write_unescaped("".join(chunk).encode(encoding, "backslashreplace"))

@@ -1,0 +1,1 @@
+"""Runs a node: in this process, in a local cluster, or as a systemd service."""

@@ -1,0 +1,169 @@
+"""Child processes that never outlive their parent, with line-by-line output.
+
+Each child leads its own process group, so that the terminal's Ctrl-C reaches only the parent and a
+kill reaches the child's descendants. On Linux, the kernel sends the child SIGTERM when the parent
+dies, even by ``kill -9``. These are our own programs; :mod:`anchor.runner` runs a user's.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import os
+import select
+import signal
+import socket
+import subprocess
+import threading
+import time
+from typing import IO, TYPE_CHECKING
+
+from anchor.runner.reaper import PR_SET_PDEATHSIG, TERMINATION_SIGNALS, prctl, signal_group
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
+MAX_LINE_BYTES = 64 * 1024
+
+
+class Child:
+    """A child process. The ``on_line`` and ``on_exit`` callbacks run in background threads."""
+
+    def __init__(self, name: str, command: Sequence[str], environ: Mapping[str, str]) -> None:
+        self.name = name
+        self._process = subprocess.Popen(  # noqa: S603 - our own program
+            command,
+            env=environ,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            process_group=0,
+            preexec_fn=_die_with_parent(os.getpid()),  # noqa: PLW1509 - no thread has been started yet
+        )
+        self.pid = self._process.pid
+        self._reader: threading.Thread | None = None
+
+    @property
+    def exit_code(self) -> int | None:
+        """None while the child runs; the negated signal number if a signal killed it."""
+        return self._process.returncode
+
+    def watch(
+        self, on_line: Callable[[Child, bytes], None], on_exit: Callable[[Child], None]
+    ) -> None:
+        """Start the threads that report the child's output and exit."""
+        output = self._process.stdout
+        assert output is not None  # noqa: S101 - stdout is a pipe
+
+        def read() -> None:
+            with output:
+                for line in _lines(output):
+                    on_line(self, line)
+
+        def wait() -> None:
+            self._process.wait()
+            # Terminate its orphaned descendants; kill() removes any that remain.
+            signal_group(self.pid, signal.SIGTERM)
+            on_exit(self)
+
+        self._reader = threading.Thread(target=read, daemon=True, name=f"{self.name} output")
+        self._reader.start()
+        threading.Thread(target=wait, daemon=True, name=f"{self.name} end").start()
+
+    def finish_output(self, timeout: float) -> None:
+        """Wait up to ``timeout`` for the end of output; a descendant may hold the pipe open."""
+        if self._reader is not None:
+            self._reader.join(timeout)
+
+    def stop(self) -> None:
+        """Send SIGTERM to the child."""
+        if self.exit_code is None:
+            self._process.terminate()
+
+    def kill(self) -> None:
+        """Send SIGKILL to the child and its descendants."""
+        signal_group(self.pid, signal.SIGKILL)
+
+
+def describe_exit(code: int) -> str:
+    """Describe an exit code: ``exited with 1``, ``was killed by SIGKILL``."""
+    if code >= 0:
+        return f"exited with {code}"
+    try:
+        return f"was killed by {signal.Signals(-code).name}"
+    except ValueError:
+        return f"was killed by signal {-code}"
+
+
+def exit_by_signal(number: signal.Signals) -> int:
+    """Terminate this process with a signal. If it survives, as PID 1 does, return the exit code."""
+    signal.signal(number, signal.SIG_DFL)
+    os.kill(os.getpid(), number)
+    return 128 + number
+
+
+def _lines(output: IO[bytes]) -> Iterator[bytes]:
+    while line := output.readline(MAX_LINE_BYTES):
+        yield line.rstrip(b"\r\n")
+
+
+def _die_with_parent(parent: int) -> Callable[[], None]:
+    def set_death_signal() -> None:
+        prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
+        if os.getppid() != parent:  # the parent died before prctl
+            os.kill(os.getpid(), signal.SIGTERM)
+
+    return set_death_signal
+
+
+# --------------------------------------------------------------------- event queue
+# An event queue that signal handlers can write to.
+
+
+class EventQueue:
+    """An event queue for one consumer thread, fed by other threads and by signal handlers.
+
+    ``queue.Queue`` is not enough: a signal that arrives just before the thread blocks on a lock
+    does not wake it. This queue blocks on a socket instead, to which the interpreter writes for
+    each signal (``signal.set_wakeup_fd``).
+    """
+
+    def __init__(self) -> None:
+        self._events: collections.deque[object] = collections.deque()
+        self._wake_reader, self._wake_writer = socket.socketpair()
+        self._wake_reader.setblocking(False)
+        self._wake_writer.setblocking(False)
+
+    def wake_on_signals(self) -> None:
+        """Wake the consumer on signals, so that their handlers can run and ``put`` events."""
+        signal.set_wakeup_fd(self._wake_writer.fileno(), warn_on_full_buffer=False)
+
+    def on_termination_signal(self, handler: Callable[[signal.Signals], None]) -> None:
+        """Call ``handler`` for the termination signals that this process does not ignore."""
+        self.wake_on_signals()
+        for number in TERMINATION_SIGNALS:
+            if signal.getsignal(number) != signal.SIG_IGN:
+                signal.signal(number, lambda received, _: handler(signal.Signals(received)))
+
+    def put(self, event: object) -> None:
+        """Add an event. Safe to call from any thread or signal handler."""
+        self._events.append(event)
+        with contextlib.suppress(OSError):  # full: a wake-up is pending; closed: no consumer
+            self._wake_writer.send(b"\0")
+
+    def get(self, timeout: float | None) -> object | None:
+        """Wait for an event; None if there is none within ``timeout`` seconds."""
+        deadline = None if timeout is None else time.monotonic() + timeout
+        while not self._events:
+            remaining = None if deadline is None else deadline - time.monotonic()
+            if remaining is not None and remaining <= 0:
+                return None
+            if select.select([self._wake_reader], [], [], remaining)[0]:
+                self._wake_reader.recv(4096)
+        return self._events.popleft()
+
+    def close(self) -> None:
+        """Stop signal wake-ups and close the sockets."""
+        signal.set_wakeup_fd(-1)
+        self._wake_reader.close()
+        self._wake_writer.close()

@@ -1,0 +1,1 @@
+"""The subcommands' input, output, error messages and exit codes."""

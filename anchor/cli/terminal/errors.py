@@ -1,0 +1,101 @@
+"""Reports a subcommand's error as one line on standard error and an exit code."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import sys
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
+from anchor.conventions.text import printable, printable_lines
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from typing import TextIO
+
+    from anchor.client import Unreachable
+
+_ENDPOINTS_HINT = "; specify your nodes with --endpoints HOST:PORT,… or ANCHOR_ENDPOINTS"
+
+_MAX_SKIPPED_LINES = 20
+_MAX_SUBJECT_LENGTH = 200
+_MAX_REASON_LENGTH = 10_000
+"""Generous, because the hint comes last. Only an unexpected server sends more."""
+
+
+def print_error(line: str) -> None:
+    """Print an error or warning as one line on standard error."""
+    print_line(line, WARNING if line.startswith("warning: ") else ERROR)
+
+
+def print_line(line: str, priority: int) -> None:
+    """Print one line on standard error, after the program's name and any priority for journald."""
+    message = f"anchor: {printable(line)}"
+    if is_journal_stream(sys.stderr, os.environ):
+        message = with_priority(message, priority)
+    print_note(message)
+
+
+def print_note(text: str) -> None:
+    """Print on standard error. A failure is ignored, because there is nowhere to report it."""
+    with contextlib.suppress(OSError, ValueError):
+        # One write, so that the lines of two threads do not mix.
+        print(f"{printable_lines(text)}\n", end="", file=sys.stderr, flush=True)
+
+
+def warn_of_skipped(reasons: Mapping[bytes, str]) -> None:
+    """Warn of the keys that are not valid instances of a service, in a bounded number of lines."""
+    for key, reason in islice(reasons.items(), _MAX_SKIPPED_LINES):
+        print_error(f"warning: skipped the key '{printable(os.fsdecode(key), 300)}': {reason}")
+    if (more := len(reasons) - _MAX_SKIPPED_LINES) > 0:
+        print_error(f"warning: skipped {more} more; their keys or values are malformed too")
+
+
+def fail(subject: str, reason: str, code: int) -> int:
+    """Print ``subject: reason`` and return the exit code."""
+    subject = printable(subject, _MAX_SUBJECT_LENGTH)
+    print_error(f"{subject}: {printable(reason, _MAX_REASON_LENGTH)}")
+    return code
+
+
+def describe_file_error(error: OSError) -> str:
+    """Return the reason, after the name of the file if the error has one."""
+    prefix = f"{error.filename}: " if error.filename else ""
+    return f"{prefix}{error.strerror or error}"
+
+
+def endpoints_hint(endpoints: tuple[str, ...], error: Unreachable) -> str:
+    """Return a hint about ``--endpoints`` to append to an "unreachable" error.
+
+    Returns "" if the user specified endpoints, or if a node was reached and a certificate was
+    rejected.
+    """
+    return _ENDPOINTS_HINT if endpoints == DEFAULT_ENDPOINTS and not error.certificate else ""
+
+
+# --------------------------------------------------------------------- journald
+# Syslog priority prefixes such as ``<3>``, which journald strips from a line and records.
+#
+# They make ``journalctl -p warning`` work without changing the text of the line.
+
+# Priorities from syslog(3).
+CRITICAL, ERROR, WARNING, INFO, DEBUG = 2, 3, 4, 6, 7
+
+
+def is_journal_stream(stream: TextIO, environ: Mapping[str, str]) -> bool:
+    """Return whether the stream goes directly to journald. A pipe would show the prefixes."""
+    if "JOURNAL_STREAM" not in environ:
+        return False
+    try:
+        status = os.fstat(stream.fileno())
+    except (AttributeError, OSError, ValueError):  # missing, closed or not a file
+        return False
+    return environ["JOURNAL_STREAM"] == f"{status.st_dev}:{status.st_ino}"
+
+
+def with_priority(text: str, level: int) -> str:
+    """Prefix each line of the text with the priority."""
+    return re.sub("^", f"<{level}>", text, flags=re.MULTILINE)

@@ -1,0 +1,137 @@
+"""Recognizes the keys of schedules and locks, which ``undo``, ``revert`` and ``import`` skip.
+
+These keys record what has happened, and are not configuration. An earlier record of a schedule
+lets a scheduled time run again. A lock's key that is written without its session never expires, and
+one that is deleted gives the lock to a second holder.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from contextlib import contextmanager, suppress
+from functools import cached_property
+from typing import TYPE_CHECKING
+from urllib.parse import urlencode
+
+from anchor.cli.options.options import switch
+from anchor.client import Refused
+from anchor.client.core.lock_queue import limit_key
+from anchor.client.core.responses import PARSE_ERRORS, UPGRADING, is_transient
+from anchor.client.entries import bytes_of, next_key_in
+from anchor.client.ticks.protocol import KEY_SUFFIX, Record
+from anchor.conventions.text import counted
+from anchor.reports.lines import show_key
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Iterator
+
+    from anchor.client import Client, Entry
+
+COORDINATION_SWITCH = switch(
+    "include-coordination",
+    "also change the records of schedules, and with import the keys of locks",
+)
+
+_MAX_NAMED_KEYS = 5
+_LOCK_SUFFIX = rb"/[0-9a-f]{1,16}(?:\.limit=[0-9]+)?"
+_LOCK_KEY, _QUOTED_LOCK_KEY = re.compile(_LOCK_SUFFIX + rb"\Z"), re.compile(_LOCK_SUFFIX + b'"')
+
+
+def is_schedule(key: bytes, *states: Entry | bytes | None) -> bool:
+    """Return whether a key is the record of a schedule in any of these states."""
+    for state in states if key.endswith(KEY_SUFFIX) else ():
+        if state is not None:
+            with suppress(*PARSE_ERRORS):
+                Record.decode(state if isinstance(state, bytes) else state.value)
+                return True
+    return False
+
+
+@contextmanager
+def _unless_denied() -> Iterator[None]:
+    """Ignore a node's final error. An outage must not make a protected key look ordinary."""
+    try:
+        yield
+    except Refused as error:
+        if error.code != UPGRADING and is_transient(error):
+            raise
+
+
+class SkippedKeys:
+    """Counts the keys that were skipped, and names the first few."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._first: list[bytes] = []
+
+    def add(self, key: bytes) -> None:
+        self.count += 1
+        if self.count <= _MAX_NAMED_KEYS:
+            self._first.append(key)
+
+    def describe(self) -> str:
+        """Return a sentence without its full stop."""
+        names = ", ".join(map(show_key, self._first))
+        more = f" and {self.count - _MAX_NAMED_KEYS} more" if self.count > _MAX_NAMED_KEYS else ""
+        return (
+            f"skipped {counted(self.count, 'key')} of schedules or locks ({names}{more}); "
+            "--include-coordination changes them too"
+        )
+
+
+class ImportGuard:
+    """Finds the lines of an import that would change a schedule or a lock."""
+
+    def __init__(self, client: Client, source_locks: Container[bytes]) -> None:
+        """``source_locks`` has the lock keys of the file, as far as it has been read."""
+        self.skipped = SkippedKeys()
+        self._client = client
+        self._source_locks = source_locks
+
+    def protects(self, key: bytes, value: bytes | None) -> bool:
+        """Return whether a put, or a deletion if ``value`` is None, must be skipped."""
+        if key in self._source_locks or is_schedule(key, value):
+            return True
+        if _LOCK_KEY.search(key):
+            return key in self._held_keys
+        if key.endswith(KEY_SUFFIX):
+            with _unless_denied():  # The user may be allowed only to write.
+                return is_schedule(key, self._client.get(key))
+        return False
+
+    def filter(self, block: bytes) -> bytes:
+        """Blank those lines in a block of valid JSON lines, which keeps the line numbers."""
+        may_have_schedules = any(each in block for each in (KEY_SUFFIX, b"base64", b"\\u00"))
+        if not (may_have_schedules or (_QUOTED_LOCK_KEY.search(block) and self._held_keys)):
+            return block
+        return b"\n".join(b"" if self._skips(line) else line for line in block.split(b"\n"))
+
+    def _skips(self, line: bytes) -> bool:
+        if not (text := line.decode("utf-8-sig").strip()):
+            return False
+        fields = json.loads(text)
+        name = fields.get("key", fields.get("delete"))
+        key = bytes_of(name, fields.get("key_encoding", "utf-8"))
+        has_record = "value" in fields and key.endswith(KEY_SUFFIX)
+        value = bytes_of(fields["value"], fields.get("encoding", "utf-8")) if has_record else None
+        if not self.protects(key, value):
+            return False
+        self.skipped.add(key)
+        return True
+
+    @cached_property
+    def _held_keys(self) -> set[bytes]:
+        """The keys of the cluster's holders and waiters, as far as the user may read them."""
+        keys: set[bytes] = set()
+        after: bytes | None = b""
+        with _unless_denied():  # also by a released node without locks
+            while after is not None:
+                query = urlencode({"after": after, "readable": "true"})
+                page = self._client.administer("GET", f"/locks?{query}")
+                for lock in page["locks"]:
+                    for entry in (*lock.get("holders", [lock["holder"]]), *lock["waiting"]):
+                        key = bytes_of(entry["key"], entry["key_encoding"])
+                        keys |= {key, limit_key(key, entry.get("limit", 1))}
+                after = next_key_in(page)
+        return keys

@@ -1,0 +1,209 @@
+"""``import`` with ``--prefix``, ``--dry-run`` or ``--prune``: writes only what differs.
+
+The input is compared with the cluster at one revision. The differences become a plan, which is
+previewed, checked for conflicts and written like that of ``revert`` (:mod:`anchor.cli.undo`).
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import tempfile
+from os.path import commonprefix
+from typing import TYPE_CHECKING, NamedTuple
+
+from anchor.cli.terminal.errors import print_error, print_note
+from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
+from anchor.cli.undo.coordination import ImportGuard
+from anchor.cli.undo.dialog import Wording, carry_out
+from anchor.cli.undo.plan import MEMORY_BYTES, Plan
+from anchor.client.entries import bytes_of
+from anchor.conventions.text import counted, printable
+from anchor.formats import ImportFormatError
+from anchor.reports.lines import show_key
+from anchor.settings import MAX_KEY_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+    from typing import IO
+
+    from anchor.cli.parse.actions import RunSubcommand
+    from anchor.client import Client, Entry
+    from anchor.formats import ImportSource
+
+_MAX_EXPIRING_BYTES = 2 << 20  # A larger value may not fit a transaction.
+
+
+class Wanted(NamedTuple):
+    """The state that the input gives a key. ``expiry`` has a line's ``ttl`` or ``session``."""
+
+    value: bytes | None
+    expiry: dict[str, str]
+
+
+class Renaming(NamedTuple):
+    """Replaces ``old`` with ``new`` at the start of the input's keys."""
+
+    old: bytes
+    new: bytes
+
+    def apply(self, names: Iterable[bytes]) -> list[bytes]:
+        """Return the keys for those names that start with ``old``."""
+        return [self.new + each[len(self.old) :] for each in names if each.startswith(self.old)]
+
+
+class Input:
+    """The last line of each key. Only the keys are in memory; the lines are in ``spool``."""
+
+    def __init__(self, content: ImportSource, renaming: Renaming, spool: IO[bytes]) -> None:
+        self._spool = spool
+        self._offsets: dict[bytes, int] = {}
+        self.ignored = 0
+        """The number of lines whose keys are not below the old prefix."""
+        for line in (each for chunk in content.chunks for each in chunk.split(b"\n")):
+            if text := line.decode("utf-8-sig").strip():
+                fields = json.loads(text)
+                name = fields.get("key", fields.get("delete"))
+                keys = renaming.apply([bytes_of(name, fields.get("key_encoding", "utf-8"))])
+                if not any(keys):  # An empty name, such as Consul's folder, is no key.
+                    self.ignored += 1
+                    continue
+                if len(key := keys[0]) > MAX_KEY_BYTES:
+                    shown = printable(show_key(key), 60)
+                    raise ImportFormatError(f"the key {shown} exceeds {MAX_KEY_BYTES} bytes")
+                self._offsets[key] = spool.tell()
+                spool.write(text.encode() + b"\n")
+        self.keys = sorted(self._offsets)
+
+    def __getitem__(self, key: bytes) -> Wanted:
+        self._spool.seek(self._offsets[key])
+        fields = json.loads(self._spool.readline())
+        if "delete" in fields:
+            return Wanted(None, {})
+        value = bytes_of(fields["value"], fields.get("encoding", "utf-8"))
+        expiry = {name: fields[name] for name in ("ttl", "session") if name in fields}
+        if expiry and len(value) > _MAX_EXPIRING_BYTES:
+            raise ImportFormatError(f"{show_key(key)} is too large to expire; use put --ttl")
+        return Wanted(value, expiry)
+
+    def beside(
+        self, entries: Iterable[Entry]
+    ) -> Iterator[tuple[bytes, Wanted | None, Entry | None]]:
+        """Yield the keys of the input and of a listing in order, each with both of its states."""
+        remaining = self.keys[::-1]
+        for entry in entries:
+            while remaining and remaining[-1] < entry.key:
+                yield (key := remaining.pop()), self[key], None
+            is_wanted = remaining[-1:] == [entry.key]
+            yield entry.key, self[remaining.pop()] if is_wanted else None, entry
+        for key in reversed(remaining):
+            yield key, self[key], None
+
+
+def import_changes(
+    client: Client, request: RunSubcommand, content: ImportSource, on_read: Callable[[], None]
+) -> int:
+    """Return the exit code. Raises ClientError, OSError, ImportFormatError or PlanFileError.
+
+    ``on_read`` is called once the findings of the content are complete, before any question.
+    """
+    prefix, prunes = os.fsencode(request.options.get("prefix", "")), "--prune" in request.switches
+    renaming = Renaming(os.fsencode(request.options.get("strip-prefix", "")), prefix)
+    includes_all = "--include-coordination" in request.switches
+    with (
+        tempfile.SpooledTemporaryFile(MEMORY_BYTES) as spool,
+        Plan(includes_schedules=includes_all) as plan,
+    ):
+        wanted = Input(content, renaming, spool)
+        on_read()
+        skipped = tuple(renaming.apply(each + b"/" for each in content.findings.skipped_paths))
+        _check_selection(wanted, renaming.old, prunes=prunes)
+        if wanted.keys and prefix and "strip-prefix" not in request.options:
+            is_export = content.is_json_lines or content.unit in {"element", "key"}
+            _check_prefix(wanted.keys, prefix, is_export=is_export, prunes=prunes)
+        scope = prefix if prunes else commonprefix(wanted.keys) or prefix  # noqa: RUF071 - not paths
+        entries = client.items(scope)
+        guard = ImportGuard(client, set(renaming.apply(content.findings.lock_keys)))
+        unchanged = made_permanent = 0
+        for key, state, entry in wanted.beside(entries):
+            if state is None:
+                if entry is not None and prunes and not (key + b"/").startswith(skipped):
+                    plan.prune(entry)
+            elif _is_current(state, entry):
+                unchanged += 1
+            elif not includes_all and guard.protects(key, state.value):
+                plan.skipped_schedules.add(key)
+            else:
+                plan.add(key, state.value, entry, state.expiry)
+                made_permanent += bool(entry and entry.expires and not state.expiry)
+        if made_permanent:
+            keys = counted(made_permanent, "key")
+            print_error(
+                f"warning: the input replaces {keys} with a TTL or lease; undo cannot restore that"
+            )
+        wording = _wording(request, prefix, unchanged)
+        checker = (
+            RevertChecker(client, plan, entries.revision, prefix)
+            if prunes
+            else UndoChecker(client, plan, entries.revision, wording.message)
+        )
+        return carry_out(client, request, plan, checker, wording, needs_confirmation=prunes)
+
+
+def _is_current(state: Wanted, entry: Entry | None) -> bool:
+    """A key with a TTL is always written, which restarts the TTL."""
+    if entry is None:
+        return state.value is None
+    return entry.value == state.value and not (entry.expires or state.expiry)
+
+
+def _check_selection(wanted: Input, old: bytes, *, prunes: bool) -> None:
+    if wanted.ignored:
+        shown = printable(show_key(old), 100)
+        if not wanted.keys:
+            raise ImportFormatError(f"the input has no key below {shown}; correct --strip-prefix")
+        print_note(f"skipped {counted(wanted.ignored, 'key')} of the input not below {shown}")
+    if prunes and not wanted.keys:
+        raise ImportFormatError(
+            "the input has no keys, so --prune would delete all; use del --prefix if you mean that"
+        )
+
+
+def _check_prefix(keys: list[bytes], prefix: bytes, *, is_export: bool, prunes: bool) -> None:
+    """Ask if the prefix would be doubled, with or without the leading slash of etcd's keys.
+
+    An export may hold other prefixes too, so one key is enough. The names of a document are
+    relative, so it takes all of them, and is refused only if keys could be deleted.
+    """
+    bare = prefix.removeprefix(b"/")
+    for old in filter(None, (prefix, bare, b"/" + bare)):
+        doubled = [key for key in keys if key.startswith(old, len(prefix))]
+        if len(doubled) == len(keys) or (doubled and is_export and not old[-1:].isalnum()):
+            cause = (
+                "the input's keys have the prefix already, and become like "
+                f"{printable(show_key(doubled[0]), 100)}; pass --strip-prefix "
+                f"{shlex.quote(printable(os.fsdecode(old), 100))} to have it once, or "
+                "--strip-prefix '' to have it twice"
+            )
+            if is_export or prunes:
+                raise ImportFormatError(cause)
+            print_error(f"warning: {cause}")
+            return
+    if prefix[-1:].isalnum() and keys[0][len(prefix) : len(prefix) + 1].isalnum():
+        example = printable(show_key(keys[0]), 100)
+        print_error(f"warning: the prefix does not end with /, so the keys become like {example}")
+
+
+def _wording(request: RunSubcommand, prefix: bytes, unchanged: int) -> Wording:
+    name = printable(request.operands[0], 100)
+    title = f"Import {'standard input' if name == '-' else name}"
+    title += f" into {printable(show_key(prefix), 100)}" if prefix else ""
+    return Wording(
+        f"import {request.operands[0]}",
+        title + (f"\n{counted(unchanged, 'key is', 'keys are')} unchanged." if unchanged else ""),
+        request.options.get("message") or title,
+        conflict="keys were changed during the import",
+        conflict_advice="run it again",
+        resume_advice="run the same command again to finish",
+    )

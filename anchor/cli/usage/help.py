@@ -1,0 +1,112 @@
+"""The top-level ``--help`` text, and the parts that the help texts of subcommands share."""
+
+from __future__ import annotations
+
+import os
+import textwrap
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from anchor.cli.usage import manual
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from anchor.cli.options.options import Option
+
+WIDTH = 80
+_LEFT_COLUMN_WIDTH = 28
+
+EXIT_CODES = """\
+Exit codes: 0 success, 1 error, 2 usage error, 3 not found, 4 conflict or txn
+conditions not met, 5 no leader, 6 lock held by another client, 7 unreachable."""
+
+POINT_HELP = """\
+POINT is a revision (4711), an age (10m, 1h30m, 2d) or a date and time
+('2026-03-01 09:30', 2026-03-01T08:30:00Z). Without a zone it is local time."""
+
+_OVERVIEW = """\
+anchor: a small, strongly consistent key-value store on Raft, in one file.
+
+Try it: three nodes on this machine, with data in ./data; Ctrl-C stops them
+  {program} --cluster 3
+
+Run a cluster: start each node like this, with its own ID and address
+  {program} --id node1 --host 0.0.0.0 --advertise host1 \\
+    --bootstrap-expect 3 --peers host1:7001,host2:7001,host3:7001
+
+Use it: any node accepts any request
+  curl -X PUT http://localhost:8001/kv/mykey -d 'myvalue'
+  {program} get mykey
+
+Subcommands (each has its own --help; --endpoints HOST:PORT,... names the nodes)
+{subcommands}
+
+{exit_codes}
+
+Manual (read a page with: {program} help NAME; 'help flags' has all flags)
+{pages}
+"""
+
+_TASKS = {
+    "Read and write": "get put edit del ls watch txn",
+    "Load and save": "import export",
+    "Configure programs": "exec sync rollout",
+    "Discover services": "register services",
+    "See and undo changes": "log diff undo revert compact",
+    "Coordinate": "lock elect locks cron",
+    "Monitor": "dashboard status ready doctor top du slow bench",
+    "Change the cluster": "members member leader witness",
+    "Back up": "snapshot backup recover",
+    "Control access": "secure user token",
+    "Install": "install uninstall completion",
+}
+
+
+def program_name(argv0: str) -> str:
+    """Return the command that a user would type to run this program, given ``sys.argv[0]``."""
+    path = Path(argv0)
+    if path.name in {"__main__.py", "-c", ""}:
+        return "python -m anchor"
+    if path.parent == Path() or str(path.parent) in os.environ.get("PATH", "").split(os.pathsep):
+        return path.name
+    try:
+        return f"./{path.relative_to(Path.cwd())}"
+    except (OSError, ValueError):  # the working directory was deleted, or is not a parent
+        return str(path)
+
+
+def overview(program: str) -> str:
+    """Return the top-level ``--help`` text."""
+    tasks = format_columns((task, ", ".join(names.split())) for task, names in _TASKS.items())
+    pages = format_columns(manual.pages().items())
+    text = _OVERVIEW.format(program=program, subcommands=tasks, exit_codes=EXIT_CODES, pages=pages)
+    return text.rstrip()
+
+
+def usage_hint(program: str, *, first_time: bool) -> str:
+    """Return the hint that follows a usage error; ``first_time``: no options were given."""
+    if first_time:
+        return f"To try a local cluster: {program} --cluster 3\nAll options: {program} help flags"
+    return f"Try: {program} --help"
+
+
+def format_options(options: Iterable[Option]) -> str:
+    """Format flags and their descriptions as two columns."""
+    return format_columns(
+        (f"{each.short}, {each.flag} {each.metavar}".strip(", "), each.help) for each in options
+    )
+
+
+def format_columns(rows: Iterable[tuple[str, str]]) -> str:
+    """Format two indented columns, and wrap the second."""
+    return "\n".join(
+        textwrap.fill(
+            text,
+            WIDTH,
+            initial_indent=f"  {left:<{_LEFT_COLUMN_WIDTH}}  ",
+            subsequent_indent=" " * (_LEFT_COLUMN_WIDTH + 4),
+            break_on_hyphens=False,
+        )
+        for left, text in rows
+    )

@@ -1,0 +1,1 @@
+"""Makes many hosts apply a change in turns."""

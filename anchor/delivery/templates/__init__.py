@@ -1,0 +1,1 @@
+"""Renders keys and services with Jinja2 templates."""

@@ -1,0 +1,279 @@
+"""Renders a Jinja2 template. Import this module only if there is one, because it loads Jinja2.
+
+A template gets ``keys``, which maps relative names to text, and the filters ``from_json``,
+``from_yaml``, ``to_json`` and ``to_yaml``. It may include the files in and below its directory.
+It also gets ``services`` (:mod:`anchor.delivery.templates.services`), and all of their
+``instances``.
+
+Jinja2 confuses the members of a mapping with its methods: ``keys.items`` is never the key
+``items``, and ``keys['items']`` is the method if that key is missing. Here, only a call such as
+``keys.items()`` means a method.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import traceback
+from collections.abc import Mapping
+from datetime import date
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import jinja2
+from jinja2 import nodes, runtime
+
+from anchor.cli.terminal.errors import warn_of_skipped
+from anchor.conventions.text import printable
+from anchor.delivery.target import DeliveryError, NoKeysError
+from anchor.delivery.templates.metadata import (
+    Metadata,
+    MetadataError,
+    MetadataText,
+    Origin,
+    UnsafeText,
+    error_about,
+    keeping_origin,
+    method_of,
+    unguarded,
+)
+from anchor.delivery.templates.services import Services
+from anchor.formats.writers import name_of, text_of, yaml_text
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from anchor.delivery.source import Input
+
+# ruff: noqa: ANN401 - a template can pass any value
+
+_METHOD_FILTER = "_method"
+_TEXT_FILTERS = "from_json", "from_yaml", "lower", "replace", "trim", "upper"
+
+
+class Template:
+    """A template file. Each ``render`` reads it again, with the files that it includes."""
+
+    def __init__(self, path: str | os.PathLike[str], *, allows_empty: bool = False) -> None:
+        self.path = Path(path)
+        self._allows_empty = allows_empty
+        self._skipped: dict[bytes, str] = {}  # in the last rendering of current keys
+
+    def render(self, keys: Input) -> bytes:
+        """Return the output in UTF-8. Raises DeliveryError, which names the line.
+
+        It warns of a malformed instance once, until that has been corrected or deleted.
+        """
+        texts, services = _Keys(keys), Services(keys)
+        try:
+            output = self._render(texts, services)
+        finally:
+            if not keys.is_past:
+                warn_of_skipped(dict(sorted(services.skipped.items() - self._skipped.items())))
+                self._skipped = services.skipped
+        names = (prefix + name for prefix, names in keys.prefixes.items() for name in names)
+        is_empty = services.skipped and all(name in services.skipped for name in names)
+        if is_empty and not texts.is_used and not self._allows_empty:
+            raise NoKeysError(
+                "no key is a valid instance, so the file stays as it is; "
+                "--allow-empty would write it without any"
+            )
+        return output
+
+    def _render(self, keys: _Keys, services: Services) -> bytes:
+        try:
+            source = self.path.read_bytes().decode()
+        except (OSError, UnicodeDecodeError) as error:
+            reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8"
+            raise DeliveryError(f"cannot read the template {self.path}: {reason}") from None
+        environment = _Environment(self.path.parent, "\r\n" if "\r\n" in source else "\n")
+        try:
+            code = environment.compile(source, self.path.name, str(self.path))
+            template = jinja2.Template.from_code(environment, code, environment.make_globals(None))
+            while True:
+                try:
+                    return template.render(
+                        keys=keys, services=services, instances=services
+                    ).encode()
+                except MetadataError as error:
+                    if not services.skip(error):
+                        raise
+        except Exception as error:  # noqa: BLE001 - an expression can raise anything
+            place = f"the template {self.path}"
+            for frame, line in traceback.walk_tb(error.__traceback__):
+                if "__jinja_exception__" in frame.f_globals:
+                    place = f"{frame.f_code.co_filename}, line {line}"
+            if isinstance(error, jinja2.TemplateSyntaxError):
+                place = f"{error.filename or self.path}, line {error.lineno}"
+            raise DeliveryError(printable(f"{place}: {_reason(error)}", 1000)) from None
+
+
+def _reason(error: Exception) -> str:
+    """Describe an error. The text of those that may quote a value is left out."""
+    if isinstance(error, jinja2.TemplateNotFound):
+        return f"there is no template {error.name} in the directory of the main template"
+    if isinstance(error, jinja2.TemplateError):
+        return error.message or type(error).__name__
+    if isinstance(error, DeliveryError | TypeError | AttributeError | ZeroDivisionError):
+        return str(error)
+    return (
+        f"the expression failed with {type(error).__name__}; check it and the values that it uses"
+    )
+
+
+class _Keys(Mapping[str, str]):
+    """Decodes on access, so that a binary key fails only the templates that use it."""
+
+    def __init__(self, keys: Input) -> None:
+        self._input = keys
+        self.is_used = False
+
+    def __getitem__(self, name: str) -> str:
+        self.is_used = True
+        return text_of(self._input, _encoded(name))
+
+    def __contains__(self, name: object) -> bool:
+        return _encoded(name) in self._input.keys
+
+    def __iter__(self) -> Iterator[str]:
+        return (name_of(self._input, name) for name in self._input.keys)
+
+    def __len__(self) -> int:
+        return len(self._input.keys)
+
+    def __repr__(self) -> str:
+        return repr(dict(self))
+
+    def describe_missing(self, name: object) -> str:
+        """Return the error message for a name that no prefix has."""
+        full = " or ".join(f"'{os.fsdecode(prefix)}{name}'" for prefix in self._input.prefixes)
+        return f"there is no key {full}; set it, or use the filter default"
+
+
+def _encoded(name: object) -> bytes:
+    return str(name).encode()
+
+
+class _Context(runtime.Context):
+    def resolve_or_missing(self, key: str) -> Any:
+        """Build ``instances`` only if the template mentions it, because that parses all keys."""
+        value = super().resolve_or_missing(key)
+        if key == "instances" and isinstance(value, Services):
+            return [instance for service in value.values() for instance in service]
+        return value
+
+
+class _Environment(jinja2.Environment):
+    context_class = _Context
+
+    def __init__(self, directory: Path, newline: Any) -> None:
+        super().__init__(
+            loader=jinja2.FileSystemLoader(directory),
+            undefined=jinja2.StrictUndefined,
+            keep_trailing_newline=True,
+            newline_sequence=newline,
+            finalize=_defined,
+        )
+        self._sources = ""
+        self.filters |= {
+            "from_json": _from_json,
+            "from_yaml": _from_yaml,
+            "to_json": _to_json,
+            "tojson": _to_json,  # Jinja2's own escapes for HTML, and hides which key is missing
+            "to_yaml": lambda value: yaml_text(_to_json(value)),
+            "int": partial(_number, self.filters["int"]),
+            "float": partial(_number, self.filters["float"]),
+            _METHOD_FILTER: self._method,
+        }
+        self.filters |= {name: keeping_origin(self.filters[name]) for name in _TEXT_FILTERS}
+
+    def compile(self, source: Any, name: Any = None, filename: Any = None, *rest: Any) -> Any:
+        """Compile a template, in which ``a.b()`` prefers the method ``b`` to the member."""
+        self._sources += source
+        tree = self.parse(source, name, filename)
+        for call in [*tree.find_all(nodes.Call)]:
+            if isinstance(callee := call.node, nodes.Getattr):
+                arguments = [nodes.Const(callee.attr)]
+                call.node = nodes.Filter(callee.node, _METHOD_FILTER, arguments, [], None, None)
+                call.node.set_lineno(callee.lineno)
+        tree.set_environment(self)
+        return super().compile(tree, name, filename, *rest)
+
+    def _method(self, owner: Any, name: str) -> Any:
+        if isinstance(owner, MetadataText):
+            return method_of(owner, name)
+        return super().getattr(owner, name)
+
+    def getattr(self, obj: Any, attribute: str) -> Any:
+        if isinstance(obj, Mapping):
+            return self.getitem(obj, attribute)
+        return super().getattr(obj, attribute)
+
+    def getitem(self, obj: Any, argument: Any) -> Any:
+        if not isinstance(obj, Mapping):
+            found = super().getitem(obj, argument)
+            if not isinstance(found, jinja2.Undefined):
+                return found
+        elif isinstance(obj, Services) or argument in obj:
+            return obj[argument]
+        hint = obj.describe_missing(argument) if isinstance(obj, _Keys) else None
+        is_literal = str(argument) in self._sources  # Any other may be a secret value.
+        name = argument if is_literal else "(a computed name)"
+        if isinstance(obj, Metadata):
+            member = str(name) if obj.name else ""
+            error: Any = partial(MetadataError, Origin(obj.key, obj.name or name), member=member)
+            subject = f"its member {name}" if obj.name else "it"
+            hint = f"{subject} is missing; set it, or use the filter default"
+            return self.undefined(hint, exc=error)
+        return self.undefined(hint, obj, name)
+
+
+def _defined(value: Any) -> Any:
+    """Fail for a missing key in a list or a mapping, which would be printed as ``Undefined``."""
+    if isinstance(value, jinja2.StrictUndefined):
+        str(value)
+    elif isinstance(value, list | tuple | dict):
+        for each in value.values() if isinstance(value, dict) else value:
+            _defined(each)
+    return value
+
+
+def _number(convert: Any, value: Any, default: Any = None, *rest: Any, **options: Any) -> Any:
+    """Apply Jinja2's ``int`` or ``float``, but fail where they would silently give 0."""
+    number = convert(value, default, *rest, **options)
+    if number is None:
+        raise error_about(
+            value, "the value is not a number; correct it, or give the filter a default"
+        )
+    return number
+
+
+def _from_json(text: Any) -> Any:
+    try:
+        return json.loads(_defined(text))
+    except json.JSONDecodeError as error:
+        where = f"line {error.lineno}, column {error.colno}"
+        raise DeliveryError(f"from_json: the value is not valid JSON at its {where}") from None
+
+
+def _from_yaml(text: Any) -> Any:
+    import yaml  # noqa: PLC0415 - slow to import
+
+    try:
+        return yaml.safe_load(str(text))
+    except yaml.YAMLError as error:
+        mark = getattr(error, "problem_mark", None)
+        where = f" at its line {mark.line + 1}, column {mark.column + 1}" if mark else ""
+        raise DeliveryError(f"from_yaml: the value is not valid YAML{where}") from None
+
+
+def _to_json(value: Any, indent: int | None = None) -> str:
+    def plain(other: Any) -> Any:
+        if isinstance(other, UnsafeText):
+            return unguarded(other)
+        if isinstance(other, date):
+            return other.isoformat()
+        return dict(other) if isinstance(other, Mapping) else list(other)
+
+    return json.dumps(value, ensure_ascii=False, allow_nan=False, indent=indent, default=plain)

@@ -1,0 +1,120 @@
+"""Converts a directory to JSON lines: one key for each file, named by its relative path.
+
+Kubernetes keeps each version of a ConfigMap, a Secret or a projected volume in a directory such as
+``..2025_01_31_12_00_00.123``. The link ``..data`` points to the current one, and each visible name
+is a link through ``..data``. An update replaces ``..data``, then adjusts the visible names, and
+then deletes the old version. So a version was read whole if ``..data`` still points to it
+afterwards.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from anchor.conventions.text import printable
+from anchor.formats.text import Findings, ImportFormatError, binary_line
+from anchor.settings import MAX_VALUE_BYTES_LIMIT
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+_DATA = "..data"
+_MAX_ATTEMPTS = 5
+_MEMORY_BYTES = 16 << 20
+
+
+def convert_directory(root: Path, findings: Findings) -> Iterator[bytes]:
+    """Yield one line for each file, with its exact bytes. Raises ImportFormatError or OSError."""
+
+    def read(real: Path, found: Findings) -> Iterator[bytes]:
+        return _directory(root, Path(), (real,), found)
+
+    is_in_volume = any(part.startswith("..") for part in _real(root).parts)
+    yield from _one_version(root, read, findings) if is_in_volume else read(_real(root), findings)
+
+
+def _directory(
+    root: Path, name: Path, ancestors: tuple[Path, ...], findings: Findings
+) -> Iterator[bytes]:
+    """Convert ``root / name``. ``ancestors`` are the real paths from the root to it."""
+    directory = ancestors[-1]
+
+    def read(version: Path, found: Findings) -> Iterator[bytes]:
+        return _entries(root, name, _volume_entries(directory, version), ancestors, found)
+
+    data = directory / _DATA
+    is_copy = data.is_dir() and any(directory.glob("..[0-9]*_*"))  # as by cp -rL
+    if (data.is_symlink() or is_copy) and _real(data).parent == directory:
+        return _one_version(data, read, findings)
+    return _entries(root, name, directory.iterdir(), ancestors, findings)
+
+
+def _volume_entries(directory: Path, version: Path) -> Iterable[Path]:
+    """Return the entries of a version, and whatever else is mounted in the volume."""
+    entries = {path.name: path for path in version.iterdir()}
+    for path in directory.iterdir():
+        with suppress(FileNotFoundError):  # The visible names change after ``..data``.
+            target = path.readlink() if stat.S_ISLNK(path.lstat().st_mode) else Path()
+            is_internal = path.name.startswith("..") or path == version
+            if not is_internal and target.parts[-2:] != (_DATA, path.name):
+                entries[path.name] = path
+    return entries.values()
+
+
+def _one_version(
+    link: Path, read: Callable[[Path, Findings], Iterator[bytes]], findings: Findings
+) -> Iterator[bytes]:
+    """Yield the lines that ``read`` gives for the link's target, if the link stays unchanged."""
+    for _ in range(_MAX_ATTEMPTS):
+        version, found = _real(link), Findings()
+        with tempfile.SpooledTemporaryFile(_MEMORY_BYTES) as spool:
+            try:
+                for line in read(version, found):
+                    spool.write(line)
+            except FileNotFoundError:
+                if _real(link) == version:
+                    raise
+            if _real(link) == version:
+                findings.skipped_paths |= found.skipped_paths
+                for warning in found.warnings:
+                    findings.warn(warning)
+                spool.seek(0)
+                yield from spool
+                return
+    raise ImportFormatError(f"{link} changed each time it was read; run the import again")
+
+
+def _entries(
+    root: Path, parent: Path, paths: Iterable[Path], ancestors: tuple[Path, ...], findings: Findings
+) -> Iterator[bytes]:
+    for path in sorted(paths, key=lambda each: each.name):
+        if path.name == ".git":
+            continue
+        name, real, reason = parent / path.name, _real(path), ""
+        if not real.is_relative_to(ancestors[0]) or ".git" in real.relative_to(ancestors[0]).parts:
+            reason = "it is a link out of the directory"
+        elif real in ancestors:
+            reason = "it is a link to a directory that contains it"
+        elif path.is_dir():
+            yield from _directory(root, name, (*ancestors, real), findings)
+        elif path.is_file():
+            with path.open("rb") as file:
+                value = file.read(MAX_VALUE_BYTES_LIMIT + 1)
+            if len(value) > MAX_VALUE_BYTES_LIMIT:
+                raise ImportFormatError(f"{root / name} exceeds the maximum size of a value, 3 MiB")
+            yield binary_line(os.fsencode(name), value)
+        else:
+            reason = "it is not a regular file"
+        if reason:
+            findings.skipped_paths.add(os.fsencode(name))
+            findings.warn(f"{printable(str(root / name), 200)} was skipped: {reason}")
+
+
+def _real(path: Path) -> Path:
+    """Unlike ``Path.resolve``, this accepts a loop of links."""
+    return Path(os.path.realpath(path))

@@ -1,0 +1,321 @@
+"""Converts a JSON object, or a YAML or TOML file, to one key for each member.
+
+Scalars keep their text, because only the program that reads a key knows its type: ``05432``,
+``1.10`` and ``no`` stay as they were written. A document is read whole, within limits on its size,
+its depth and the size that its aliases expand to.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from anchor.conventions.text import printable
+from anchor.formats.profiles import CONDITION, Document, choose, override
+from anchor.formats.text import ImportFormatError
+from anchor.formats.toml import parse_toml
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+MAX_BYTES = 8 << 20
+MAX_DEPTH = 64
+MAX_EXPANDED_CHARACTERS = 64 << 20  # of all names and values, with 16 for each node
+
+
+class Bare(str):
+    """A scalar that was written without quotes. In a list, it may be a JSON number or literal."""
+
+    __slots__ = ()
+
+
+class TomlBare(Bare):
+    """TOML has more ways to write a number than YAML, such as ``1_000`` and ``0b11``."""
+
+    __slots__ = ()
+
+
+Tree: TypeAlias = "str | list[Tree] | dict[str, Tree]"
+
+_JSON_LITERAL = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?|true|false|null")
+_DECIMAL = re.compile(r"(?:(-)|\+)?(?=\.?[0-9])(0|[1-9][0-9]*)?(?:\.([0-9]*))?([eE][-+]?[0-9]+)?")
+_YAML_WORDS = {"": "null", "~": "null"} | {
+    spell(word): word for word in ("true", "false", "null") for spell in (str.title, str.upper)
+}
+_MAX_CACHED_CHARACTERS = 1024
+_TOO_LARGE = f"it expands to more than {MAX_EXPANDED_CHARACTERS >> 20} MiB"
+_TOO_DEEP = f"the file is nested more than {MAX_DEPTH} levels deep"
+
+
+def convert_document(
+    kind: str, text: str, *, flatten: bool, documents: str = ""
+) -> Iterator[bytes]:
+    """Yield one JSON line for each key. Raises ImportFormatError."""
+    parse = {"json": _parse_json, "toml": _parse_toml}
+    if kind == "yaml":
+        return convert_trees(kind, lambda: _parse_yaml(text, documents), flatten=flatten)
+    return convert_trees(kind, lambda: [parse[kind](text)], flatten=flatten)
+
+
+def convert_trees(kind: str, parse: Callable[[], list[Tree]], *, flatten: bool) -> Iterator[bytes]:
+    """Like ``convert_document``, for a parser that returns documents or raises ValueError."""
+    try:
+        trees = parse()
+        sizes: dict[tuple[int, bool], tuple[int, int]] = {}
+        if sum(_measure(tree, sizes)[1] for tree in trees) > MAX_EXPANDED_CHARACTERS:
+            raise ValueError(_TOO_LARGE)  # noqa: TRY301 - gets the same prefix
+        flat = [_Flattener(flatten=flatten).keys_of(tree) for tree in trees]
+        keys = flat[0] if len(flat) == 1 else override(flat, "/")
+    except RecursionError:
+        raise ImportFormatError(_TOO_DEEP) from None
+    except ValueError as error:
+        reason = printable(" ".join(str(error).split()), 400)
+        raise ImportFormatError(f"this {kind.upper()} file cannot be imported: {reason}") from None
+    for key, value in keys.items():
+        yield json.dumps({"key": key, "value": value}).encode() + b"\n"
+
+
+def _measure(
+    tree: Tree, known: dict[tuple[int, bool], tuple[int, int]], *, is_json: bool = False
+) -> tuple[int, int]:
+    """Return the number of names and characters that a tree expands to, without expanding it."""
+    if isinstance(tree, str):
+        return 1, len(tree) + (16 if is_json else 32)
+    if (id(tree), is_json) not in known:
+        names, size = 1, 16
+        if isinstance(tree, dict) and not is_json:
+            for name, member in tree.items():
+                below, characters = _measure(member, known)
+                names, size = names + below, size + characters + below * (len(name) + 1)
+        else:
+            parts = tree if isinstance(tree, list) else [*tree, *tree.values()]
+            size += sum(_measure(each, known, is_json=True)[1] for each in parts)
+        known[id(tree), is_json] = names, size
+    return known[id(tree), is_json]
+
+
+class _Flattener:
+    """Names the leaves of a tree. Raises ValueError."""
+
+    def __init__(self, *, flatten: bool) -> None:
+        self._flatten = flatten
+        self._keys: dict[str, str] = {}
+        self._short_json: dict[tuple[int, int], str] = {}  # so that aliases repeat little work
+
+    def keys_of(self, tree: Tree) -> dict[str, str]:
+        if not isinstance(tree, dict):
+            raise ValueError("it is a list or a single value, not a mapping of names to values")  # noqa: TRY004 - bad input
+        for name, member in tree.items():
+            self._add(name, member, 1)
+        return self._keys
+
+    def _add(self, key: str, tree: Tree, depth: int) -> None:
+        _check_depth(depth)
+        if not (self._flatten or isinstance(tree, str)):
+            kind = "has members of its own" if isinstance(tree, dict) else "is a list"
+            raise ValueError(
+                f"{key!r} {kind}; pass --flatten to join nested names with / and to store lists "
+                "as JSON"
+            )
+        if isinstance(tree, dict) and tree:
+            for name, member in tree.items():
+                self._add(f"{key}/{name}", member, depth + 1)
+        elif key in self._keys:
+            raise ValueError(f"two members would both become the key {key!r}; rename one")
+        else:
+            self._keys[key] = tree if isinstance(tree, str) else self._as_json(tree, depth)
+
+    def _as_json(self, tree: Tree, depth: int) -> str:
+        text = self._short_json.get((id(tree), depth)) or self._encode(tree, depth)
+        if not isinstance(tree, str) and len(text) <= _MAX_CACHED_CHARACTERS:
+            self._short_json[id(tree), depth] = text
+        return text
+
+    def _encode(self, tree: Tree, depth: int) -> str:
+        _check_depth(depth)
+        if isinstance(tree, list):
+            return f"[{', '.join(self._as_json(each, depth + 1) for each in tree)}]"
+        if isinstance(tree, dict):
+            members = (
+                f"{self._as_json(str(name), depth)}: {self._as_json(each, depth + 1)}"
+                for name, each in tree.items()
+            )
+            return f"{{{', '.join(members)}}}"
+        return (isinstance(tree, Bare) and _as_literal(tree)) or _quote(tree)
+
+
+_quote = json.JSONEncoder(ensure_ascii=False).encode
+
+
+def _as_literal(scalar: Bare) -> str | None:
+    """Return a scalar in JSON, unless it is a string or JSON has no such value, as for a date.
+
+    What YAML 1.1 and 1.2 read differently, such as ``no`` and ``010``, counts as a string.
+    """
+    is_toml = isinstance(scalar, TomlBare)
+    text = scalar.replace("_", "") if is_toml else _YAML_WORDS.get(scalar, scalar)
+    if _JSON_LITERAL.fullmatch(text):
+        return text
+    if re.fullmatch(r"0x[0-9A-Fa-f]{1,256}|0o[0-7]{1,256}", text) or (is_toml and text[:2] == "0b"):
+        return str(int(text, 0))
+    if decimal := _DECIMAL.fullmatch(text):
+        sign, whole, fraction, exponent = decimal.groups("")
+        return f"{sign}{whole or 0}{f'.{fraction or 0}' if '.' in text else ''}{exponent}"
+    return None
+
+
+def _check_depth(depth: int) -> None:
+    if depth > MAX_DEPTH:
+        raise ValueError(_TOO_DEEP)
+
+
+def _mapping(pairs: Iterable[tuple[Tree, Tree]]) -> dict[str, Tree]:
+    members: dict[str, Tree] = {}
+    for name, member in pairs:
+        if not isinstance(name, str):
+            raise ValueError("a name is a list or a mapping; quote it")  # noqa: TRY004 - bad input
+        if name in members:
+            raise ValueError(f"the name {name!r} occurs twice in one mapping; remove one")
+        members[name] = member
+    return members
+
+
+# Each pattern skips strings, which may lack their end so that no text is scanned twice.
+_JSON_STRING = rb'"(?:[^"\\\n]+|\\.)*"?'
+_JSON_COMMENT = re.compile(
+    rb'((?:[^"/]+|%b|/(?![/*]))*)(?:(//.*|/\*[\s\S]*?\*/)|[\s\S]*)' % _JSON_STRING
+)
+_JSON_COMMA = re.compile(rb'((?:[^",]+|%b|,(?!\s*[\]}]))*)(,)?' % _JSON_STRING)
+
+
+def as_plain_json(content: bytes) -> bytes:
+    """Replace comments and trailing commas with spaces, so that errors keep their position."""
+
+    def blank(match: re.Match[bytes]) -> bytes:
+        return match[1] + re.sub(rb".", b" ", match[2]) if match[2] else match[0]
+
+    if re.search(rb"/[/*]", content):
+        content = _JSON_COMMENT.sub(blank, content)
+    return _JSON_COMMA.sub(blank, content) if re.search(rb",\s*[\]}]", content) else content
+
+
+def _parse_json(text: str) -> Tree:
+    """Parse one JSON value. Raises ValueError or RecursionError."""
+
+    def with_text(value: Any) -> Tree:  # noqa: ANN401 - any JSON value
+        if isinstance(value, list):
+            return list(map(with_text, value))
+        return value if isinstance(value, str | dict) else Bare(json.dumps(value))
+
+    def as_mapping(pairs: list[tuple[str, Any]]) -> dict[str, Tree]:
+        return _mapping((name, with_text(member)) for name, member in pairs)
+
+    bare = {"parse_int": Bare, "parse_float": Bare, "parse_constant": Bare}
+    return with_text(json.loads(text, object_pairs_hook=as_mapping, **bare))  # type: ignore[arg-type]
+
+
+def _parse_toml(text: str) -> Tree:
+    return parse_toml(text, TomlBare, MAX_DEPTH)
+
+
+# --------------------------------------------------------------------- YAML
+# Builds the tree from the parser's events, so no tag constructs an object and no alias is copied.
+
+_CORE_TAG = re.compile(r"!|tag:yaml\.org,2002:(str|int|float|bool|null|timestamp|map|seq)")
+_TYPED_TAGS = (":int", ":float", ":bool", ":null")
+
+
+def _parse_yaml(text: str, wanted: str) -> list[Tree]:
+    import yaml  # noqa: PLC0415 - slow to import
+
+    try:
+        reader = _YamlReader(yaml.parse(text, getattr(yaml, "CBaseLoader", yaml.BaseLoader)))
+        trees = reader.read_until("StreamEnd", 0)
+    except yaml.MarkedYAMLError as error:
+        line = error.problem_mark.line + 1 if error.problem_mark else 1
+        raise ValueError(f"line {line}: {error.problem} {error.context or ''}") from None
+    except yaml.YAMLError as error:
+        raise ValueError(error) from None
+    found = [(line, tree) for line, tree in zip(reader.lines, trees, strict=True) if tree != ""]
+    found = found or [(1, {})]
+    documents = [Document(line, list(_profiles(tree, ""))) for line, tree in found]
+    return [found[index][1] for index in choose(documents, wanted)]
+
+
+def _profiles(tree: Tree, path: str) -> Iterator[str]:
+    """Yield the profiles to which a document applies, with names that are nested or have dots."""
+    if not isinstance(tree, dict):
+        if CONDITION.fullmatch(path[:-1]):
+            yield from (
+                each
+                for each in (tree if isinstance(tree, list) else [tree])
+                if isinstance(each, str)
+            )
+    elif "spring.config.activate.".startswith(path):
+        for name, member in tree.items():
+            yield from _profiles(member, f"{path}{name}.")
+
+
+class _YamlReader:
+    def __init__(self, events: Iterator[Any]) -> None:
+        self._events = events
+        self._anchors: dict[str, tuple[Tree, int]] = {}  # with the size that each expands to
+        self._size = 0
+        self.lines: list[int] = []  # on which the documents start
+
+    def read_until(self, end: str, depth: int) -> list[Tree]:
+        """Return the nodes up to the event ``end``."""
+        nodes = []
+        for event in self._events:
+            if (kind := type(event).__name__.removesuffix("Event")) == end:
+                break
+            if kind in {"Scalar", "Alias", "SequenceStart", "MappingStart"}:
+                if not depth:
+                    self.lines.append(event.start_mark.line + 1)
+                nodes.append(self._node(kind, event, depth + 1))
+                if self._size > MAX_EXPANDED_CHARACTERS:
+                    raise ValueError(_TOO_LARGE)
+        return nodes
+
+    def _node(self, kind: str, event: Any, depth: int) -> Tree:  # noqa: ANN401 - an event of PyYAML
+        where = f"line {event.start_mark.line + 1}"
+        if depth > MAX_DEPTH:
+            raise ValueError(f"{where}: {_TOO_DEEP}")
+        if kind == "Alias":
+            if event.anchor not in self._anchors:
+                raise ValueError(f"{where}: *{event.anchor} names no complete earlier node")
+            self._size += self._anchors[event.anchor][1]
+            return self._anchors[event.anchor][0]
+        if event.tag and not _CORE_TAG.fullmatch(event.tag):
+            raise ValueError(f"{where}: only its own program understands the tag {event.tag}")
+        node: Tree
+        size_before = self._size
+        self._size += 16
+        if kind == "Scalar":
+            is_typed = event.implicit[0] or (event.tag or "").endswith(_TYPED_TAGS)
+            node = Bare(event.value) if is_typed else event.value
+            self._size += len(node)
+        elif kind == "SequenceStart":
+            node = self.read_until("SequenceEnd", depth)
+        else:
+            nodes = self.read_until("MappingEnd", depth)
+            try:
+                node = self._merge(_mapping(zip(nodes[::2], nodes[1::2], strict=True)))
+            except ValueError as error:
+                raise ValueError(f"{where}: {error}") from None
+        if event.anchor:
+            self._anchors[event.anchor] = node, self._size - size_before
+        return node
+
+    def _merge(self, members: dict[str, Tree]) -> dict[str, Tree]:
+        """Apply ``<<``, with which a mapping takes the members that it lacks from others."""
+        if not any(name == "<<" and isinstance(name, Bare) for name in members):
+            return members  # In quotes, it is an ordinary name.
+        sources = members.pop("<<")
+        merged: dict[str, Tree] = {}
+        for source in reversed(sources) if isinstance(sources, list) else [sources]:
+            if not isinstance(source, dict):
+                raise ValueError("<< needs a mapping or a list of them")  # noqa: TRY004 - bad input
+            merged |= source
+        return merged | members

@@ -1,0 +1,168 @@
+"""Converts a ``.env`` file to JSON lines, one for each line, so that line numbers are preserved.
+
+There is no standard for these files. A value is rejected if shells and the dotenv libraries would
+give it different meanings, unless ``--format`` says whether to expand it or to keep its text.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from anchor.conventions.text import printable
+from anchor.formats.text import (
+    SECTION,
+    ImportFormatError,
+    decode_line,
+    json_line,
+    sections_error,
+    split_lines,
+)
+from anchor.settings import MAX_VALUE_BYTES_LIMIT
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+ASSIGNMENT = re.compile(r"(?:export[ \t]+)?(?P<name>[\w/][\w./-]*)[ \t]*=")
+IGNORED_LINE = re.compile(r"\s*+(#|;+[^;]*$|$)")
+"""An empty line or a comment. With more semicolons, it is a row whose first cell is empty."""
+
+_QUOTED = {
+    "'": re.compile(r"([^']*+)'"),
+    '"': re.compile(r'((?>(?:[^"\\]++|\\.)*))"', re.DOTALL),
+}
+_BLANKS = " \t\r\n\f\v"
+_COMMENT = re.compile(r"[ \t]#")
+_OTHER_KINDS = {
+    suffix: f"{name} file, which is read as NAME=value lines"
+    for suffix, name in {".toml": "TOML", ".ini": "INI"}.items()
+}
+_KEEP_TEXT = "pass --format env-literal to keep the text"
+_EXPANSION = re.compile(
+    r"\\(?P<escaped>.)|\$(?P<bare>[A-Za-z_]\w*+)|`|\$[($]"
+    r'|\$\{(?:(?P<name>[\w.]++)(?:(?P<operator>:?[-?])(?P<default>[^${}\\"`]*+))?\})?'
+)
+_ESCAPES = {"n": "\n", "r": "\r", "t": "\t"} | {each: each for each in '"\\`'}
+_MAX_EXPANDED_CHARACTERS = 64 << 20
+
+ENV_FORMATS = ("env", "env-expand", "env-literal")
+
+
+def convert_env(chunks: Iterable[bytes], file_name: str, dialect: str) -> Iterator[bytes]:
+    """Yield one JSON line for each line of the file, in one of ENV_FORMATS.
+
+    Raises ImportFormatError.
+    """
+    # In these formats, a # after a value is part of the value for most parsers.
+    suffix = "." + file_name.rpartition(".")[2].lower()
+    has_comments = suffix not in {".ini", ".cfg"}
+    kind = _OTHER_KINDS.get(suffix, ".env file")
+    expander = _Expander()
+    lines = enumerate(split_lines(chunks), 1)
+    for number, line in lines:
+        if IGNORED_LINE.match(line.decode(errors="replace")):
+            yield b"\n"
+            continue
+        text = decode_line(line, number).lstrip(_BLANKS)
+        if SECTION.match(text):
+            raise sections_error(text, number)
+        match = ASSIGNMENT.match(text)
+        try:
+            if match is None:
+                shown = printable(text.strip(), 60)
+                raise ValueError(f"expected NAME=value or a # comment, but found {shown}")  # noqa: TRY301 - gets the same prefix
+            quote, written = _value(text[match.end() :], lines, dialect, has_comments=has_comments)
+            if dialect == "env-expand":
+                value = expander.assign(match["name"], quote, written)
+            else:
+                value = _unexpanded(quote, written, is_literal=dialect == "env-literal")
+        except ValueError as error:
+            name = f" ({printable(match['name'], 60)})" if match else ""
+            hint = "" if match else "; if it has another format, pass --format"
+            raise ImportFormatError(f"line {number} of this {kind}{name}: {error}{hint}") from None
+        yield json_line({"key": match["name"], "value": value}) + b"\n" * written.count("\n")
+
+
+def _value(
+    text: str, lines: Iterator[tuple[int, bytes]], dialect: str, *, has_comments: bool
+) -> tuple[str, str]:
+    """Return the quote and text after ``=``, which may continue in ``lines``. Raises ValueError."""
+    if "\r" in text.rstrip("\r\n"):
+        raise ValueError("the file mixes line endings; save it with Unix or Windows line endings")
+    stripped = text.lstrip(" \t")
+    if stripped[0] in _QUOTED:
+        return stripped[0], _quoted_value(stripped[0], stripped[1:], lines)
+    value, *comment = _COMMENT.split(text, maxsplit=1)
+    value = value.strip(_BLANKS)
+    if dialect != "env":
+        return "", value
+    is_empty_with_comment = bool(comment) and comment[0][0] in _BLANKS
+    if (stripped[0] == "#" and not is_empty_with_comment) or (comment and not has_comments):
+        raise ValueError(f"# may start a comment or belong to the value; quote it, or {_KEEP_TEXT}")
+    if re.search(r"\s#", value):
+        raise ValueError("the space before # is not a plain space; replace it, or quote the value")
+    if "'" in value or '"' in value:
+        raise ValueError(
+            "some programs remove the quotes inside this value; enclose the whole value in the "
+            f"other kind of quotes, or {_KEEP_TEXT}"
+        )
+    return "", value
+
+
+def _quoted_value(quote: str, text: str, lines: Iterator[tuple[int, bytes]]) -> str:
+    parts: list[str] = []
+    size = 0
+    while (match := _QUOTED[quote].match(text)) is None:
+        parts.append(text.removesuffix("\n").removesuffix("\r"))
+        size += len(text)
+        number, line = next(lines, (0, b""))
+        if not line or size > 2 * MAX_VALUE_BYTES_LIMIT:
+            raise ValueError(f"the closing {quote} is missing")
+        text = decode_line(line, number)
+    rest = text[match.end() :]
+    if rest.strip(_BLANKS) and not re.match(r"[ \t]+#", rest):
+        raise ValueError(f"text follows the closing {quote}; quote the whole value")
+    return "\n".join((*parts, match[1]))
+
+
+def _unexpanded(quote: str, text: str, *, is_literal: bool) -> str:
+    if quote == "'":
+        return text
+    match = re.search(r"[$`\\]", re.sub(r'\\["\\]', "", text) if quote else text)
+    if match and not is_literal:
+        raise ValueError(
+            f"some programs expand {match[0]} and others do not; pass --format env-expand to "
+            f"expand escapes and earlier names of the file, or {_KEEP_TEXT}"
+        )
+    return re.sub(r'\\(["\\])', r"\1", text) if quote else text
+
+
+class _Expander:
+    """Expands earlier names of the file. It never reads the environment or runs a command."""
+
+    def __init__(self) -> None:
+        self._values: dict[str, str] = {}
+        self._size = 0
+
+    def assign(self, name: str, quote: str, text: str) -> str:
+        """Return the expanded value, and remember it. Raises ValueError."""
+        if quote != "'":
+            text = _EXPANSION.sub(lambda match: self._replacement(match, quote), text)
+        self._values[name] = text
+        return text
+
+    def _replacement(self, match: re.Match[str], quote: str) -> str:
+        if escaped := match["escaped"]:
+            return "$" if escaped == "$" else _ESCAPES.get(escaped, match[0]) if quote else match[0]
+        if not (name := match["name"] or match["bare"]):
+            raise ValueError(f"only a shell can expand what follows {match[0]}; {_KEEP_TEXT}")
+        value, operator = self._values.get(name), match["operator"] or ""
+        if value is None or (not value and operator.startswith(":")):
+            if not operator.endswith("-"):
+                shown = printable(name, 60)
+                raise ValueError(f"no earlier line sets {shown}; set it, or {_KEEP_TEXT}")
+            value = match["default"]
+        self._size += len(value)
+        if self._size > _MAX_EXPANDED_CHARACTERS:
+            raise ValueError(f"the file expands to more than {_MAX_EXPANDED_CHARACTERS >> 20} MiB")
+        return value

@@ -1,0 +1,368 @@
+"""Converts the JSON exports of etcd and Consul to JSON lines, and rejects incomplete ones.
+
+The order of an object's fields means nothing, so the field that shows an export to be incomplete
+can come last. The error is then raised after all keys were yielded.
+"""
+
+from __future__ import annotations
+
+import codecs
+import json
+import re
+from binascii import a2b_base64
+from collections import deque
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import chain
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from anchor.conventions.text import printable
+from anchor.formats.text import ImportFormatError, split_blocks
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from anchor.formats.text import Findings
+
+Json: TypeAlias = Any
+
+ETCD_START = re.compile(r'\{\s*"(header|kvs|count|more)"\s*:')
+
+_RANGE_FIELDS = {"header", "kvs", "count", "more"}
+_ETCD_KEY_FIELDS = {"key", "value", "create_revision", "mod_revision", "version", "lease"}
+FIELDS = {"key", "name", "value", "delete", "key_encoding", "encoding", "ttl", "session"}
+_FOREIGN_FIELD = re.compile(
+    rb'"(?:flags|Flags|mod_revision|create_revision|name|(?=[a-z_]*+[A-Z])(?i:%b))"'
+    % "|".join(sorted(FIELDS)).encode()
+)
+_EXPORT_AGAIN = "export the keys with `etcdctl get --prefix '' -w json`"
+
+
+class JsonConverter:
+    """Converts one file. Its iterators raise ImportFormatError."""
+
+    def __init__(self, findings: Findings, *, allow_empty_values: bool) -> None:
+        self._findings = findings
+        self._allow_empty_values = allow_empty_values
+        # The current etcd export, which may consist of several pages.
+        self._keys = 0
+        self._has_values = False
+        self._missing: int | None = None  # the keys that further pages must supply; 0 if unknown
+
+    def documents(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
+        """Yield one JSON line per element of a sequence of JSON documents."""
+        text = JsonReader(chunks)
+        while text.peek():
+            elements: Iterator[Json]
+            if text.peek() == "[":
+                elements = chain.from_iterable(map(self._expand, text.array()))
+            elif text.starts_with(ETCD_START):
+                elements = self._etcd_response(text.members())
+            else:
+                elements = self._expand(text.value())
+            yield from map(_encode, elements)
+        self._end_etcd_export()
+
+    def lines(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
+        """Yield blocks of JSON lines, in which only the lines of other programs are changed."""
+        for block in split_blocks(chunks):
+            if _FOREIGN_FIELD.search(block):
+                yield b"".join(self._line(line) for line in block.split(b"\n")[:-1])
+            else:
+                yield block
+        self._end_etcd_export()
+
+    def _line(self, line: bytes) -> bytes:
+        try:
+            element = json.loads(line) if _FOREIGN_FIELD.search(line) else None
+        except (ValueError, RecursionError):
+            element = None  # the validation reports it
+        converted = self._convert(element)
+        return line + b"\n" if converted is element else _encode(converted)
+
+    def _expand(self, element: Json) -> Iterator[Json]:
+        """Yield the keys in an element, which may be a whole response."""
+        if isinstance(element, str):
+            raise ImportFormatError(
+                f"the file is a JSON list of names without values, such as {printable(element, 60)}"
+                "; export the values too, with `consul kv export` or `etcdctl get -w json`"
+            )
+        if not isinstance(element, dict) or not is_response(element):
+            yield self._convert(element)
+        elif "node" in element:
+            yield from self._etcd_v2_response(element)
+        else:
+            yield from self._etcd_response(element.items())
+
+    def _convert(self, element: Json) -> Json:
+        """Convert a key of Consul or etcd, and field names such as ``Name``. Keep anything else."""
+        if not isinstance(element, dict):
+            return element
+        for key, flags, value in (("key", "flags", "value"), ("Key", "Flags", "Value")):
+            if {key, flags, value} <= element.keys():
+                if element[flags]:
+                    self._findings.warn("Consul's flags were not imported")
+                return {"key": element[key], **_base64_value(element[value])}
+        has_revision = "mod_revision" in element or "create_revision" in element
+        if has_revision and element.keys() <= _ETCD_KEY_FIELDS:
+            return self._etcd_key(element)
+        names = [name.lower() if name.lower() in FIELDS else name for name in element]
+        if "key" not in names and "delete" not in names:
+            names = ["key" if name == "name" else name for name in names]
+        is_renamed = names != list(element) and len(set(names)) == len(names)
+        return dict(zip(names, element.values(), strict=True)) if is_renamed else element
+
+    def _etcd_key(self, element: Json) -> Json:
+        self._findings.is_etcd = True
+        self._keys += 1
+        if not isinstance(element, dict) or "key" not in element:
+            self._has_values = True  # the validation reports the real problem
+            return element
+        if element.get("lease") not in (None, 0, "0"):
+            with suppress(ArithmeticError, TypeError, ValueError):  # the validation reports the key
+                self._findings.add_leased(a2b_base64(element["key"]), int(element["lease"]))
+        self._has_values |= bool(element.get("value"))
+        value = _base64_value(element.get("value"))
+        return {"key": element["key"], "key_encoding": "base64", **value}
+
+    def _etcd_response(self, members: Iterable[tuple[Json, Json]]) -> Iterator[Json]:
+        """Yield the keys of a range response, and then check that it is complete."""
+        if self._missing is None:
+            self._end_etcd_export()
+        self._findings.is_etcd = True
+        keys_before, count, has_more, unknown = self._keys, 0, False, None
+        for name, value in members:
+            if name == "kvs" and isinstance(value, Iterator | list):
+                yield from map(self._etcd_key, value)
+            elif name == "count" and re.fullmatch(r"[0-9]{1,19}", str(value)):
+                count = int(value)  # the JSON gateway writes a string
+            elif name == "more":
+                has_more = bool(value)
+            elif str(name) not in _RANGE_FIELDS or (name == "kvs" and value):
+                unknown = printable(str(name), 40)
+        keys = self._keys - keys_before
+        if unknown is not None and not keys:
+            raise ImportFormatError(
+                f'the file looks like a response of etcd, but has "{unknown}" instead of a list of '
+                f"keys; {_EXPORT_AGAIN}"
+            )
+        self._end_page(keys, count, has_more=has_more)
+
+    def _end_page(self, keys: int, count: int, *, has_more: bool) -> None:
+        if self._missing is not None and count != self._missing:
+            self._end_etcd_export()  # this is not the next page
+        if count and not keys:
+            raise ImportFormatError(
+                f"this etcd export has a count of {count} but no keys, as --count-only prints it; "
+                "export again without --count-only"
+            )
+        self._missing = max(0, count - keys) if has_more else None
+        if not has_more:
+            if count > keys:
+                self._findings.warn(f"the export was filtered: it has {keys} of {count} keys")
+            self._end_etcd_export()
+
+    def _end_etcd_export(self) -> None:
+        if self._missing is not None:
+            total = self._keys + self._missing if self._missing else "the"
+            raise ImportFormatError(
+                f'this etcd export is incomplete: it has "more": true and only {self._keys} of '
+                f"{total} keys; export again without --limit"
+            )
+        if self._keys and not self._has_values and not self._allow_empty_values:
+            raise ImportFormatError(
+                "this etcd export has keys but no values, as --keys-only prints it, and would "
+                "overwrite existing values with empty ones; export again without --keys-only, or "
+                "pass --allow-empty-values if all values really are empty"
+            )
+        self._keys, self._has_values = 0, False
+
+    def _etcd_v2_response(self, response: dict[str, Json]) -> Iterator[Json]:
+        """Yield the keys of a response of etcd's v2 API, whose keys and values are plain text."""
+        advice = "export the keys with GET /v2/keys/?recursive=true"
+        if response["action"] != "get":
+            raise ImportFormatError(f"the file is an event of etcd's v2 API; {advice}")
+        self._findings.is_etcd = True
+        pending = [response["node"]]
+        while pending:
+            node = pending.pop()
+            if not isinstance(node, dict):
+                yield node
+            elif not node.get("dir"):
+                self._findings.leased += "ttl" in node
+                yield {"key": node.get("key"), "value": node.get("value")}
+            elif isinstance(node.get("nodes"), list):
+                pending += reversed(node["nodes"])
+            elif node is not response["node"]:
+                raise ImportFormatError(
+                    "this export of etcd's v2 API may be incomplete: it lists no keys in the "
+                    f"directory {printable(str(node.get('key')), 60)}; {advice}, and remove "
+                    "directories that are really empty"
+                )
+
+
+def is_response(fields: dict[str, Json]) -> bool:
+    """Return whether an object is a whole response of etcd, rather than one key."""
+    return "kvs" in fields or "header" in fields or {"action", "node"} <= fields.keys()
+
+
+def starts_with_other_names(content: bytes) -> bool:
+    """Return whether the first members of a truncated object rule out a key and an export."""
+    text, names = JsonReader([content]), set()
+    with suppress(ImportFormatError):
+        for separator in "{" + "," * 20:
+            text.expect(separator)
+            names.add(str(text.value()).lower())
+            text.expect(":")
+            text.value()
+    consul = {"flags", "lockindex", "createindex", "modifyindex"}
+    known = FIELDS | _RANGE_FIELDS | _ETCD_KEY_FIELDS | consul | {"action", "node"}
+    return not names <= known and names.isdisjoint({"key", "kvs", "action"})
+
+
+def _base64_value(value: Json) -> dict[str, Json]:
+    return {"value": "" if value is None else value, "encoding": "base64"}
+
+
+def _encode(element: Json) -> bytes:
+    return json.dumps(element).encode() + b"\n"
+
+
+# --------------------------------------------------------------------- json reader
+# Reads JSON incrementally, so that a file may be larger than memory.
+
+MAX_ELEMENT_CHARACTERS = 32 << 20
+"""Exceeds the size of the largest value in any encoding."""
+
+_LONGEST_LITERAL = len("-Infinity") + 3
+_decode = json.JSONDecoder().raw_decode
+
+
+class JsonReader:
+    """An incremental JSON reader that buffers only part of the input."""
+
+    def __init__(self, chunks: Iterable[bytes]) -> None:
+        self._chunks = iter(chunks)
+        self._decoder = codecs.getincrementaldecoder("utf-8")()
+        self._text = ""
+        self._offset = 0
+        self._at_eof = False
+        self._is_valid_utf8 = True  # False if invalid UTF-8 follows the buffered text
+        # The position of the buffered text in the file.
+        self._lines_before = 0
+        self._characters_before = 0
+
+    def peek(self) -> str:
+        """Skip whitespace and return the next character without consuming it; "" at the end."""
+        while True:
+            while self._offset < len(self._text):
+                character = self._text[self._offset]
+                if not character.isspace() and character != "\ufeff":  # BOM of a concatenated file
+                    return character
+                self._offset += 1
+            if self._at_eof and self._is_valid_utf8:
+                return ""
+            self._read_more()
+
+    def starts_with(self, pattern: re.Pattern[str]) -> bool:
+        """Return whether the upcoming text matches the pattern."""
+        while len(self._text) - self._offset < 100 and not self._at_eof:
+            self._read_more()
+        return bool(pattern.match(self._text, self._offset))
+
+    def expect(self, expected: str) -> str:
+        """Consume and return the next character, which must be one of ``expected``."""
+        character = self.peek()
+        if not character:
+            raise self._error("unexpected end of file", self._offset)
+        if character not in expected:
+            raise self._error(f"expected {' or '.join(expected)}", self._offset)
+        self._offset += 1
+        return character
+
+    def array(self) -> Iterator[Any]:
+        """Consume an array and yield its elements."""
+        self.expect("[")
+        if self.peek() == "]":
+            self.expect("]")
+            return
+        end = ","
+        while end == ",":
+            yield self.value()
+            end = self.expect(",]")
+
+    def members(self) -> Iterator[tuple[Any, Any]]:
+        """Consume an object that is not empty, and yield its names and values.
+
+        An array is yielded as an iterator, which is valid until the next member is requested.
+        """
+        self.expect("{")
+        end = ","
+        while end == ",":
+            name = self.value()
+            self.expect(":")
+            if self.peek() == "[":
+                elements = self.array()
+                yield name, elements
+                deque(elements, maxlen=0)
+            else:
+                yield name, self.value()
+            end = self.expect(",}")
+
+    def value(self) -> Any:  # noqa: ANN401 - any JSON value
+        """Consume and return a value."""
+        self.peek()
+        while True:
+            try:
+                value, end = _decode(self._text, self._offset)
+            except json.JSONDecodeError as error:
+                is_complete = self._at_eof and self._is_valid_utf8
+                if is_complete or not self._may_be_incomplete(error):
+                    # the position comes first instead
+                    message = re.sub("( starting)? at$", "", error.msg)
+                    raise self._error(f"invalid JSON: {message}", error.pos) from None
+            except (ValueError, RecursionError) as error:
+                raise self._error(str(error), self._offset) from None
+            else:
+                # a number could continue in the next chunk
+                if end < len(self._text) or self._at_eof:
+                    self._offset = end
+                    return value
+            if len(self._text) - self._offset > MAX_ELEMENT_CHARACTERS:
+                raise self._error("this element exceeds the maximum value size", self._offset)
+            self._read_more()
+
+    def _may_be_incomplete(self, error: json.JSONDecodeError) -> bool:
+        """Return whether the error may be caused only by input that has not been read yet."""
+        is_at_end = error.pos >= len(self._text) - _LONGEST_LITERAL
+        return is_at_end or error.msg.startswith("Unterminated string")
+
+    def _read_more(self) -> None:
+        """At least double the buffer, so that a long value is reparsed only a few times."""
+        if not self._is_valid_utf8:
+            reason = "invalid UTF-8; save the file as UTF-8"
+            raise self._error(reason, len(self._text))
+        self._lines_before, self._characters_before = self._position(self._offset)
+        rest = [self._text[self._offset :]]
+        wanted = max(1, len(rest[0]))
+        while wanted > 0 and not self._at_eof:
+            chunk = next(self._chunks, b"")
+            self._at_eof = not chunk
+            try:
+                rest.append(self._decoder.decode(chunk, self._at_eof))
+            except UnicodeDecodeError as error:
+                rest.append(error.object[: error.start].decode())
+                self._is_valid_utf8, self._at_eof = False, True
+            wanted -= len(rest[-1])
+        self._text, self._offset = "".join(rest), 0
+
+    def _position(self, offset: int) -> tuple[int, int]:
+        """Return the zero-based line and column in the file of a buffer offset."""
+        lines = self._text.count("\n", 0, offset)
+        if not lines:
+            return self._lines_before, self._characters_before + offset
+        return self._lines_before + lines, offset - self._text.rfind("\n", 0, offset) - 1
+
+    def _error(self, reason: str, offset: int) -> ImportFormatError:
+        lines, characters = self._position(offset)
+        return ImportFormatError(f"line {lines + 1}, character {characters + 1}: {reason}")

@@ -1,0 +1,72 @@
+"""Chooses among the documents of one YAML or properties file, and combines them as Spring does."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
+
+from anchor.conventions.text import counted, printable
+from anchor.formats.text import ImportFormatError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+CONDITION = re.compile(r"spring\.(config\.activate\.[\w-]+|profiles)(\[\d+\])?")
+"""The names with which a document says when it applies."""
+
+_MAX_LISTED = 30
+_Value = TypeVar("_Value")
+
+
+class Document(NamedTuple):
+    """Where a document starts, and the profiles to which it applies."""
+
+    line: int
+    profiles: Sequence[str]
+
+
+def check_has_documents(kind: str, wanted: str) -> None:
+    """Raise ImportFormatError if ``--documents`` is given for a format that has none."""
+    if wanted and kind not in {"yaml", "properties"}:
+        raise ImportFormatError(
+            f"--documents applies to YAML and Java properties, but the file was read as {kind}; "
+            "omit it, or pass --format yaml or --format properties"
+        )
+
+
+def choose(documents: Sequence[Document], wanted: str) -> list[int]:
+    """Return the indexes that ``--documents`` names, in file order. Raises ImportFormatError."""
+    numbers = {str(index + 1): index for index in range(len(documents))}
+    if wanted == "all" or (not wanted and len(documents) <= 1):
+        return list(numbers.values())
+    names = {name.strip() for name in wanted.split(",")}
+    if names <= numbers.keys():
+        return sorted(numbers[name] for name in names)
+    listed = [
+        f"{number} (line {line}, "
+        + (f"profile {printable(', '.join(profiles), 60)})" if profiles else "no profile)")
+        for number, (line, profiles) in enumerate(documents[:_MAX_LISTED], 1)
+    ] + ["..."] * (len(documents) > _MAX_LISTED)
+    fault = f"there is no document {printable(min(names - numbers.keys()), 40)!r}; " * bool(wanted)
+    raise ImportFormatError(
+        f"{fault}the file has {counted(len(documents), 'document')}: {', '.join(listed)}; choose "
+        "by number, as in --documents 1,2, or pass --documents all; later ones override"
+    )
+
+
+def override(documents: Iterable[Mapping[str, _Value]], separator: str = ".") -> dict[str, _Value]:
+    """Combine the keys of documents. A later list replaces all of ``name[0]``, ``name[1]``, ...
+
+    Nested names that ``separator`` joins are the same setting as the name with dots.
+    """
+    settings: dict[str, dict[str, _Value]] = {}
+    for keys in documents:
+        later: dict[str, dict[str, _Value]] = {}
+        for key, value in keys.items():
+            setting = re.split(r"\[\d+\]", key, maxsplit=1)[0].replace(separator, ".")
+            later.setdefault(setting, {})[key] = value
+        for setting, group in later.items():
+            earlier = settings.get(setting, {})
+            is_scalar = len(earlier) == len(group) == 1 and "[" not in "".join([*earlier, *group])
+            settings[setting] = dict.fromkeys(earlier, *group.values()) if is_scalar else group
+    return {key: value for group in settings.values() for key, value in group.items()}

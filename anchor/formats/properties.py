@@ -1,0 +1,106 @@
+"""Converts a Java ``.properties`` file to JSON lines, as ``java.util.Properties.load`` reads it."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, NamedTuple
+
+from anchor.formats.profiles import CONDITION, Document, choose, override
+from anchor.formats.text import ImportFormatError, json_line
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_BLANKS = " \t\f"
+_ENTRY = re.compile(r"((?:[^\\:= \t\f]|\\.)*)[ \t\f]*[:=]?[ \t\f]*(.*)", re.DOTALL)
+_ESCAPE = re.compile(r"\\(u[0-9A-Fa-f]{4}|.)", re.DOTALL)
+_CONTROLS = {"t": "\t", "n": "\n", "f": "\f", "r": "\r"}
+_SEPARATOR = re.compile(r"[#!]---[ \t\f]*")  # of Spring's documents
+
+
+class _Entry(NamedTuple):
+    line: int
+    key: str
+    value: str
+
+
+def convert_properties(text: str, wanted: str = "") -> Iterator[bytes]:
+    """Yield one JSON line for each line of the file. Raises ImportFormatError.
+
+    ``wanted`` chooses among Spring's documents. Without profiles, Spring reads them all, like Java.
+    """
+    lines = re.split(r"\r\n|\r|\n", re.sub(r"(\r\n|\r|\n)\Z", "", text))
+    parts = _split_documents(lines)
+    documents = [Document(part[0].line if part else 1, _profiles(part)) for part in parts]
+    entries = [entry for part in parts for entry in part]
+    if wanted or any(document.profiles for document in documents):
+        chosen = ({each.key: each for each in parts[index]} for index in choose(documents, wanted))
+        entries = list(override(chosen).values())
+    by_line = {entry.line: entry for entry in entries}
+    for number in range(1, len(lines) + 1):
+        entry = by_line.get(number)
+        yield json_line({"key": entry.key, "value": entry.value}) if entry else b"\n"
+
+
+def has_profiles(text: str) -> bool:
+    """Return whether a file of unknown format has Spring's separator and assigns a profile."""
+    has_separator = re.search(rf"^{_SEPARATOR.pattern}\r?$", text, re.MULTILINE)
+    return bool(has_separator and re.search(rf"^{CONDITION.pattern} *=", text, re.MULTILINE))
+
+
+def _profiles(entries: list[_Entry]) -> list[str]:
+    return [entry.value for entry in entries if CONDITION.fullmatch(entry.key)]
+
+
+def _split_documents(lines: list[str]) -> list[list[_Entry]]:
+    """Split at ``#---``. Next to a comment it is a decoration, unless a profile follows it."""
+    sections: list[tuple[bool, list[_Entry]]] = [(False, [])]
+    for each in _read(lines):
+        if isinstance(each, _Entry):
+            sections[-1][1].append(each)
+        else:
+            neighbors = lines[max(0, each - 2) : each - 1] + lines[each : each + 1]
+            is_decoration = any(line.startswith(lines[each - 1][0]) for line in neighbors)
+            if not sections[-1][1]:
+                is_decoration &= sections.pop()[0]
+            sections.append((is_decoration, []))
+    documents: list[list[_Entry]] = []
+    for is_decoration, entries in sections:
+        if documents and (not entries or (is_decoration and not _profiles(entries))):
+            documents[-1] += entries
+        else:
+            documents.append(entries)
+    return documents
+
+
+def _read(physical: list[str]) -> Iterator[_Entry | int]:
+    """Yield the entries, and the line number of each separator."""
+    lines = enumerate(physical, 1)
+    for number, first in lines:
+        parts = [first.lstrip(_BLANKS)]
+        if parts[0][:1] in {"", "#", "!"}:
+            if _SEPARATOR.fullmatch(first):
+                yield number
+            continue
+        while (len(parts[-1]) - len(parts[-1].rstrip("\\"))) % 2:
+            parts[-1] = parts[-1][:-1]
+            parts.append(next(lines, (0, ""))[1].lstrip(_BLANKS))
+        entry = _ENTRY.match("".join(parts))
+        assert entry is not None  # noqa: S101 - the pattern matches every text
+        try:
+            yield _Entry(number, _unescape(entry[1]), _unescape(entry[2]))
+        except ValueError:
+            raise ImportFormatError(
+                f"line {number} of this properties file: \\u needs four hexadecimal digits that "
+                "form a character; write a backslash as \\\\"
+            ) from None
+
+
+def _unescape(text: str) -> str:
+    """Raise ValueError for a malformed ``\\u``, or half of a surrogate pair."""  # noqa: D301
+
+    def replace(match: re.Match[str]) -> str:
+        escaped = match[1]
+        return chr(int(escaped[1:], 16)) if escaped[0] == "u" else _CONTROLS.get(escaped, escaped)
+
+    return _ESCAPE.sub(replace, text).encode("utf-16", "surrogatepass").decode("utf-16")

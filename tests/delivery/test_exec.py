@@ -1,0 +1,264 @@
+"""``exec`` with a real node and real commands, also in a terminal and as PID 1."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pty
+import signal
+import socket
+import subprocess
+import sys
+
+import pytest
+
+from anchor.client import Client, Key
+from anchor.delivery.source import Input
+from anchor.delivery.target import DeliveryError
+from anchor.delivery.variables import variables_of
+from tests.cli.process.namespaces import NAMESPACE, require_namespaces
+from tests.cli.processes import COMMAND, environment, read_until, run
+from tests.cluster.processes import children_of, running_cluster
+
+pytestmark = pytest.mark.system
+
+MODES = pytest.mark.parametrize("mode", [(), ("--restart",)], ids=["plain", "restart"])
+
+# It holds a lock that a second copy could not get, and has a worker that any signal would end.
+SERVER = """
+import fcntl, os, signal, subprocess, sys
+lock = open(sys.argv[1], "w")
+fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+value = os.environ["VALUE"]
+if value == "bad":
+    sys.exit(9)
+worker = subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+numbers = {signal.Signals["SIG" + name] for name in "HUP INT QUIT TERM USR1 USR2 WINCH".split()}
+signal.pthread_sigmask(signal.SIG_BLOCK, numbers)
+os.write(1, f"started {value}\\n".encode())
+while (number := signal.sigwait(numbers)) != signal.SIGTERM or value == "stubborn":
+    if number == signal.SIGTERM:
+        value = "yields to the second"
+    else:
+        worker.stdin.write(b".")
+        assert worker.stdout.read(1) == b"."
+    os.write(1, f"{number.name}\\n".encode())
+sys.exit(7)
+"""
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with running_cluster(tmp_path_factory.mktemp("cluster"), 1) as running:
+        yield running.nodes[0]
+
+
+def line_of(process):
+    return read_until(process.stdout.fileno(), "\n").strip()
+
+
+def error_of(process, text):
+    return read_until(process.stderr.fileno(), text)
+
+
+class App:
+    """The keys of one test, and the ``exec`` processes that read them."""
+
+    def __init__(self, directory, endpoint, stack):
+        self.prefix, self.endpoint, self._stack = f"{directory.name}/", endpoint, stack
+        self.client = stack.enter_context(Client(endpoint))
+        self.server = sys.executable, "-ISc", SERVER, str(directory / "lock")
+
+    def put(self, name, value):
+        self.client.put(self.prefix + name, value)
+
+    def start(self, *options, command=None, wrapper=(), **streams):
+        words = [*wrapper, *COMMAND, "exec", self.prefix, *options, "--", *(command or self.server)]
+        streams = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE) | streams
+        variables = environment(ANCHOR_ENDPOINTS=self.endpoint)
+        # A shell's background job inherits these as ignored, and ``exec`` would leave them so.
+        words = ["env", "--default-signal=INT,QUIT,HUP", *words]
+        process = subprocess.Popen(words, env=variables, start_new_session=True, **streams)
+        self._stack.enter_context(process)
+        self._stack.callback(process.kill)
+        return process
+
+
+@pytest.fixture
+def app(node, tmp_path):
+    with contextlib.ExitStack() as stack:
+        app = App(tmp_path, f"127.0.0.1:{node.http_port}", stack)
+        app.put("value", "1")
+        yield app
+
+
+def variables(keys, allowed=()):
+    return variables_of(Input(1, {b"app/": keys}), allowed, ["true"])
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["path", "ld/preload", "ld-audit", "dyld.x", "bash/env", "env", "bash/func/ls", "pythonpath",
+     "node/options", "java/tool/options", "_java_options", "perl5opt", "rubyopt", "gconv/path",
+     "git/ssh/command", "anchor/token"],
+)  # fmt: skip
+def test_a_variable_that_chooses_code_needs_permission(name):
+    keys = {name.encode(): b"secret"}
+    with pytest.raises(DeliveryError, match=f"^app/{name}: .* --allow") as refusal:
+        variables(keys, ["OTHER"])
+    allowed = str(refusal.value).split()[-3]
+    assert variables(keys, [allowed]) == {allowed: b"secret"}
+
+
+@pytest.mark.parametrize(
+    ("keys", "message"),
+    [
+        ({b"a": b"secret\0"}, "app/a.* NUL"),
+        ({b"a/b": b"secret", b"a_b": b"secret"}, "app/a/b.*app/a_b.* A_B"),
+        ({b"": b"secret"}, "app/.* empty"),
+        ({b"a": b"secret" * 400_000}, "app/a: needs"),
+        ({b"k%d" % n: b"secret" * (20_000 + n) for n in range(60)}, "app/k59: is the largest"),
+    ],
+)
+def test_what_no_environment_can_hold_is_an_error_that_names_the_key(keys, message):
+    with pytest.raises(DeliveryError, match=message) as refusal:
+        variables(keys)
+    assert "secret" not in str(refusal.value)
+
+
+@MODES
+def test_the_command_gets_the_keys_and_standard_input_and_gives_the_exit_code(app, mode):
+    app.put("db/host", "common")
+    app.client.put(f"later-{app.prefix}db_host", b"$(x) '\n\xff")
+    script = 'printf "%s|" "$VALUE" "$DB_HOST"; cat; yes | head -1; exit 42'
+    process = app.start(f"later-{app.prefix}", *mode, command=("sh", "-c", script))
+    assert process.communicate(b"input", timeout=60) == (b"1|$(x) '\n\xff|inputy\n", b"")
+    assert process.returncode == 42
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "message"),
+    [
+        (("none/", "--", "true"), 1, b"--allow-empty"),
+        (("none/", "--allow-empty", "--allow", "PATH", "--allow", "ENV", "--", "true"), 0, b""),
+        (("none", "--", "true"), 2, b"write exec none/"),
+        (("none/", "--", "no-such-program"), 1, b"command not found"),
+        (("none/", "--rollout", "r", "--", "true"), 2, b"requires --restart"),
+    ],
+)
+def test_a_command_that_cannot_start_says_why(app, words, code, message):
+    result = run("exec", *words, ANCHOR_ENDPOINTS=app.endpoint)
+    assert (result.returncode, message in result.stderr) == (code, True), result.stderr
+
+
+@MODES
+@pytest.mark.parametrize("wrapper", [(), NAMESPACE], ids=["child", "pid1"])
+def test_signals_reach_the_command_and_not_its_workers(app, mode, wrapper):
+    if wrapper:
+        require_namespaces()
+    process = app.start(*mode, wrapper=wrapper)
+    assert line_of(process) == "started 1"
+    (pid,) = children_of(process.pid) if wrapper else (process.pid,)
+    for name in ("SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH", "SIGQUIT", "SIGINT"):
+        os.kill(pid, signal.Signals[name])
+        assert line_of(process) == name
+    os.kill(pid, signal.SIGTERM)
+    assert process.wait(60) == 7
+
+
+@MODES
+def test_orphans_are_reaped_as_pid_1(app, mode):
+    require_namespaces()
+    script = "pid=$(true & echo $!); while [ -e /proc/$pid ]; do sleep 0.01; done; kill -9 $$"
+    process = app.start(*mode, command=("sh", "-c", script), wrapper=NAMESPACE)
+    assert process.wait(60) == 128 + signal.SIGKILL
+
+
+@pytest.mark.parametrize("wrapper", [(), NAMESPACE], ids=["child", "pid1"])
+def test_a_restarted_command_reads_the_terminal_and_survives_ctrl_c(app, wrapper):
+    if wrapper:
+        require_namespaces()
+    script = 'trap "echo caught" INT; echo "value=$VALUE"; until read x; do :; done; exit $x'
+    terminal, other_end = pty.openpty()
+    take = "import os,sys; os.login_tty(os.dup(0)); os.execvp(sys.argv[1], sys.argv[1:])"
+    with os.fdopen(terminal, "wb", buffering=0) as keyboard, os.fdopen(other_end, "rb"):
+        process = app.start(
+            "--restart", command=("sh", "-c", script), stdin=other_end,
+            wrapper=(sys.executable, "-ISc", take, *wrapper),
+        )  # fmt: skip
+        read_until(terminal, "value=1")
+        app.put("value", "2")
+        read_until(terminal, "value=2")
+        keyboard.write(b"\x03")
+        read_until(terminal, "caught")
+        keyboard.write(b"5\n")
+        assert process.wait(60) == 5
+
+
+def test_only_a_valid_change_restarts_and_never_beside_the_old_command(app):
+    app.put("value", "stubborn")
+    process = app.start("--restart", "--grace", "3s")
+    assert line_of(process) == "started stubborn"
+    app.put("ld/preload", "x")
+    error_of(process, "--allow LD_PRELOAD")
+    app.client.txn([], [Key(app.prefix).delete_prefix()])
+    error_of(process, "no keys")
+    app.put("VALUE", "stubborn")
+    process.send_signal(signal.SIGUSR1)
+    assert line_of(process) == "SIGUSR1"
+    app.put("VALUE", "2")
+    assert [line_of(process), line_of(process)] == ["SIGTERM", "started 2"]
+    process.terminate()
+    assert process.communicate(timeout=60)[1].count(b"restarting") == 1
+
+
+def test_sigterm_during_a_restart_starts_no_new_command(app):
+    app.put("value", "stubborn")
+    process = app.start("--restart", "--grace", "10m")
+    assert line_of(process) == "started stubborn"
+    app.put("value", "2")
+    assert line_of(process) == "SIGTERM"
+    process.terminate()
+    assert process.communicate(timeout=60)[0] == b""
+    assert process.returncode == 7
+
+
+@MODES
+def test_it_waits_for_the_cluster_until_it_is_stopped(app, mode):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        endpoint = f"127.0.0.1:{closed.getsockname()[1]}"
+        process = app.start(*mode, "--endpoints", endpoint, "--timeout", "200ms")
+        error_of(process, endpoint)
+        process.terminate()
+        assert process.wait(60) in {-signal.SIGTERM, 128 + signal.SIGTERM}
+
+
+def test_a_failed_restart_in_a_rollout_returns_to_the_previous_variables(app):
+    name = f"rollouts/{app.prefix[:-1]}"
+    process = app.start("--restart", "--rollout", name, "--min-uptime", "3s")
+    assert line_of(process) == "started 1"
+    app.put("value", "bad")
+    assert line_of(process) == "started 1"
+    error_of(process, "exited with 9")
+    app.put("value", "2")
+    assert line_of(process) == "started 2"
+    assert run("rollout", name, "--wait", "50s", ANCHOR_ENDPOINTS=app.endpoint).returncode == 0
+    process.terminate()
+    assert process.wait(60) == 7
+
+
+def test_an_outage_leaves_the_command_running_and_delays_a_new_one(app, node):
+    running = app.start("--restart")
+    assert line_of(running) == "started 1"
+    node.kill()
+    try:
+        booting = app.start(command=("printenv", "VALUE"))
+        error_of(booting, "waiting for the cluster")
+        running.send_signal(signal.SIGUSR1)
+        assert line_of(running) == "SIGUSR1"
+    finally:
+        node.start()
+    assert line_of(booting) == "1"
+    app.put("value", "2")
+    assert line_of(running) == "started 2"

@@ -1,0 +1,223 @@
+"""Configuration files as people save them: properties, JSON, YAML, TOML, INI and directories."""
+
+import os
+
+import pytest
+
+from anchor.formats import ImportFormatError, read_directory
+from tests.formats.samples import keys_of, parse_lines
+
+PROPERTIES = r"""! Written by hand
+title="Corner shop"
+greeting=Good morning,\u0020
+url=https\://shop.example/a
+error=Can't save # yet
+password=${DB_PASSWORD}
+servers[0]=alpha
+city=Z\u00fcrich \ud83d\ude00
+timeout: 30
+   spaced   out  = x
+a\ b\=c = one, \
+          two
+path=C:\\temp\\
+# a comment does not continue \
+bare
+"""
+PROPERTIES_KEYS = {
+    "title": '"Corner shop"',
+    "greeting": "Good morning, ",
+    "url": "https://shop.example/a",
+    "error": "Can't save # yet",
+    "password": "${DB_PASSWORD}",
+    "servers[0]": "alpha",
+    "city": "Zürich 😀",
+    "timeout": "30",
+    "spaced": "out  = x",
+    "a b=c": "one, two",
+    "path": "C:\\temp\\",
+    "bare": "",
+}
+YAML = """\
+# settings
+defaults: &defaults
+  port: 05432
+db:
+  <<: *defaults
+  host: dö1
+  ratio: 1.10
+  note: |
+    two
+    lines
+search: no
+regions: [north, 7, "8", 010, {a: null}]
+empty:
+"""
+YAML_KEYS = {
+    "defaults/port": "05432",
+    "db/port": "05432",
+    "db/host": "dö1",
+    "db/ratio": "1.10",
+    "db/note": "two\nlines\n",
+    "search": "no",
+    "regions": '["north", 7, "8", "010", {"a": null}]',
+    "empty": "",
+}
+TOML = """\
+size = 1_000
+[db]
+ratio = 1.10 # a comment
+on = true
+host = "d\\u00f61"
+note = \"\"\"
+two
+lines\"\"\"
+since = 2026-01-02
+[[servers]]
+port = 0x10
+"""
+TOML_KEYS = {
+    "size": "1_000",
+    "db/ratio": "1.10",
+    "db/on": "true",
+    "db/host": "dö1",
+    "db/note": "two\nlines",
+    "db/since": "2026-01-02",
+    "servers": '[{"port": 16}]',
+}
+SAMPLES = {
+    "service.properties": (PROPERTIES, PROPERTIES_KEYS),
+    "nested.yaml": (YAML, YAML_KEYS),
+    "app.toml": (TOML, TOML_KEYS),
+    "APP.INI": (
+        "; settings\ntop=1\n[DEFAULT]\nRate = 5%\n[db]\nHost: dö1\n",
+        {"top": "1", "DEFAULT/Rate": "5%", "db/Host": "dö1"},
+    ),
+    "nested.json": (
+        '{\n  "db": {"ratio": 1.10, "big": 1E400},\n  "on": false,\n  "l": [1.0, "ö"]\n}\n',
+        {"db/ratio": "1.10", "db/big": "1E400", "on": "false", "l": '[1.0, "ö"]'},
+    ),
+    "name-value.csv": ("Name,Value\napp/mode,live\n", {"app/mode": "live"}),
+    "powershell.json": ('[{"Key": "app/mode", "Value": "live"}]', {"app/mode": "live"}),
+    "names.jsonl": (
+        '{"NAME": "a", "Value": "1"}\n{"name": "b", "value": "2"}\n',
+        {"a": "1", "b": "2"},
+    ),
+}
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("name", SAMPLES)
+def test_scalars_keep_their_text_with_any_encoding_and_line_ending(name, encoding):
+    text, expected = SAMPLES[name]
+    for ending in ("\n", "\r\n"):
+        content = text.replace("\n", ending).encode(encoding)
+        assert keys_of(name, content, flatten=True) == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("flat.json", '{"host": "db1", "port": 5432, "ratio": 1.10, "debug": false}'),
+        ("-", '{\n"host": "db1",\n"port": 5432,\n"ratio": 1.10,\n"debug": false\n}'),
+        ("flat.yml", "host: db1\nport: 5432\nratio: 1.10\ndebug: false"),
+        ("-", "---\nhost: 'db1'\nport: 5432\nratio: 1.10\ndebug: false\n"),
+    ],
+)
+def test_a_flat_object_gives_one_key_for_each_member(name, text):
+    assert keys_of(name, text) == {"host": "db1", "port": "5432", "ratio": "1.10", "debug": "false"}
+
+
+def test_properties_keep_trailing_spaces_and_may_be_latin_1():
+    assert keys_of("a.properties", "a=ü  \n".encode("latin-1")) == {"a": "ü  "}
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "options", "expected"),
+    [
+        ("a.json", '{"db": {"host": "x"}}', {"flatten": True}, {"db/host": "x"}),
+        ("a.yaml", "l: [1]", {"flatten": True}, {"l": "[1]"}),
+        ("a.ini", "[db]\nhost=x", {"flatten": True}, {"db/host": "x"}),
+        ("a.ini", "[a]\nb=1 ; c", {"kind": "ini", "flatten": True}, {"a/b": "1 ; c"}),
+        ("a.ini", '[a]\nb = "x"', {"kind": "ini", "flatten": True}, {"a/b": '"x"'}),
+        ("-", 'a="x"', {"kind": "properties"}, {"a": '"x"'}),
+        ("a.txt", "a=x \n", {"kind": "env"}, {"a": "x"}),
+        ("a.json", '{"key": "k", "ttl": 30}', {"kind": "json"}, {"key": "k", "ttl": "30"}),
+        ("-", "a: 'x'", {"kind": "yaml"}, {"a": "x"}),
+        ("-", "a: 'x'", {"kind": "properties"}, {"a": "'x'"}),
+        ("a.conf", '[db]\nh="x"', {"kind": "toml", "flatten": True}, {"db/h": "x"}),
+        ("a.json", '{"key": "k", "port": 1}', {"kind": "json"}, {"key": "k", "port": "1"}),
+    ],
+)
+def test_an_ambiguous_file_names_the_flag_that_settles_it(name, text, options, expected):
+    flag = f"--format {options['kind']}" if "kind" in options else "--flatten"
+    with pytest.raises(ImportFormatError, match=flag):
+        keys_of(name, text, is_strict=True)
+    assert keys_of(name, text, **options) == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "expected"),
+    [
+        ("a.toml", '["a.b"]\nc = 1', {"a.b/c": "1"}),
+        ("a.ini", "[2024]\nc = 1", {"2024/c": "1"}),
+        ("a.yaml", '{"a": 1, b: 2}', {"a": "1", "b": "2"}),
+        ("a.json", '{"count": 5}', {"count": "5"}),
+        ("one", '{"key":"a","value":"b"}\n', {"a": "b"}),
+        ("prod.env", 'a="x"', {"a": "x"}),
+    ],
+)
+def test_a_file_that_starts_like_another_format_is_read_as_its_own(name, text, expected):
+    assert keys_of(name, text, flatten=True) == expected
+
+
+@pytest.mark.parametrize("name", ["a.toml", "a.yaml", "a.ini", "-"])
+def test_assignments_are_read_as_released_versions_did_without_the_new_flags(name):
+    assert keys_of(name, 'a="x"\nb=[1,2]\n') == {"a": "x", "b": "[1,2]"}
+
+
+def aliases(levels):
+    lines = (f"a{n + 1}: &a{n + 1} [{', '.join([f'*a{n}'] * 9)}]" for n in range(levels))
+    return f"a0: &a0 {'x' * 100_000}\n" + "\n".join(lines)
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "reason"),
+    [
+        ("a.yaml", "a: 1\na: 2", "'a' occurs twice"),
+        ("a.json", '{"a": 1, "a": 2}', "'a' occurs twice"),
+        ("a.yaml", "a/b: 1\na: {b: 2}", "both become the key 'a/b'"),
+        ("a.yaml", "a: 1\n---\nb: 2", "2 documents"),
+        ("a.yaml", "a: !!python/object/apply:os.getcwd []", "line 1: .* the tag"),
+        ("a.yaml", "a: &x [*x]", "names no complete earlier node"),
+        ("a.yaml", "a:\n\tb: 1", "line 2"),
+        ("a.yaml", "- a\n- b", "not a mapping"),
+        pytest.param("a.yaml", aliases(9), "expands to more than", id="aliases"),
+        pytest.param("a.yaml", "a: " + "[" * 100 + "]" * 100, "nested more than", id="deep"),
+        pytest.param("a.json", '{"a":' * 100 + "1" + "}" * 100, "nested more than", id="deep"),
+        pytest.param("a.yaml", "a: " + "x" * (8 << 20), "exceeds 8 MiB", id="large"),
+        ("a.toml", "[a]\nb = ", "line 2"),
+        ("a.toml", "port = 05432", "line 1"),
+        ("a.ini", "[a] b=1", "line 1: text follows a heading"),
+        ("a.ini", "[a]\nb=1\n  [c]\n  d: 2", "may continue its value"),
+        ("a.properties", "a=1\npath=C:\\users", "line 2 .* four hexadecimal digits"),
+    ],
+)
+def test_a_faulty_file_is_rejected_with_its_cause(name, text, reason):
+    with pytest.raises(ImportFormatError, match=reason):
+        keys_of(name, text, flatten=True)
+
+
+def test_a_directory_gives_its_files_without_git_or_links_out_of_it(tmp_path):
+    root = tmp_path / "config"
+    for name in ("config/db/host", "config/.env", "config/.git/HEAD", "secret/key"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_bytes(b"x\r\n")
+    links = {"same": "db/host", "out": "../secret", "file": "../secret/key", "git": ".git/HEAD"}
+    for name, target in {**links, "db/loop": "..", "broken": "none"}.items():
+        (root / name).symlink_to(target)
+    os.mkfifo(root / "pipe")
+    source = read_directory(root, 1 << 20)
+    assert parse_lines(b"".join(source.chunks)) == dict.fromkeys(
+        (".env", "db/host", "same"), "x\r\n"
+    )
+    assert any("link out of the directory" in each for each in source.findings.warnings)
