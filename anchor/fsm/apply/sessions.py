@@ -281,7 +281,7 @@ class Sessions:
         full_id = self.id_of(command.session)
         if full_id is None:
             return command
-        return command._make((command.session, int.from_bytes(full_id[NUMBER_BYTES:], "big")))
+        return type(command)(command.session, int.from_bytes(full_id[NUMBER_BYTES:], "big"))
 
     def with_full_id(self, lifetime: Lifetime | None) -> Lifetime | None:
         """Fill in the token of a lifetime that names its session only by number."""
