@@ -5,8 +5,6 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING
 
-from anchor.cli.terminal.errors import print_error
-from anchor.cli.terminal.output import describe_error
 from anchor.client import ClientError
 from anchor.client.clock import clock
 from anchor.client.core.backoff import OUTAGE_SECONDS, Delays
@@ -35,13 +33,13 @@ class Reconciler:
         client: Client,
         prefixes: Sequence[bytes],
         target: Target,
-        subject: str,
+        report: Callable[[ClientError | DeliveryError], object],
         *,
         rollout: Rollout | None = None,
     ) -> None:
-        """``subject`` begins each message."""
+        """``report`` gets each error that does not repeat the last one, from any thread."""
         self._target = target
-        self._subject = subject
+        self._on_error = report
         self._source = Source(client, prefixes, self.wake, self._report)
         self._woken = threading.Event()
         self._applying = threading.Lock()
@@ -114,8 +112,6 @@ class Reconciler:
             self._woken.clear()
 
     def _report(self, error: ClientError | DeliveryError) -> None:
-        """Print an error, unless it repeats the last one."""
-        message = describe_error(error) if isinstance(error, ClientError) else str(error)
-        if message != self._reported and not self._is_closed:
-            self._reported = message
-            print_error(f"{self._subject}: {message}")
+        if str(error) != self._reported and not self._is_closed:
+            self._reported = str(error)
+            self._on_error(error)

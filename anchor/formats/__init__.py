@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import json
 import re
+from contextlib import nullcontext
 from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path, PurePath
@@ -57,6 +58,8 @@ from anchor.formats.text import (
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from typing import BinaryIO
+
+    from anchor.formats.etcd_snapshot import ProgressFactory
 
 __all__ = ["FORMATS", "ImportFormatError", "ImportSource", "read_directory", "read_source"]
 
@@ -96,6 +99,7 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
     flatten: bool = False,
     is_strict: bool = False,
     documents: str = "",
+    progress: ProgressFactory = lambda *_: nullcontext(lambda _: None),
 ) -> ImportSource:
     """Return a file's content in chunks of about ``size`` bytes. Raises ImportFormatError.
 
@@ -105,7 +109,7 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
     """
     head = file.read(max(size, _MIN_HEAD_BYTES))
     if is_bbolt(head):
-        return _read_snapshot(file, size)
+        return _read_snapshot(file, size, progress)
     reject_binary(head)
     head, rest = as_utf8(head, iter(lambda: file.read(size), b""))
     chunks: Iterator[bytes] = chain(
@@ -307,10 +311,10 @@ def _is_separator_line(line: str) -> bool:
     return line.lower().startswith("sep=") and len(line) <= len("sep=,")
 
 
-def _read_snapshot(file: BinaryIO, size: int) -> ImportSource:
+def _read_snapshot(file: BinaryIO, size: int, progress: ProgressFactory) -> ImportSource:
     from anchor.formats.etcd_snapshot import Snapshot  # noqa: PLC0415 - imports protobuf
 
-    snapshot, findings = Snapshot(file), Findings(is_etcd=True)
+    snapshot, findings = Snapshot(file, progress), Findings(is_etcd=True)
     lines = _in_chunks(snapshot.lines(findings), size)
     return ImportSource(lines, findings, "key", total_bytes=snapshot.total_bytes)
 

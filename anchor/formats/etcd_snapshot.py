@@ -8,16 +8,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.cli.terminal.progress import Progress
 from anchor.etcd.snapshot.bbolt import SnapshotError
 from anchor.etcd.snapshot.reader import OversizedKeys, SnapshotReader
 from anchor.formats.text import ImportFormatError, binary_line
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
+    from contextlib import AbstractContextManager
     from typing import BinaryIO
 
     from anchor.formats.text import Findings
+
+    ProgressFactory = Callable[[str, int], AbstractContextManager[Callable[[int], None]]]
+    """Takes the name and total bytes of a pass, and gives the function that counts its bytes."""
 
 _SIZE_BITS = 32
 
@@ -25,14 +28,12 @@ _SIZE_BITS = 32
 class Snapshot:
     """The live keys of a snapshot. Raises ImportFormatError if any of them cannot be imported."""
 
-    def __init__(self, file: BinaryIO) -> None:
+    def __init__(self, file: BinaryIO, progress: ProgressFactory) -> None:
         try:
             self._reader = reader = SnapshotReader(file)
-            with Progress("checking", reader.size_bytes) as progress:
-                reader.on_read = progress.add
+            with progress("checking", reader.size_bytes) as reader.on_read:
                 reader.verify_hash()
-            with Progress("reading", reader.size_bytes) as progress:
-                reader.on_read = progress.add
+            with progress("reading", reader.size_bytes) as reader.on_read:
                 self._locations = _find_latest(reader)
         except SnapshotError as error:
             raise ImportFormatError(str(error)) from None

@@ -22,8 +22,6 @@ import re
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from anchor.cli.options import value_types
-from anchor.cli.options.options import OWN, Option, switch
 from anchor.conventions.text import printable
 from anchor.delivery.target import DeliveryError
 
@@ -35,13 +33,6 @@ if TYPE_CHECKING:
 FORMATS = ("json", "yaml", "env", "properties", "dir")
 TYPED_FORMATS = ("json", "yaml")
 
-FORMAT_OPTION = Option(
-    "format", "FORMAT", value_types.OneOf(*FORMATS), OWN,
-    f"one of {', '.join(FORMATS)}, with names relative to the prefix",
-)  # fmt: skip
-TYPED_SWITCH = switch(
-    "typed", "in json and yaml, write values that are valid JSON, such as 5 or true, unquoted"
-)
 
 _SUFFIXES = {each: each for each in FORMATS if each != "dir"} | {"yml": "yaml"}
 _MAX_DEPTH = 63  # that ``import`` reads
@@ -58,13 +49,6 @@ def format_of(path: str | os.PathLike[str]) -> str | None:
     name = PurePath(path).name.lower()
     _, dot, suffix = name.rpartition(".")
     return (_SUFFIXES.get(suffix) if dot else None) or ("env" if name[:5] == ".env." else None)
-
-
-def check_prefixes(label: str, *prefixes: str) -> Iterator[str]:
-    """Yield a usage error for each prefix that would also match the keys of its neighbors."""
-    for shown in (printable(prefix, 80) for prefix in prefixes if prefix[-1:].isalnum()):
-        reason = f"names are relative to the prefix, which would also match {shown}2/x"
-        yield f"{label}: {reason}; write {label} {shown}/"
 
 
 def render(kind: str, keys: Input, *, typed: bool = False) -> bytes | dict[str, bytes]:

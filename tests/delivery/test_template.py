@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from anchor.cli.terminal.errors import warn_of_skipped
 from anchor.delivery.source import Input
 from anchor.delivery.target import DeliveryError
 from anchor.delivery.templates.template import Template
@@ -14,7 +15,7 @@ KEYS = Input(1, {b"app/": VALUES})
 
 @pytest.fixture
 def rendered(tmp_path):
-    template = Template(tmp_path / "app.j2")
+    template = Template(tmp_path / "app.j2", warn_of_skipped)
 
     def render(source, keys=KEYS):
         template.path.write_bytes(source.encode())
@@ -91,4 +92,4 @@ def test_changed_files_are_read_again(rendered, tmp_path):
     with pytest.raises(DeliveryError, match="part, line 3: "):
         rendered("{% include 'part' %}")
     with pytest.raises(DeliveryError, match="cannot read the template"):
-        Template(tmp_path / "missing").render(KEYS)
+        Template(tmp_path / "missing", warn_of_skipped).render(KEYS)

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from anchor.cli.terminal.errors import warn_of_skipped
 from anchor.delivery.source import Input
 from anchor.delivery.target import DeliveryError, NoKeysError
 from anchor.delivery.templates.template import Template
@@ -21,7 +22,7 @@ def at(host, **fields):
 
 @pytest.fixture
 def rendered(tmp_path):
-    template = Template(tmp_path / "app.j2")
+    template = Template(tmp_path / "app.j2", warn_of_skipped)
 
     def render(source, prefixes, **options):
         template.path.write_text(source)
@@ -224,5 +225,8 @@ def test_only_malformed_values_count_as_no_keys(rendered, tmp_path, source):
     prefixes = {b"s/web/": {b"1": b"bad"}}
     with pytest.raises(NoKeysError, match="--allow-empty"):
         rendered(source, prefixes)
-    assert Template(tmp_path / "app.j2", allows_empty=True).render(Input(1, prefixes)) == b""
+    assert (
+        Template(tmp_path / "app.j2", warn_of_skipped, allows_empty=True).render(Input(1, prefixes))
+        == b""
+    )
     assert rendered("{{ keys.pool }}" + source, prefixes | {b"app/": {b"pool": b"5"}}) == "5"

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from anchor.cli.archive import open_source
+from anchor.cli.commands.configure.options import FORMAT_OPTION, TYPED_SWITCH, check_prefixes
 from anchor.cli.options import value_types
 from anchor.cli.options.options import (
     DRY_RUN_SWITCH,
@@ -61,13 +62,7 @@ from anchor.formats import (
     read_directory,
     read_source,
 )
-from anchor.formats.writers import (
-    FORMAT_OPTION,
-    TYPED_FORMATS,
-    TYPED_SWITCH,
-    check_prefixes,
-    render,
-)
+from anchor.formats.writers import TYPED_FORMATS, render
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -202,6 +197,7 @@ def _validated_source(
                 flatten="--flatten" in plan.switches,
                 is_strict="prefix" in plan.options,
                 documents=plan.options.get("documents", ""),
+                progress=_counting,
             )
 
         yield _validate(client, read, size_bytes), size_bytes
@@ -228,6 +224,12 @@ def _validate(
     except ImportFormatError as error:
         raise ImportFormatError(Effect.NONE.explain(error, "imported")) from None
     return read()
+
+
+@contextmanager
+def _counting(label: str, total_bytes: int) -> Iterator[Callable[[int], None]]:
+    with Progress(label, total_bytes) as progress:
+        yield progress.add
 
 
 def _with_progress(blocks: Iterable[bytes], progress: Progress) -> Iterator[bytes]:

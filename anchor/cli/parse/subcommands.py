@@ -27,7 +27,7 @@ from anchor.cli.parse.actions import Plan, RunSubcommand, UsageErrors
 from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from anchor.client import Client
 
@@ -274,3 +274,9 @@ def inapplicable(name: str, *others: Option) -> dict[str, str]:
     """Return the errors for the options of nodes and clients, and for ``others``."""
     options = (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS, *others)
     return {option.flag: f"does not apply to {name}" for option in options}
+
+
+def check_name(line: CommandLine) -> Iterator[str]:
+    """Reject an empty name, as every node would."""
+    if line.operands[:1] == ("",):
+        yield f"{line.subcommand}: the name is empty"

@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import math
 import random
-from typing import TYPE_CHECKING
+import time
+from typing import TYPE_CHECKING, TypeVar
 
 from anchor.client.clock import clock
+from anchor.client.errors import ClientError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -25,6 +27,7 @@ OVERLOAD_SECONDS = (0.5, 2.0)
 OUTAGE_SECONDS = (1.0, 2.0)
 """The same after a whole call has failed, including its retries."""
 
+_T = TypeVar("_T")
 _RNG = random.SystemRandom()  # Applications may seed the global generator, or fork.
 
 
@@ -56,6 +59,30 @@ class Delays:
     def reset(self) -> None:
         """Start again with the first bound, after a success."""
         self._bound = self._first_seconds
+
+
+def retry(
+    action: Callable[[], _T],
+    is_retryable: Callable[[ClientError], bool],
+    report: Callable[[ClientError], object] | None = None,
+    *,
+    until: float = math.inf,
+) -> _T:
+    """Wait out an outage: call ``action`` until it succeeds, and report only its first error.
+
+    Raises an error that is not retryable, or that occurs after the deadline ``until``.
+    """
+    delays = Delays(*OUTAGE_SECONDS)
+    while True:
+        try:
+            return action()
+        except ClientError as error:
+            if clock() >= until or not is_retryable(error):
+                raise
+            if report is not None:
+                report(error)
+                report = None
+        time.sleep(min(delays.next(), max(0.0, until - clock())))
 
 
 class Backoff:

@@ -31,24 +31,16 @@ The keys are below ``NAME/``. The console reads them too.
 
 from __future__ import annotations
 
-import hashlib
-import os
-import socket
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.cli.options import value_types
-from anchor.cli.options.options import OWN, Option
 from anchor.client import Key, Refused
-from anchor.client.core.lock_queue import MAX_LIMIT
 from anchor.delivery.rollout.fleet import (
     APPLYING,
     ATTEMPTS,
     CURRENT,
     FAILED,
     HELD,
-    HOSTS,
-    TURN,
     WAITING,
     Attempt,
     Presence,
@@ -56,65 +48,18 @@ from anchor.delivery.rollout.fleet import (
     encode,
     read_attempts,
     read_hosts,
-    root_of,
 )
 from anchor.delivery.source import read_input
 from anchor.delivery.target import DeliveryError
 
 if TYPE_CHECKING:
     import threading
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Sequence
 
-    from anchor.cli.parse.actions import RunSubcommand
-    from anchor.cli.parse.subcommands import CommandLine
     from anchor.client import Client, ClientError
     from anchor.client.config.blocking import Config
     from anchor.delivery.source import Input
     from anchor.delivery.target import Change, Target
-
-ROLLOUT_OPTIONS = (
-    Option("rollout", "NAME", str, OWN,
-           "take turns with the other hosts of this rollout, and skip a change that failed on one; "
-           "needs read and write access to NAME/"),
-    Option("parallel", "N", value_types.integer(1, MAX_LIMIT), OWN,
-           "how many hosts of the rollout may apply a change at once (default 1)"),
-)  # fmt: skip
-
-
-def check_rollout(line: CommandLine) -> Iterator[str]:
-    """Yield the usage errors of ``ROLLOUT_OPTIONS``. The operands must be the prefixes."""
-    given = line.flags.options
-    if "rollout" not in given:
-        if "parallel" in given:
-            yield "--parallel: needs --rollout NAME"
-        return
-    root = root_of(str(given["rollout"].value or ""))
-    if root == b"/":
-        yield "--rollout: the name is empty"
-        return
-    own = [root + part for part in (TURN, HOSTS, ATTEMPTS)]
-    for prefix in map(os.fsencode, line.operands):
-        if any(each.startswith(prefix) or prefix.startswith(each) for each in own):
-            yield (
-                f"--rollout: its keys below {os.fsdecode(root)!r} would be delivered with the "
-                f"prefix {os.fsdecode(prefix)!r}; choose a name outside the prefixes"
-            )
-
-
-def rollout_of(client: Client, plan: RunSubcommand) -> Rollout | None:
-    """Return this process's part in the rollout that a ``sync`` or ``exec`` names, if any."""
-    if "rollout" not in plan.options:
-        return None
-    is_exec = plan.subcommand == "exec"
-    if is_exec:
-        digest = hashlib.sha256(ascii((plan.operands, plan.command)).encode()).hexdigest()
-        place = f"{os.path.basename(plan.command[0])}-{digest[:6]}"  # noqa: PTH119 - not a path yet
-    else:
-        place = os.path.abspath(plan.options["to"])  # noqa: PTH100 - a link's target may change
-    return Rollout(
-        client, root_of(plan.options["rollout"]), f"{socket.gethostname()}:{place}",
-        plan.options.get("parallel", 1), starts_without_turn=is_exec,
-    )  # fmt: skip
 
 
 class Rollout:

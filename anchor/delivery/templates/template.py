@@ -24,7 +24,6 @@ from typing import TYPE_CHECKING, Any
 import jinja2
 from jinja2 import nodes, runtime
 
-from anchor.cli.terminal.errors import warn_of_skipped
 from anchor.conventions.text import printable
 from anchor.delivery.target import DeliveryError, NoKeysError
 from anchor.delivery.templates.metadata import (
@@ -42,7 +41,7 @@ from anchor.delivery.templates.services import Services
 from anchor.formats.writers import name_of, text_of, yaml_text
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from anchor.delivery.source import Input
 
@@ -55,7 +54,14 @@ _TEXT_FILTERS = "from_json", "from_yaml", "lower", "replace", "trim", "upper"
 class Template:
     """A template file. Each ``render`` reads it again, with the files that it includes."""
 
-    def __init__(self, path: str | os.PathLike[str], *, allows_empty: bool = False) -> None:
+    def __init__(
+        self,
+        path: str | os.PathLike[str],
+        on_skipped: Callable[[dict[bytes, str]], object],
+        *,
+        allows_empty: bool = False,
+    ) -> None:
+        self._on_skipped = on_skipped
         self.path = Path(path)
         self._allows_empty = allows_empty
         self._skipped: dict[bytes, str] = {}  # in the last rendering of current keys
@@ -63,14 +69,14 @@ class Template:
     def render(self, keys: Input) -> bytes:
         """Return the output in UTF-8. Raises DeliveryError, which names the line.
 
-        It warns of a malformed instance once, until that has been corrected or deleted.
+        ``on_skipped`` gets a malformed instance and its fault once, until that has been corrected.
         """
         texts, services = _Keys(keys), Services(keys)
         try:
             output = self._render(texts, services)
         finally:
             if not keys.is_past:
-                warn_of_skipped(dict(sorted(services.skipped.items() - self._skipped.items())))
+                self._on_skipped(dict(sorted(services.skipped.items() - self._skipped.items())))
                 self._skipped = services.skipped
         names = (prefix + name for prefix, names in keys.prefixes.items() for name in names)
         is_empty = services.skipped and all(name in services.skipped for name in names)

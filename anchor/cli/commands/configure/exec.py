@@ -21,6 +21,13 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
+from anchor.cli.commands.configure.options import (
+    ROLLOUT_OPTIONS,
+    check_prefixes,
+    check_rollout,
+    report_error,
+    rollout_of,
+)
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
@@ -31,11 +38,9 @@ from anchor.client.core.backoff import OUTAGE_SECONDS, Delays
 from anchor.client.core.responses import is_transient
 from anchor.conventions.text import printable
 from anchor.delivery.reconciler import Reconciler
-from anchor.delivery.rollout.host import ROLLOUT_OPTIONS, check_rollout, rollout_of
 from anchor.delivery.source import read_input
 from anchor.delivery.target import Change, DeliveryError
 from anchor.delivery.variables import variables_of
-from anchor.formats.writers import check_prefixes
 from anchor.runner import service
 from anchor.runner.run import Run, environment_of
 
@@ -106,7 +111,8 @@ def _supervise(client: Client, plan: RunSubcommand, subject: str) -> int:
     target = ProcessTarget(plan, subject)
     service.receive_signals(target.on_signal)
     prefixes = [*map(os.fsencode, plan.operands)]
-    reconciler = Reconciler(client, prefixes, target, subject, rollout=rollout_of(client, plan))
+    report = partial(report_error, subject)
+    reconciler = Reconciler(client, prefixes, target, report, rollout=rollout_of(client, plan))
     reconciler.start(target.outcomes.put)
     outcome = target.outcomes.get()
     target.close()

@@ -11,15 +11,14 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.cli.commands.coordinate.lock import check_name
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
-from anchor.cli.parse.subcommands import Subcommand
+from anchor.cli.parse.subcommands import Subcommand, check_name
 from anchor.cli.terminal.errors import fail, print_note
 from anchor.cli.terminal.output import ERROR, OK, table, write, write_json
 from anchor.client import ClientError, Compacted
 from anchor.client.clock import clock
-from anchor.client.core.backoff import OUTAGE_SECONDS, Delays
+from anchor.client.core.backoff import retry
 from anchor.client.core.responses import is_transient
 from anchor.delivery.rollout.fleet import (
     CURRENT,
@@ -69,19 +68,15 @@ def run(client: Client, plan: RunSubcommand) -> int:
 
 
 def _await_outcome(client: Client, root: bytes, deadline: float) -> list[Status]:
-    delays = Delays(*OUTAGE_SECONDS)
     while True:
-        try:
-            hosts = survey(client, root)
-        except ClientError as error:
-            if clock() >= deadline or not (is_transient(error) or isinstance(error, Compacted)):
-                raise
-            time.sleep(min(delays.next(), max(0.0, deadline - clock())))
-        else:
-            if clock() >= deadline or _state_of(hosts) != WAITING:
-                return hosts
-            delays.reset()
-            time.sleep(_POLL_SECONDS)
+        hosts = retry(lambda: survey(client, root), _is_retryable, until=deadline)
+        if clock() >= deadline or _state_of(hosts) != WAITING:
+            return hosts
+        time.sleep(_POLL_SECONDS)
+
+
+def _is_retryable(error: ClientError) -> bool:
+    return is_transient(error) or isinstance(error, Compacted)
 
 
 def _state_of(hosts: list[Status]) -> str:

@@ -14,27 +14,28 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
+from anchor.cli.commands.configure.options import (
+    FORMAT_OPTION,
+    ROLLOUT_OPTIONS,
+    TYPED_SWITCH,
+    check_prefixes,
+    check_rollout,
+    report_error,
+    rollout_of,
+)
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.serve.children import EventQueue, describe_exit, exit_by_signal
-from anchor.cli.terminal.errors import INFO, fail, print_line
+from anchor.cli.terminal.errors import INFO, fail, print_line, warn_of_skipped
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK
 from anchor.client import ClientError
 from anchor.conventions.text import printable
 from anchor.delivery.files import Destination, explained
 from anchor.delivery.journal import Journal
 from anchor.delivery.reconciler import Reconciler
-from anchor.delivery.rollout.host import ROLLOUT_OPTIONS, check_rollout, rollout_of
 from anchor.delivery.target import Change, DeliveryError, NoKeysError
-from anchor.formats.writers import (
-    FORMAT_OPTION,
-    TYPED_FORMATS,
-    TYPED_SWITCH,
-    check_prefixes,
-    format_of,
-    render,
-)
+from anchor.formats.writers import TYPED_FORMATS, format_of, render
 from anchor.runner.run import Run
 
 if TYPE_CHECKING:
@@ -212,7 +213,7 @@ def _renderer(plan: RunSubcommand) -> Callable[[Input], Content]:
         from anchor.delivery.templates.template import Template  # noqa: PLC0415 - it loads Jinja2
 
         allows_empty = "--allow-empty" in plan.switches
-        return Template(plan.options["template"], allows_empty=allows_empty).render
+        return Template(plan.options["template"], warn_of_skipped, allows_empty=allows_empty).render
     return partial(render, plan.options["format"], typed=TYPED_SWITCH.flag in plan.switches)
 
 
@@ -250,7 +251,8 @@ def _reconcile(client: Client, plan: RunSubcommand, journal: Journal) -> signal.
         events.on_termination_signal(events.put)
         with journal.opened():
             rollout = rollout_of(client, plan)
-            reconciler = FileReconciler(client, prefixes, target, _subject(plan), rollout=rollout)
+            report = partial(report_error, _subject(plan))
+            reconciler = FileReconciler(client, prefixes, target, report, rollout=rollout)
 
             def step() -> None:
                 try:

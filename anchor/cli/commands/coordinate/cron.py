@@ -19,10 +19,9 @@ import shutil
 import signal
 from typing import TYPE_CHECKING
 
-from anchor.cli.commands.coordinate.lock import check_name
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, TICK_PREVIOUS, TICK_TIME, Option
-from anchor.cli.parse.subcommands import Subcommand
+from anchor.cli.parse.subcommands import Subcommand, check_name
 from anchor.cli.serve.children import EventQueue, describe_exit, exit_by_signal
 from anchor.cli.terminal.errors import INFO, fail, print_error, print_line
 from anchor.cli.terminal.output import ERROR, USAGE

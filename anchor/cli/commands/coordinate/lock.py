@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.options import value_types
 from anchor.cli.options.options import LOCK_TOKEN_VARIABLE, OWN, Option
-from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.cli.parse.subcommands import Subcommand, check_name
 from anchor.cli.serve.children import EventQueue
 from anchor.cli.terminal.errors import fail, print_error
 from anchor.cli.terminal.output import ERROR, LOCKED, describe_error
@@ -34,8 +34,6 @@ from anchor.runner.run import EXITED, GRACE_SECONDS, Run
 from anchor.runner.service import describe_start_error, shell_exit_code
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from anchor.cli.parse.actions import RunSubcommand
 
 LIMIT_OPTION = Option(
@@ -214,12 +212,6 @@ class _LockRunner:
             self._events.put(number)
         elif not self.is_finished:
             raise Stopped(number)
-
-
-def check_name(line: CommandLine) -> Iterator[str]:
-    """Reject an empty name, as every node would."""
-    if line.operands[:1] == ("",):
-        yield f"{line.subcommand}: the name is empty"
 
 
 SUBCOMMANDS = {

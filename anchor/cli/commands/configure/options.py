@@ -1,0 +1,89 @@
+"""The options that ``export``, ``sync`` and ``exec`` share, and the objects that they select."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import socket
+from typing import TYPE_CHECKING
+
+from anchor.cli.options import value_types
+from anchor.cli.options.options import OWN, Option, switch
+from anchor.cli.terminal.errors import print_error
+from anchor.cli.terminal.output import describe_error
+from anchor.client import ClientError
+from anchor.client.core.lock_queue import MAX_LIMIT
+from anchor.conventions.text import printable
+from anchor.delivery.rollout.fleet import ATTEMPTS, HOSTS, TURN, root_of
+from anchor.delivery.rollout.host import Rollout
+from anchor.formats.writers import FORMATS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from anchor.cli.parse.actions import RunSubcommand
+    from anchor.cli.parse.subcommands import CommandLine
+    from anchor.client import Client
+
+FORMAT_OPTION = Option(
+    "format", "FORMAT", value_types.OneOf(*FORMATS), OWN,
+    f"one of {', '.join(FORMATS)}, with names relative to the prefix",
+)  # fmt: skip
+TYPED_SWITCH = switch(
+    "typed", "in json and yaml, write values that are valid JSON, such as 5 or true, unquoted"
+)
+ROLLOUT_OPTIONS = (
+    Option("rollout", "NAME", str, OWN,
+           "take turns with the other hosts of this rollout, and skip a change that failed on one; "
+           "needs read and write access to NAME/"),
+    Option("parallel", "N", value_types.integer(1, MAX_LIMIT), OWN,
+           "how many hosts of the rollout may apply a change at once (default 1)"),
+)  # fmt: skip
+
+
+def check_prefixes(label: str, *prefixes: str) -> Iterator[str]:
+    """Yield a usage error for each prefix that would also match the keys of its neighbors."""
+    for shown in (printable(prefix, 80) for prefix in prefixes if prefix[-1:].isalnum()):
+        reason = f"names are relative to the prefix, which would also match {shown}2/x"
+        yield f"{label}: {reason}; write {label} {shown}/"
+
+
+def check_rollout(line: CommandLine) -> Iterator[str]:
+    """Yield the usage errors of ``ROLLOUT_OPTIONS``. The operands must be the prefixes."""
+    given = line.flags.options
+    if "rollout" not in given:
+        if "parallel" in given:
+            yield "--parallel: needs --rollout NAME"
+        return
+    root = root_of(str(given["rollout"].value or ""))
+    if root == b"/":
+        yield "--rollout: the name is empty"
+        return
+    own = [root + part for part in (TURN, HOSTS, ATTEMPTS)]
+    for prefix in map(os.fsencode, line.operands):
+        if any(each.startswith(prefix) or prefix.startswith(each) for each in own):
+            yield (
+                f"--rollout: its keys below {os.fsdecode(root)!r} would be delivered with the "
+                f"prefix {os.fsdecode(prefix)!r}; choose a name outside the prefixes"
+            )
+
+
+def rollout_of(client: Client, plan: RunSubcommand) -> Rollout | None:
+    """Return this process's part in the rollout that a ``sync`` or ``exec`` names, if any."""
+    if "rollout" not in plan.options:
+        return None
+    is_exec = plan.subcommand == "exec"
+    if is_exec:
+        digest = hashlib.sha256(ascii((plan.operands, plan.command)).encode()).hexdigest()
+        place = f"{os.path.basename(plan.command[0])}-{digest[:6]}"  # noqa: PTH119 - not a path yet
+    else:
+        place = os.path.abspath(plan.options["to"])  # noqa: PTH100 - a link's target may change
+    return Rollout(
+        client, root_of(plan.options["rollout"]), f"{socket.gethostname()}:{place}",
+        plan.options.get("parallel", 1), starts_without_turn=is_exec,
+    )  # fmt: skip
+
+
+def report_error(subject: str, error: Exception) -> None:
+    """Print an error after which the reconciler tries again."""
+    print_error(f"{subject}: {describe_error(error) if isinstance(error, ClientError) else error}")
