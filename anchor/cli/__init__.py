@@ -2,5 +2,5 @@
 
 ``options/`` defines the shared options and reads their values, ``parse/`` turns them into a plan
 without side effects, and ``run.py`` executes the plan. It prints a text, or delegates to
-``run_node.py``, ``local_cluster.py`` (``--cluster N``) or a module in ``commands/``.
+``serve/`` or to ``commands/``, which has a directory or module for each task that ``--help`` lists.
 """

@@ -1,1 +1,1 @@
-"""Shares one gevent event loop fairly among a node's requests and background tasks."""
+"""Shares a node's event loop fairly. Any long loop must yield through ``yielding.py``."""

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: anchor
-description: A small, strongly consistent key-value store on Raft
+description: A strongly consistent key-value store on Raft
 type: application
 version: 0.5.0
 appVersion: "0.5.0"

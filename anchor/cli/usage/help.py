@@ -26,7 +26,7 @@ POINT is a revision (4711), an age (10m, 1h30m, 2d) or a date and time
 ('2026-03-01 09:30', 2026-03-01T08:30:00Z). Without a zone it is local time."""
 
 _OVERVIEW = """\
-anchor: a small, strongly consistent key-value store on Raft, in one file.
+anchor: a strongly consistent key-value store on Raft, in one file.
 
 Try it: three nodes on this machine, with data in ./data; Ctrl-C stops them
   {program} --cluster 3
