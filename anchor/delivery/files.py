@@ -17,6 +17,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from anchor.delivery.target import DeliveryError
+from anchor.formats.keys import Keys, RenderError
+from anchor.formats.writers import content_of
 from anchor.system import fsync
 
 if TYPE_CHECKING:
@@ -46,6 +48,14 @@ class File(NamedTuple):
     mode: int
     user: int = -1
     group: int = -1
+
+
+def render(kind: str, keys: Keys, *, typed: bool = False) -> Content:
+    """Return the keys in one of the writers' formats. Raises DeliveryError."""
+    try:
+        return content_of(kind, keys, typed=typed)
+    except RenderError as error:
+        raise DeliveryError(str(error)) from None
 
 
 def write_destination(path: Path, content: Content, mode: int | None = None) -> None:

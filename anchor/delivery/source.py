@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from anchor.formats.keys import Keys
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
@@ -16,18 +18,12 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True)
-class Input:
-    """The keys of each prefix at one revision, by their names relative to that prefix."""
+class Input(Keys):
+    """The keys of each prefix at one revision."""
 
     revision: int
     prefixes: Mapping[bytes, Mapping[bytes, bytes]]
     is_past: bool = field(default=False, compare=False)  # whether it was read from the history
-
-    @cached_property
-    def keys(self) -> dict[bytes, bytes]:
-        """All values by relative name, in order. Later prefixes override earlier ones."""
-        merged = {name: keys[name] for keys in self.prefixes.values() for name in keys}
-        return dict(sorted(merged.items()))
 
     @cached_property
     def digests(self) -> dict[str, str]:
@@ -39,12 +35,6 @@ class Input:
                 digest.update(b"%d %d %b%b" % (len(name), len(value), name, value))
             digests[os.fsdecode(prefix)] = digest.hexdigest()
         return digests
-
-    def key_of(self, name: bytes) -> bytes:
-        """Return the full key that gives a relative name its value."""
-        return (
-            next(each for each in reversed([*self.prefixes]) if name in self.prefixes[each]) + name
-        )
 
 
 def read_input(client: Client, prefixes: Sequence[bytes], revision: int | None = None) -> Input:

@@ -8,7 +8,8 @@ from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING
 
 from anchor.delivery.target import DeliveryError
-from anchor.formats import writers as formats
+from anchor.formats import env_file
+from anchor.formats.keys import RenderError
 from anchor.reports.lines import show_key
 
 if TYPE_CHECKING:
@@ -48,7 +49,10 @@ _RESERVED_BYTES = 8192  # for the program's path, and the interpreter of a scrip
 
 def variables_of(keys: Input, allowed: Container[str], command: Sequence[str]) -> dict[str, bytes]:
     """Return the variables. Raises DeliveryError if the command cannot or may not get them."""
-    names = formats.variables_of(keys)
+    try:
+        names = env_file.variables_of(keys)
+    except RenderError as error:
+        raise DeliveryError(str(error)) from None
     sources = {name: keys.key_of(relative) for name, relative in names.items()}
     variables = {name: keys.keys[relative] for name, relative in names.items()}
     for name in variables:

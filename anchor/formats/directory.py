@@ -1,4 +1,4 @@
-"""Converts a directory to JSON lines: one key for each file, named by its relative path.
+"""Reads and writes a directory: one key for each file, named by its relative path.
 
 Kubernetes keeps each version of a ConfigMap, a Secret or a projected volume in a directory such as
 ``..2025_01_31_12_00_00.123``. The link ``..data`` points to the current one, and each visible name
@@ -23,8 +23,11 @@ from anchor.settings import MAX_VALUE_BYTES_LIMIT
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
+    from anchor.formats.keys import Keys
+
 _DATA = "..data"
 _MAX_ATTEMPTS = 5
+_MAX_FILE_NAME_BYTES = 255
 _MEMORY_BYTES = 16 << 20
 
 
@@ -118,3 +121,21 @@ def _entries(
 def _real(path: Path) -> Path:
     """Unlike ``Path.resolve``, this accepts a loop of links."""
     return Path(os.path.realpath(path))
+
+
+def write_directory(keys: Keys) -> dict[str, bytes]:
+    """Return the files by relative path. Raises RenderError."""
+    for name in keys.keys:
+        for part in name.split(b"/"):
+            if not part:
+                reason = "is empty, or has a / at its start, at its end or after another"
+            elif part in {b".", b".git"} or part.startswith(b".."):  # ``import`` skips these too
+                reason = f"has the reserved part '{printable(os.fsdecode(part), 40)}'"
+            elif b"\0" in part or len(part) > _MAX_FILE_NAME_BYTES:
+                reason = f"has a NUL byte, or a part of more than {_MAX_FILE_NAME_BYTES} bytes"
+            else:
+                continue
+            advice = "rename it, or change the prefix"
+            raise keys.error(name, f"cannot be a file: its relative name {reason}; {advice}")
+        keys.check_nesting(name)
+    return {os.fsdecode(name): value for name, value in keys.keys.items()}

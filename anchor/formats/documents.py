@@ -1,4 +1,4 @@
-"""Converts a JSON object, or a YAML or TOML file, to one key for each member.
+"""Reads a JSON object, YAML or TOML as one key for each member, and writes JSON and YAML.
 
 Scalars keep their text, because only the program that reads a key knows its type: ``05432``,
 ``1.10`` and ``no`` stay as they were written. A document is read whole, within limits on its size,
@@ -18,6 +18,8 @@ from anchor.formats.toml import parse_toml
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
+
+    from anchor.formats.keys import Keys
 
 MAX_BYTES = 8 << 20
 MAX_DEPTH = 64
@@ -319,3 +321,106 @@ class _YamlReader:
                 raise ValueError("<< needs a mapping or a list of them")  # noqa: TRY004 - bad input
             merged |= source
         return merged | members
+
+
+# --------------------------------------------------------------------- writers
+
+_MAX_YAML_NAME_BYTES = 1000  # An implicit key has at most 1024 characters (YAML 1.2, 7.4.2).
+
+_Written: TypeAlias = "dict[str, str | _Written]"
+
+
+def write_json(keys: Keys, *, typed: bool) -> list[str]:
+    """Return the lines of a file. Raises RenderError."""
+    return _json_object(_tree(keys, _json_text if typed else _string), "").split("\n")
+
+
+def write_yaml(keys: Keys, *, typed: bool) -> list[str]:
+    """Return the lines of a file. Raises RenderError."""
+    return [*_yaml_lines(_tree(keys, yaml_text if typed else _string), "")] or ["{}"]
+
+
+def _string(text: str) -> str:
+    """Return a string that JSON and YAML read alike."""
+    quoted = _quote(text)
+    # YAML forbids these characters, or reads them as line breaks.
+    return re.sub(
+        "[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]", lambda match: f"\\u{ord(match[0]):04x}", quoted
+    )
+
+
+def _json_text(text: str) -> str:
+    """Return text that is valid JSON on one line, and any other text as a string."""
+    return _typed(text, str, _string)
+
+
+def yaml_text(text: str) -> str:
+    """Like ``_json_text``, in the spelling for which YAML 1.1 and 1.2 give the same value."""
+    return _typed(text, _yaml_number, _yaml_name)
+
+
+def _typed(text: str, number: Callable[[str], str], name: Callable[[str], str]) -> str:
+    def inline(value: Any) -> str:  # noqa: ANN401 - any JSON value
+        if isinstance(value, list):
+            return f"[{', '.join(map(inline, value))}]"
+        if isinstance(value, dict):
+            return f"{{{', '.join(f'{name(key)}: {inline(each)}' for key, each in value.items())}}}"
+        if isinstance(value, str):
+            return number(value) if isinstance(value, Bare) else _string(value)
+        return json.dumps(value, allow_nan=False)
+
+    try:
+        written = inline(json.loads(text, parse_int=Bare, parse_float=Bare))
+        written.encode()  # fails for half of a surrogate pair
+    except (ValueError, RecursionError):
+        return _string(text)
+    return written
+
+
+def _yaml_number(text: str) -> str:
+    """YAML 1.1 reads ``1e3`` as a string, and needs ``1.0e+3``."""
+    mantissa, _, exponent = text.lower().partition("e")
+    if not exponent:
+        return text
+    sign = "" if exponent[0] in "+-" else "+"
+    return f"{mantissa}{'' if '.' in mantissa else '.0'}e{sign}{exponent}"
+
+
+def _yaml_name(name: str) -> str:
+    is_word = name.lower() in {"y", "n", "yes", "no", "on", "off", "true", "false", "null"}
+    is_plain = re.fullmatch(r"[A-Za-z][\w.-]*", name, re.ASCII) and not is_word
+    written = name if is_plain else _string(name)
+    return f"? {written}" if len(written.encode()) > _MAX_YAML_NAME_BYTES else written
+
+
+def _tree(keys: Keys, write: Callable[[str], str]) -> _Written:
+    """Nest the names at ``/``. The leaves are the values as they are to be written."""
+    root: dict[str, Any] = {}
+    for name in keys.keys:
+        keys.check_nesting(name)
+        *parents, last = keys.name_of(name).split("/")
+        members = root
+        for parent in parents:
+            members = members.setdefault(parent, {})
+        members[last] = write(keys.text_of(name))
+    return root
+
+
+def _json_object(tree: _Written, indent: str) -> str:
+    inner = f"{indent}  "
+    members = ",\n".join(
+        f"{inner}{_string(name)}: {each if isinstance(each, str) else _json_object(each, inner)}"
+        for name, each in tree.items()
+    )
+    return f"{{\n{members}\n{indent}}}" if tree else "{}"
+
+
+def _yaml_lines(tree: _Written, indent: str) -> Iterator[str]:
+    for name, member in tree.items():
+        start = _yaml_name(name)
+        start = f"{indent}{start}\n{indent}:" if start[0] == "?" else f"{indent}{start}:"
+        if isinstance(member, str):
+            yield f"{start} {member}"
+        else:
+            yield start
+            yield from _yaml_lines(member, f"{indent}  ")

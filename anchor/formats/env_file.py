@@ -1,4 +1,4 @@
-"""Converts a ``.env`` file to JSON lines, one for each line, so that line numbers are preserved.
+"""Reads and writes a ``.env`` file.
 
 There is no standard for these files. A value is rejected if shells and the dotenv libraries would
 give it different meanings, unless ``--format`` says whether to expand it or to keep its text.
@@ -6,10 +6,12 @@ give it different meanings, unless ``--format`` says whether to expand it or to 
 
 from __future__ import annotations
 
+import os
 import re
 from typing import TYPE_CHECKING
 
 from anchor.conventions.text import printable
+from anchor.formats.keys import Keys, RenderError
 from anchor.formats.text import (
     SECTION,
     ImportFormatError,
@@ -51,7 +53,7 @@ ENV_FORMATS = ("env", "env-expand", "env-literal")
 def convert_env(chunks: Iterable[bytes], file_name: str, dialect: str) -> Iterator[bytes]:
     """Yield one JSON line for each line of the file, in one of ENV_FORMATS.
 
-    Raises ImportFormatError.
+    That preserves the line numbers. Raises ImportFormatError.
     """
     # In these formats, a # after a value is part of the value for most parsers.
     suffix = "." + file_name.rpartition(".")[2].lower()
@@ -166,3 +168,45 @@ class _Expander:
         if self._size > _MAX_EXPANDED_CHARACTERS:
             raise ValueError(f"the file expands to more than {_MAX_EXPANDED_CHARACTERS >> 20} MiB")
         return value
+
+
+def write_env(keys: Keys) -> list[str]:
+    """Return the lines of a file. Raises RenderError."""
+    variables = variables_of(keys).items()
+    return [f"{variable}={_shell_word(keys.text_of(name))}" for variable, name in variables]
+
+
+def variables_of(keys: Keys) -> dict[str, bytes]:
+    """Return the relative name that sets each variable. Raises RenderError.
+
+    A later prefix overrides a variable of an earlier one, also if it spells the name differently.
+    """
+    variables: dict[str, bytes] = {}
+    for prefix, names in keys.prefixes.items():
+        own: dict[str, bytes] = {}
+        for name in sorted(names):
+            variable = re.sub(rb"[^A-Z0-9]", b"_", name.upper()).decode()  # db/host is DB_HOST
+            if (other := own.setdefault(variable, name)) != name:
+                both = " and ".join(
+                    f"'{printable(os.fsdecode(prefix + each), 300)}'" for each in (other, name)
+                )
+                raise RenderError(f"the keys {both} would both set {variable}; rename one")
+        variables |= own
+    for variable, name in variables.items():
+        if not (variable.isidentifier() and name.isascii()):
+            reason = "its relative name is empty, starts with a digit or is not ASCII"
+            raise keys.error(name, f"cannot be a variable: {reason}; rename it")
+        if b"\0" in keys.keys[name]:
+            raise keys.error(name, "cannot be a variable: its value has a NUL byte; encode it")
+    return dict(sorted(variables.items()))
+
+
+def _shell_word(text: str) -> str:
+    """Quote a value for ``sh``, in the forms that systemd and the dotenv libraries also read."""
+    if re.fullmatch(r"[\w@%+:,./-]*", text, re.ASCII):
+        return text
+    mark = '"' if "'" in text else "'"
+    if mark == '"':
+        text = re.sub(r'[$`"\\]', r"\\\g<0>", text)
+    # Reopening the quotes keeps a reader from taking these for a line ending or a file's start.
+    return mark + re.sub("(?<=\r)(?=\n)|(?<=\n)(?=\ufeff)", mark * 2, text) + mark

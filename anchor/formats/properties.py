@@ -1,4 +1,4 @@
-"""Converts a Java ``.properties`` file to JSON lines, as ``java.util.Properties.load`` reads it."""
+"""Reads and writes a Java ``.properties`` file, as ``java.util.Properties`` does."""
 
 from __future__ import annotations
 
@@ -11,10 +11,13 @@ from anchor.formats.text import ImportFormatError, json_line
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from anchor.formats.keys import Keys
+
 _BLANKS = " \t\f"
 _ENTRY = re.compile(r"((?:[^\\:= \t\f]|\\.)*)[ \t\f]*[:=]?[ \t\f]*(.*)", re.DOTALL)
 _ESCAPE = re.compile(r"\\(u[0-9A-Fa-f]{4}|.)", re.DOTALL)
 _CONTROLS = {"t": "\t", "n": "\n", "f": "\f", "r": "\r"}
+_CONTROL_ESCAPES = {"\t": r"\t", "\n": r"\n", "\f": r"\f", "\r": r"\r"}
 _SEPARATOR = re.compile(r"[#!]---[ \t\f]*")  # of Spring's documents
 
 
@@ -104,3 +107,21 @@ def _unescape(text: str) -> str:
         return chr(int(escaped[1:], 16)) if escaped[0] == "u" else _CONTROLS.get(escaped, escaped)
 
     return _ESCAPE.sub(replace, text).encode("utf-16", "surrogatepass").decode("utf-16")
+
+
+def write_properties(keys: Keys) -> list[str]:
+    """Return the lines of a file. Raises RenderError."""
+    return [_property(keys.name_of(name), keys.text_of(name)) for name in keys.keys]
+
+
+def _property(name: str, value: str) -> str:
+    """Return a line in ASCII, which Java reads alike as ISO 8859-1 and as UTF-8."""
+
+    def escape(match: re.Match[str]) -> str:
+        if " " <= match[0] <= "~":
+            return f"\\{match[0]}"
+        units = match[0].encode("utf-16-be").hex(" ", 2).split()
+        return _CONTROL_ESCAPES.get(match[0]) or "".join(f"\\u{unit}" for unit in units)
+
+    name = re.sub(r"[^!-~]|[\\:=#!]", escape, name)
+    return name + "=" + re.sub(r"[^ -~]|\\|^ ", escape, value)

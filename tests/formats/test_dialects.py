@@ -7,7 +7,8 @@ import re
 
 import pytest
 
-from anchor.formats import FORMATS, ImportFormatError, read_source
+from anchor.formats.readers import FORMATS, read_source
+from anchor.formats.text import ImportFormatError
 from tests.formats.samples import keys_of
 
 PHP = r"""[PHP]

@@ -4,7 +4,8 @@ import os
 
 import pytest
 
-from anchor.formats import ImportFormatError, read_directory
+from anchor.formats.readers import read_directory
+from anchor.formats.text import ImportFormatError
 from tests.formats.samples import keys_of, parse_lines
 
 PROPERTIES = r"""! Written by hand

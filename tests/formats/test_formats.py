@@ -11,8 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.formats import ImportFormatError, json_exports, read_source
+from anchor.formats import json_exports
 from anchor.formats import text as text_files
+from anchor.formats.readers import read_source
+from anchor.formats.text import ImportFormatError
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, json_reply
 from tests.formats.samples import ENTRIES, FILES, TEXTS, parse_lines

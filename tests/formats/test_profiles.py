@@ -2,7 +2,7 @@
 
 import pytest
 
-from anchor.formats import ImportFormatError
+from anchor.formats.text import ImportFormatError
 from tests.formats.samples import keys_of
 
 ON = "spring.config.activate.on-profile"

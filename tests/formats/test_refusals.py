@@ -8,7 +8,8 @@ import json
 
 import pytest
 
-from anchor.formats import ImportFormatError, read_source
+from anchor.formats.readers import read_source
+from anchor.formats.text import ImportFormatError
 from anchor.formats.validation import validate
 
 HEADER = {"revision": 9}

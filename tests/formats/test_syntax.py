@@ -2,7 +2,8 @@
 
 import pytest
 
-from anchor.formats import ImportFormatError, documents
+from anchor.formats import documents
+from anchor.formats.text import ImportFormatError
 from tests.formats.samples import keys_of
 
 JSON = """{

@@ -7,7 +7,9 @@ from itertools import count
 
 import pytest
 
-from anchor.formats import ImportFormatError, directory, read_directory
+from anchor.formats import directory
+from anchor.formats.readers import read_directory
+from anchor.formats.text import ImportFormatError
 
 OLD = {".env": "1", "db/host": "1", "db/port": "1", "gone": "1"}
 NEW = {".env": "2", "db/host": "2", "db/user": "2", "new": "2"}

@@ -54,15 +54,11 @@ from anchor.client import Client, ClientError, PreconditionFailed, Refused
 from anchor.client.history.points import Point
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import counted, printable
+from anchor.delivery.files import render
 from anchor.delivery.target import DeliveryError
-from anchor.formats import (
-    FORMATS,
-    ImportFormatError,
-    ImportSource,
-    read_directory,
-    read_source,
-)
-from anchor.formats.writers import TYPED_FORMATS, render
+from anchor.formats.readers import FORMATS, ImportSource, read_directory, read_source
+from anchor.formats.text import ImportFormatError
+from anchor.formats.writers import TYPED_FORMATS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

@@ -20,7 +20,7 @@ from anchor.cli.undo.dialog import Wording, carry_out
 from anchor.cli.undo.plan import MEMORY_BYTES, Plan
 from anchor.client.entries import bytes_of
 from anchor.conventions.text import counted, printable
-from anchor.formats import ImportFormatError
+from anchor.formats.text import ImportFormatError
 from anchor.reports.lines import show_key
 from anchor.settings import MAX_KEY_BYTES
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client, Entry
-    from anchor.formats import ImportSource
+    from anchor.formats.readers import ImportSource
 
 _MAX_EXPIRING_BYTES = 2 << 20  # A larger value may not fit a transaction.
 

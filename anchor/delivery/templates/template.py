@@ -38,7 +38,8 @@ from anchor.delivery.templates.metadata import (
     unguarded,
 )
 from anchor.delivery.templates.services import Services
-from anchor.formats.writers import name_of, text_of, yaml_text
+from anchor.formats.documents import yaml_text
+from anchor.formats.keys import RenderError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -121,7 +122,9 @@ def _reason(error: Exception) -> str:
         return f"there is no template {error.name} in the directory of the main template"
     if isinstance(error, jinja2.TemplateError):
         return error.message or type(error).__name__
-    if isinstance(error, DeliveryError | TypeError | AttributeError | ZeroDivisionError):
+    if isinstance(
+        error, DeliveryError | RenderError | TypeError | AttributeError | ZeroDivisionError
+    ):
         return str(error)
     return (
         f"the expression failed with {type(error).__name__}; check it and the values that it uses"
@@ -137,13 +140,13 @@ class _Keys(Mapping[str, str]):
 
     def __getitem__(self, name: str) -> str:
         self.is_used = True
-        return text_of(self._input, _encoded(name))
+        return self._input.text_of(_encoded(name))
 
     def __contains__(self, name: object) -> bool:
         return _encoded(name) in self._input.keys
 
     def __iter__(self) -> Iterator[str]:
-        return (name_of(self._input, name) for name in self._input.keys)
+        return map(self._input.name_of, self._input.keys)
 
     def __len__(self) -> int:
         return len(self._input.keys)

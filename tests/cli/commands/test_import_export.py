@@ -13,7 +13,8 @@ import pytest
 from anchor.cli.commands import import_export
 from anchor.cli.parse.actions import RunSubcommand
 from anchor.client import Client, CommitUnknown, Refused, Unreachable
-from anchor.formats import ImportFormatError, text
+from anchor.formats import text
+from anchor.formats.text import ImportFormatError
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, json_reply, problem
 

@@ -31,11 +31,11 @@ from anchor.cli.terminal.errors import INFO, fail, print_line, warn_of_skipped
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK
 from anchor.client import ClientError
 from anchor.conventions.text import printable
-from anchor.delivery.files import Destination, explained
+from anchor.delivery.files import Destination, explained, render
 from anchor.delivery.journal import Journal
 from anchor.delivery.reconciler import Reconciler
 from anchor.delivery.target import Change, DeliveryError, NoKeysError
-from anchor.formats.writers import TYPED_FORMATS, format_of, render
+from anchor.formats.writers import TYPED_FORMATS, format_of
 from anchor.runner.run import Run
 
 if TYPE_CHECKING:

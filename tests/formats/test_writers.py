@@ -16,10 +16,12 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from anchor.delivery.export import input_of, write_files
+from anchor.delivery.files import render
 from anchor.delivery.source import Input
 from anchor.delivery.target import DeliveryError
-from anchor.formats import ImportFormatError, read_directory, read_source
-from anchor.formats.writers import format_of, render
+from anchor.formats.readers import read_directory, read_source
+from anchor.formats.text import ImportFormatError
+from anchor.formats.writers import format_of
 from tests.conda import require_package
 
 AWKWARD = [
