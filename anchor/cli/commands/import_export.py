@@ -49,7 +49,7 @@ from anchor.cli.terminal.streams import (
 from anchor.cli.undo.coordination import COORDINATION_SWITCH, ImportGuard
 from anchor.cli.undo.plan import PlanFileError
 from anchor.cli.undo.planned_import import import_changes
-from anchor.cli.undo.runs import Run
+from anchor.cli.undo.runs import UndoableRun
 from anchor.client import Client, ClientError, PreconditionFailed, Refused
 from anchor.client.history.points import Point
 from anchor.conventions.effects import Effect
@@ -133,11 +133,11 @@ def import_lines(client: Client, plan: RunSubcommand) -> None:
 
     Raises ClientError, OSError or ImportFormatError.
     """
-    with Run(client, plan, plan.options.get("message")) as run:
+    with UndoableRun(client, plan, plan.options.get("message")) as run:
         _import_lines(client, plan, run)
 
 
-def _import_lines(client: Client, plan: RunSubcommand, run: Run) -> None:
+def _import_lines(client: Client, plan: RunSubcommand, run: UndoableRun) -> None:
     with _validated_source(client, plan) as (source, size_bytes):
         content = source
         guard = ImportGuard(client, content.findings.lock_keys)
@@ -245,7 +245,7 @@ def _accepts(client: Client, key: bytes, size_bytes: int) -> bool:
 
 
 def _send_blocks(
-    client: Client, plan: RunSubcommand, run: Run, content: ImportSource, progress: Progress
+    client: Client, plan: RunSubcommand, run: UndoableRun, content: ImportSource, progress: Progress
 ) -> int:
     """Send all lines and return their count. On failure, report the progress and re-raise."""
     applied = in_flight = 0

@@ -11,7 +11,7 @@ from anchor.cli.terminal.errors import fail, print_error, print_note
 from anchor.cli.terminal.output import ERROR, OK, PRECONDITION_FAILED, USAGE, ask
 from anchor.cli.terminal.progress import Progress
 from anchor.cli.undo.plan import State
-from anchor.cli.undo.runs import Run
+from anchor.cli.undo.runs import UndoableRun
 from anchor.cli.undo.writer import Writer, batches
 from anchor.client import ClientError, CommitUnknown
 from anchor.conventions.effects import Effect
@@ -71,7 +71,7 @@ def carry_out(  # noqa: PLR0913 - the parts of a command
         return fail(wording.subject, reason, USAGE)
     if not is_confirmed and not ask(f"Change {counted(totals.keys, 'key')}?"):
         return fail(wording.subject, f"not confirmed; {_UNCHANGED}", ERROR)
-    with Run(client, request, wording.message, plan.common_prefix()) as run:
+    with UndoableRun(client, request, wording.message, plan.common_prefix()) as run:
         run.begin(checker.revision)
         # An import must not prune the old keys if the new ones may not fit.
         writer = Writer(client, plan, checker, run, frees_quota=request.subcommand != "import")

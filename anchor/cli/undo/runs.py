@@ -48,7 +48,7 @@ def _derived_id(message: str) -> str:
     return hashlib.sha256(message.encode()).hexdigest()[:RUN_ID_DIGITS]
 
 
-class Run:
+class UndoableRun:
     """A context in which a command writes batches. Its exit prints the ``undo``, however it ends.
 
     Each batch is sent within :meth:`sending`, with ``message``. All keys start with ``prefix``.

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from anchor.cli.undo.conflicts import Checker
     from anchor.cli.undo.plan import Plan, Step
-    from anchor.cli.undo.runs import Run
+    from anchor.cli.undo.runs import UndoableRun
     from anchor.client import Client
 
 _GUARDED_ATTEMPTS = 3
@@ -36,7 +36,7 @@ class Writer:
     """
 
     def __init__(
-        self, client: Client, plan: Plan, checker: Checker, run: Run, *, frees_quota: bool
+        self, client: Client, plan: Plan, checker: Checker, run: UndoableRun, *, frees_quota: bool
     ) -> None:
         self.written = 0
         self.run = run

@@ -204,10 +204,10 @@ def delete(client: Client, plan: RunSubcommand) -> int:
 
 def _delete_prefix(client: Client, plan: RunSubcommand) -> int:
     """Delete the keys with a prefix. The count comes first in the result, for scripts."""
-    from anchor.cli.undo.runs import Run  # noqa: PLC0415 - keeps get and put fast
+    from anchor.cli.undo.runs import UndoableRun  # noqa: PLC0415 - keeps get and put fast
 
     prefix, count, revision, has_more = os.fsencode(plan.operands[0]), 0, 0, True
-    with Run(client, plan, plan.options.get("message"), prefix) as run:
+    with UndoableRun(client, plan, plan.options.get("message"), prefix) as run:
         run.begin()
         while has_more:
             with run.sending():
