@@ -16,6 +16,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
+from anchor.conventions.text import printable
 from anchor.delivery.target import DeliveryError
 from anchor.formats.keys import Keys, RenderError
 from anchor.formats.writers import content_of
@@ -64,11 +65,23 @@ def write_destination(path: Path, content: Content, mode: int | None = None) -> 
     ``mode`` is that of new files, which are otherwise private.
     """
     with explained(path):
-        if isinstance(content, bytes) and path.exists() and not path.is_file():
-            path.write_bytes(content)  # a pipe or a device
-            return
         destination = Destination(path, mode, is_directory=isinstance(content, dict))
         destination.write(destination.files_of(content))
+
+
+def write_files(directory: Path, files: dict[str, bytes]) -> None:
+    """Add or replace files in a directory, and keep its other files. Raises DeliveryError.
+
+    Nothing is written if something else is in the way of a file.
+    """
+    for path in (directory / name for name in files):
+        is_taken = path.exists() and not path.is_file()
+        if is_taken or any(each.exists() and not each.is_dir() for each in path.parents):
+            raise DeliveryError(
+                f"cannot write {printable(str(path), 300)}: it is not a regular file, or a file is "
+                "in the place of its directory; remove that, or name another directory"
+            )
+    write_destination(directory, files)
 
 
 @contextlib.contextmanager

@@ -54,10 +54,12 @@ def convert_document(
     kind: str, text: str, *, flatten: bool, documents: str = ""
 ) -> Iterator[bytes]:
     """Yield one JSON line for each key. Raises ImportFormatError."""
-    parse = {"json": _parse_json, "toml": _parse_toml}
-    if kind == "yaml":
-        return convert_trees(kind, lambda: _parse_yaml(text, documents), flatten=flatten)
-    return convert_trees(kind, lambda: [parse[kind](text)], flatten=flatten)
+    parsers: dict[str, Callable[[], list[Tree]]] = {
+        "json": lambda: [_parse_json(text)],
+        "toml": lambda: [parse_toml(text, TomlBare, MAX_DEPTH)],
+        "yaml": lambda: _parse_yaml(text, documents),
+    }
+    return convert_trees(kind, parsers[kind], flatten=flatten)
 
 
 def convert_trees(kind: str, parse: Callable[[], list[Tree]], *, flatten: bool) -> Iterator[bytes]:
@@ -215,10 +217,6 @@ def _parse_json(text: str) -> Tree:
 
     bare = {"parse_int": Bare, "parse_float": Bare, "parse_constant": Bare}
     return with_text(json.loads(text, object_pairs_hook=as_mapping, **bare))  # type: ignore[arg-type]
-
-
-def _parse_toml(text: str) -> Tree:
-    return parse_toml(text, TomlBare, MAX_DEPTH)
 
 
 # --------------------------------------------------------------------- YAML

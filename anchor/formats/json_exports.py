@@ -16,7 +16,9 @@ from contextlib import suppress
 from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from anchor.client.entries import bytes_of
 from anchor.conventions.text import printable
+from anchor.formats.keys import Keys
 from anchor.formats.text import ImportFormatError, split_blocks
 
 if TYPE_CHECKING:
@@ -366,3 +368,12 @@ class JsonReader:
     def _error(self, reason: str, offset: int) -> ImportFormatError:
         lines, characters = self._position(offset)
         return ImportFormatError(f"line {lines + 1}, character {characters + 1}: {reason}")
+
+
+def read_export(prefix: bytes, chunks: Iterable[bytes]) -> Keys:
+    """Return the keys in the JSON lines that a node has exported for a prefix."""
+    keys = {}
+    for fields in map(json.loads, b"".join(chunks).splitlines()):
+        key = bytes_of(fields["key"], fields.get("key_encoding", "utf-8"))
+        keys[key[len(prefix) :]] = bytes_of(fields["value"], fields.get("encoding", "utf-8"))
+    return Keys({prefix: keys})

@@ -15,10 +15,10 @@ import yaml
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from anchor.delivery.export import input_of, write_files
-from anchor.delivery.files import render
+from anchor.delivery.files import render, write_files
 from anchor.delivery.source import Input
 from anchor.delivery.target import DeliveryError
+from anchor.formats.json_exports import read_export
 from anchor.formats.readers import read_directory, read_source
 from anchor.formats.text import ImportFormatError
 from anchor.formats.writers import format_of
@@ -60,7 +60,7 @@ def without_parents(values):
 
 def read_back(source):
     lines = b"".join(source.chunks).splitlines(keepends=True)
-    return input_of(b"", filter(bytes.strip, lines)).keys
+    return read_export(b"", filter(bytes.strip, lines)).keys
 
 
 def imported(content, kind):

@@ -93,12 +93,11 @@ def describe_or_restore(
             etcd_snapshot.describe(stream, as_json=as_json, needs_hash=needs_hash)
         else:
             _describe(read, file_size(stream), file, as_json=as_json)
-        return
-    member = initial_member(settings)
-    if is_etcd:
+    elif is_etcd:
+        member = initial_member(settings)
         etcd_snapshot.restore(stream, file, settings, member, needs_hash=needs_hash)
     else:
-        _restore(read, file_size(stream), file, settings, member)
+        _restore(read, file_size(stream), file, settings)
 
 
 def _describe(
@@ -138,21 +137,14 @@ def _describe(
 
 
 def _restore(
-    read: Callable[[int], bytes],
-    size_bytes: int | None,
-    file: Path | str,
-    settings: Settings,
-    member: InitialMember,
+    read: Callable[[int], bytes], size_bytes: int | None, file: Path | str, settings: Settings
 ) -> None:
+    member = initial_member(settings)
     with Progress("restoring", size_bytes) as progress:
         backup = BackupReader(_counting_reader(read, progress), file)
         restore(backup, settings.directory, member)
-    print(
-        f"{printable(str(settings.directory))}: {member.node_id} is the only member of the new "
-        f"cluster {member.cluster_id}, with all data as of entry "
-        f"{backup.header.last_included_index}. {how_to_start(member, has_users=backup.has_users)}",
-        flush=True,
-    )
+    origin = f"as of entry {backup.header.last_included_index}"
+    print_restored(settings, member, origin, has_users=backup.has_users)
     if backup.has_users:
         print("The users and tokens were restored, even if revoked since; check 'token list'.")
 
@@ -163,15 +155,20 @@ def initial_member(settings: Settings) -> InitialMember:
     return InitialMember(settings.node_id, settings.address, settings.http_address, cluster_id)
 
 
-def how_to_start(member: InitialMember, *, has_users: bool) -> str:
-    """Return the advice that follows a restore."""
-    warning = (
-        "\nIf the nodes had --secure, pass it again: otherwise anyone can read and write the keys."
+def print_restored(
+    settings: Settings, member: InitialMember, origin: str, *, has_users: bool
+) -> None:
+    """Print what a restore has created, and how to start it."""
+    print(
+        f"{printable(str(settings.directory))}: {member.node_id} is the only member of the new "
+        f"cluster {member.cluster_id}, with all data {origin}. Start it with its usual flags, "
+        f"where others reach it at {member.address}, and any other members with empty data "
+        "directories.",
+        flush=True,
     )
-    return (
-        f"Start it with its usual flags, where others reach it at {member.address}, and any other "
-        f"members with empty data directories.{warning if has_users else ''}"
-    )
+    if has_users:
+        risk = "anyone can read and write the keys"
+        print(f"If the nodes had --secure, pass it again: otherwise {risk}.", flush=True)
 
 
 def _counting_reader(read: Callable[[int], bytes], progress: Progress) -> Callable[[int], bytes]:

@@ -21,7 +21,7 @@ from anchor.backup.replay.catalog import AmbiguousError, format_ms
 from anchor.backup.replay.history import read_log
 from anchor.backup.replay.verify import verify
 from anchor.backup.timelines import timeline_id
-from anchor.cli.archive.backup_file import how_to_start, initial_member
+from anchor.cli.archive.backup_file import initial_member, print_restored
 from anchor.cli.remote.history import note_expiring_keys
 from anchor.cli.serve.preflight import StartError
 from anchor.cli.terminal.errors import fail, print_error, print_note
@@ -33,6 +33,7 @@ from anchor.client.history.points import CLOCK_SKEW_MS
 from anchor.conventions.text import counted, printable
 from anchor.fsm import KEY_PREFIX, decode_value, export_entries, prefix_end
 from anchor.fsm.encoding.records import expires
+from anchor.fsm.reads import batches_of
 from anchor.node.reads.history import permanent_changes
 from anchor.storage import StorageError
 from anchor.storage.errors import translate_os
@@ -48,8 +49,6 @@ if TYPE_CHECKING:
     from anchor.client.history.points import Point
     from anchor.fsm.queries import LoggedChange
     from anchor.settings import Settings
-
-CHUNK_BYTES = 1 << 16
 
 _POINT_OPTIONS = {"export": "--at", "log": "--until"}  # the other subcommands have --to
 
@@ -82,18 +81,9 @@ class ArchiveSource:
 
     def export(self, prefix: bytes, at: Point | None) -> Iterator[bytes]:
         """Yield the keys that do not expire as JSON lines."""
-        chunk: list[tuple[bytes, bytes]] = []
-        size_bytes = 0
         view = self._state_at(at).view()
         note_expiring_keys(sum(expires(record) for _, record in view.iterate(KEY_PREFIX + prefix)))
-        for key, value in export_entries(view, prefix):
-            chunk.append((key, value))
-            size_bytes += len(key) + len(value)
-            if size_bytes >= CHUNK_BYTES:
-                yield write_lines(chunk)
-                chunk, size_bytes = [], 0
-        if chunk:
-            yield write_lines(chunk)
+        yield from map(write_lines, batches_of(export_entries(view, prefix)))
 
     def items(self, prefix: bytes, at: Point | None) -> tuple[int, Iterator[Entry]]:
         """Return the revision at a point, and all keys with this prefix in order."""
@@ -219,12 +209,8 @@ def restore(options: ArchiveOptions, point: Point | None, settings: Settings) ->
     target, progress = target_of(point), Progress("restoring")
     with open_archive(options, progress.add) as archive, progress:
         restored = restore_archive(archive, target, settings.directory, member)
-    print(
-        f"{printable(str(settings.directory))}: {member.node_id} is the only member of the new "
-        f"cluster {member.cluster_id}, with all data of cluster {restored.cluster_id} as of "
-        f"{restored.mark}. {how_to_start(member, has_users=restored.has_users)}",
-        flush=True,
-    )
+    origin = f"of cluster {restored.cluster_id} as of {restored.mark}"
+    print_restored(settings, member, origin, has_users=restored.has_users)
     if restored.revoked_tokens:
         revoked = counted(restored.revoked_tokens, "token that was", "tokens that were")
         print(f"The users were restored without {revoked} revoked later in the archive.")

@@ -20,7 +20,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING
 
 from anchor.cli.archive import open_source
 from anchor.cli.commands.configure.options import FORMAT_OPTION, TYPED_SWITCH, check_prefixes
@@ -33,6 +33,7 @@ from anchor.cli.options.options import (
     Option,
     switch,
 )
+from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.remote.history import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
 from anchor.cli.terminal.errors import describe_file_error, fail, print_error, print_note
@@ -54,8 +55,9 @@ from anchor.client import Client, ClientError, PreconditionFailed, Refused
 from anchor.client.history.points import Point
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import counted, printable
-from anchor.delivery.files import render
+from anchor.delivery.files import render, write_files
 from anchor.delivery.target import DeliveryError
+from anchor.formats.json_exports import read_export
 from anchor.formats.readers import FORMATS, ImportSource, read_directory, read_source
 from anchor.formats.text import ImportFormatError
 from anchor.formats.writers import TYPED_FORMATS
@@ -103,10 +105,8 @@ _ETCD_WARNING = (
 def transfer(client: Client, plan: RunSubcommand) -> int:
     """Run ``import`` or ``export``, and report file errors."""
     try:
-        if plan.subcommand == "export" and "format" in plan.options:
-            _export_format(client, plan)
-        elif plan.subcommand == "export":
-            export_lines(client, plan)
+        if plan.subcommand == "export":
+            export(client, plan)
         elif plan.options.keys() & {"prefix", "strip-prefix"} or plan.is_dry_run:
             return _import_changes(client, plan)
         else:
@@ -298,59 +298,50 @@ def _report_progress(name: str, content: ImportSource, applied: int, in_flight: 
     fail(f"import {name}", message, 1)
 
 
-def export_lines(client: Client, plan: RunSubcommand) -> None:
-    """Export to a file or to standard output. Raises ClientError or OSError."""
+def export(client: Client, plan: RunSubcommand) -> None:
+    """Export to a file or to standard output. Raises ClientError, DeliveryError or OSError."""
     name = plan.operands[0] if plan.operands else STDIO
     os.umask(0o077)  # an export is as sensitive as a data directory
-    prefix = plan.options.get("prefix")
-    _check_target(name, prefix)
-    _check_kind_of_file(name)
-    detector = PrefixDetector(name, prefix)
-    with open_output(name) as output:
-        count = _export(client, plan, output, detector)
-    if not is_standard_output(name) and Path(name).is_file():
+    kind = plan.options.get("format")
+    if kind != "dir":
+        _check_target(name, plan.options.get("prefix"))
+    count = _export_format(client, plan, name) if kind else _export_lines(client, plan, name)
+    if kind == "dir" or (not is_standard_output(name) and Path(name).is_file()):
         print(f"{printable(name)}: {counted(count, 'key')}", flush=True)
 
 
-def _export(client: Client, plan: RunSubcommand, output: BinaryIO, detector: PrefixDetector) -> int:
-    """Stream the export to ``output`` and return the number of lines."""
-    count = 0
+@contextmanager
+def _exported_chunks(client: Client, plan: RunSubcommand) -> Iterator[Iterator[bytes]]:
+    prefix, revision = os.fsencode(plan.options.get("prefix", "")), plan.options.get("revision")
+    point = Point(revision=revision) if revision else plan.options.get("at")
     with open_source(client, plan) as source, Progress("exporting") as progress:
-        for chunk in source.export(os.fsencode(plan.options.get("prefix", "")), _point_of(plan)):
+        yield _with_progress(source.export(prefix, point), progress)
+
+
+def _export_lines(client: Client, plan: RunSubcommand, name: str) -> int:
+    """Stream JSON lines, and return their number."""
+    _check_kind_of_file(name)
+    count, detector = 0, PrefixDetector(name, plan.options.get("prefix"))
+    with open_output(name) as output, _exported_chunks(client, plan) as chunks:
+        for chunk in chunks:
             detector.inspect(chunk)
             output.write(chunk)
             output.flush()
             count += chunk.count(b"\n")
-            progress.add(len(chunk))
     return count
 
 
-def _point_of(plan: RunSubcommand) -> Point | None:
-    revision = plan.options.get("revision")
-    return Point(revision=revision) if revision else plan.options.get("at")
-
-
-def _export_format(client: Client, plan: RunSubcommand) -> None:
-    """Render all keys, and only then write. Raises ClientError, DeliveryError or OSError."""
-    from anchor.delivery import export  # noqa: PLC0415 - imports the node's parser
-
-    name = plan.operands[0] if plan.operands else STDIO
-    os.umask(0o077)
-    kind, prefix = plan.options["format"], plan.options.get("prefix")
-    if kind != "dir":
-        _check_target(name, prefix)
-    start = os.fsencode(prefix or "")
-    with open_source(client, plan) as source, Progress("exporting") as progress:
-        chunks = _with_progress(source.export(start, _point_of(plan)), progress)
-        keys = export.input_of(start, chunks)
-    content = render(kind, keys, typed="--typed" in plan.switches)
+def _export_format(client: Client, plan: RunSubcommand, name: str) -> int:
+    """Render all keys, and only then write. Return their number."""
+    with _exported_chunks(client, plan) as chunks:
+        keys = read_export(os.fsencode(plan.options.get("prefix", "")), chunks)
+    content = render(plan.options["format"], keys, typed="--typed" in plan.switches)
     if isinstance(content, dict):
-        export.write_files(Path(name), content)
+        write_files(Path(name), content)
     else:
         with open_output(name) as output:
             output.write(content)
-    if kind == "dir" or (not is_standard_output(name) and Path(name).is_file()):
-        print(f"{printable(name)}: {counted(len(keys.keys), 'key')}", flush=True)
+    return len(keys.keys)
 
 
 def _check_target(name: str, prefix: str | None) -> None:
@@ -429,34 +420,29 @@ def _prefix_hint(name: str) -> str:
 
 
 def _check_import(line: CommandLine) -> Iterator[str]:
-    given = line.flags.options.get("prefix")
-    prefix = str(given.value or "") if given is not None else ""
+    given = Sources(line.flags.options)
+    prefix = given.get("prefix", "")
     if "--prune" in line.flags.switches and not prefix:
         yield "--prune: requires --prefix PREFIX, which must not be empty"
     elif "--prune" in line.flags.switches and prefix[-1].isalnum():
         shown = printable(prefix, 80)
         yield f"--prune: would also delete keys such as {shown}2/x; write --prefix {shown}/"
-    given = line.flags.options.get("strip-prefix")
-    old = printable(str(given.value or ""), 80) if given is not None else ""
+    old = printable(given.get("strip-prefix", ""), 80)
     if old[-1:].isalnum() and prefix.endswith("/"):
         yield f"--strip-prefix: would also match {old}2/x; write --strip-prefix {old}/"
 
 
 def _check_export(line: CommandLine) -> Iterator[str]:
-    kind, start = (
-        str(given.value or "") if (given := line.flags.options.get(name)) else ""
-        for name in ("format", "prefix")
-    )
+    given = Sources(line.flags.options)
+    kind, prefix = given.get("format"), given.get("prefix")
     if kind:
-        yield from check_prefixes("--prefix", start)
+        yield from check_prefixes("--prefix", prefix or "")
     if "--typed" in line.flags.switches and kind not in TYPED_FORMATS:
         yield "--typed: requires --format json or --format yaml"
     if kind == "dir" and (not line.operands or line.operands[0] in {STDIO, ""}):
         yield "--format dir: cannot write to standard output; name a directory"
     for name in filter(looks_like_prefix, line.operands[: kind != "dir"]):
-        prefix = line.flags.options.get("prefix")
-        has_prefix = prefix is not None and prefix.value is not None
-        advice = "name the output file" if has_prefix else _prefix_hint(name)
+        advice = "name the output file" if prefix is not None else _prefix_hint(name)
         yield f"export: '{printable(name, 80)}' is not a file name; {advice}"
     yield from history_errors(line)
 

@@ -20,7 +20,6 @@ from anchor.reports.lines import show_key
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
-    from datetime import datetime
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.cli.undo.conflicts import Checker, Conflict
@@ -133,18 +132,14 @@ def show_revisions(first: int, last: int) -> str:
     return f"revision {first}" if first == last else f"revisions {first}-{last}"
 
 
-def show_time(moment: datetime) -> str:
-    """Return a time in the local zone."""
-    return moment.astimezone().isoformat(" ", "seconds")
-
-
 def show_origin(change: HistoryChange) -> str:
     """Return `` (TIME, by AUTHOR: MESSAGE)``, or "" if the revision has no time."""
     if change.time is None:
         return ""
     author = f", by {change.author}" if change.author else ""
     message = f": {printable(change.message, 80)}" if change.message else ""
-    return printable(f" ({show_time(change.time)}{author}{message})")
+    local_time = change.time.astimezone().isoformat(" ", "seconds")
+    return printable(f" ({local_time}{author}{message})")
 
 
 def print_preview(plan: Plan, max_listed: int) -> Totals:

@@ -119,20 +119,15 @@ class Plan:
     def __len__(self) -> int:
         return len(self._offsets)
 
-    def fill(self, differences: Iterable[Difference]) -> None:
-        """Add the steps from ``after`` back to ``before``, in key order. Raises PlanFileError."""
-        for difference in differences:
-            if is_skipped(difference):
-                self.skipped += 1
-            elif self.spares(difference.key, difference.old, difference.new):
-                self.skipped_schedules.add(difference.key)
-            else:
-                old = difference.old
-                self.add(difference.key, None if old is None else old.value, difference.new)
-
-    def prune(self, entry: Entry) -> None:
-        """Add the step that deletes a key, unless it expires or is a schedule's."""
-        self.fill([Difference(entry.key, None, entry)])
+    def take_back(self, difference: Difference) -> None:
+        """Add the step back to the old state, unless the key is skipped. Raises PlanFileError."""
+        if is_skipped(difference):
+            self.skipped += 1
+        elif self.spares(difference.key, difference.old, difference.new):
+            self.skipped_schedules.add(difference.key)
+        else:
+            old = difference.old
+            self.add(difference.key, None if old is None else old.value, difference.new)
 
     def add(
         self,

@@ -18,7 +18,7 @@ from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
 from anchor.cli.undo.coordination import ImportGuard
 from anchor.cli.undo.dialog import Wording, carry_out
 from anchor.cli.undo.plan import MEMORY_BYTES, Plan
-from anchor.client.entries import bytes_of
+from anchor.client.entries import Difference, bytes_of
 from anchor.conventions.text import counted, printable
 from anchor.formats.text import ImportFormatError
 from anchor.reports.lines import show_key
@@ -129,7 +129,7 @@ def import_changes(
         for key, state, entry in wanted.beside(entries):
             if state is None:
                 if entry is not None and prunes and not (key + b"/").startswith(skipped):
-                    plan.prune(entry)
+                    plan.take_back(Difference(key, None, entry))
             elif _is_current(state, entry):
                 unchanged += 1
             elif not includes_all and guard.protects(key, state.value):

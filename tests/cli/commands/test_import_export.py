@@ -192,7 +192,7 @@ def test_export_file_appears_only_when_complete(tmp_path: Path) -> None:
         Client(node.endpoint, timeout=1) as client,
         pytest.raises(Unreachable, match="the response is incomplete"),
     ):
-        import_export.export_lines(client, RunSubcommand("export", (str(file),)))
+        import_export.export(client, RunSubcommand("export", (str(file),)))
     assert file.read_bytes() == LINES
     assert list(tmp_path.iterdir()) == [file]
 

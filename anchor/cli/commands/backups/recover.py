@@ -31,7 +31,7 @@ from anchor.security.witness_location import WitnessCredentials
 from anchor.settings import Settings
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Mapping
     from pathlib import Path
 
     from anchor.backup.recovery import Survivor
@@ -78,17 +78,21 @@ def run(plan: RunRecover) -> int:
             print((_as_json if plan.as_json else _describe)(state, witness), flush=True)
             return OK
         if errors := recovery.validate_members(state, plan.members):
-            return _fail(USAGE, (f"--members: {message}" for message in errors))
+            for message in errors:
+                fail("recover", f"--members: {message}", USAGE)
+            return USAGE
         if not plan.confirmed and not sys.stdin.isatty():
-            return _fail(USAGE, ["cannot ask for confirmation without a terminal; pass --yes"])
+            return fail(
+                "recover", "cannot ask for confirmation without a terminal; pass --yes", USAGE
+            )
         print(_describe(state, witness), _warning(state, witness, plan), sep="\n\n", flush=True)
         if not plan.confirmed and not _is_confirmed(state):
-            return _fail(ERROR, [Effect.NONE.explain("not confirmed", "changed")])
+            return fail("recover", Effect.NONE.explain("not confirmed", "changed"), ERROR)
         if witness is not None and plan.may_fence:
             witness.fence()  # first, because the recovered directory no longer knows the witness
         recovered = recovery.recover(state, plan.members, uuid.uuid4().hex)
     except StorageError as error:
-        return _fail(ERROR, [str(error)])
+        return fail("recover", str(error), ERROR)
     print("\n" + _next_steps(recovered), flush=True)
     return OK
 
@@ -217,12 +221,6 @@ def _next_steps(recovered: Survivor) -> str:
         f"of term {recovered.last_term}, with the members {', '.join(sorted(members))}. "
         f"Start {own.id} with the peer address {own.address}."
     )
-
-
-def _fail(code: int, lines: Iterable[str]) -> int:
-    for line in lines:
-        fail("recover", line, code)
-    return code
 
 
 def _parse(line: CommandLine) -> Plan:

@@ -187,16 +187,12 @@ def _fill(plan: Plan, changed: Iterable[Difference]) -> str | None:
     """Fill the plan, and return the reason if its file cannot be written."""
     try:
         with Progress("reading") as progress:
-            plan.fill(_with_progress(changed, progress))
+            for each in changed:
+                progress.add(len(each.key) + (len(each.old.value) if each.old else 0))
+                plan.take_back(each)
     except PlanFileError as error:
         return Effect.NONE.explain(error, "changed")
     return None
-
-
-def _with_progress(changed: Iterable[Difference], progress: Progress) -> Iterator[Difference]:
-    for each in changed:
-        progress.add(len(each.key) + (len(each.old.value) if each.old else 0))
-        yield each
 
 
 def parse_revisions(operands: Sequence[str]) -> tuple[int, int | None]:
