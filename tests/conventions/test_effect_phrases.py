@@ -32,12 +32,12 @@ SCRIPT_MATCH = re.compile(
 MAY_MATCH = {
     "client/core/old_nodes.py": "released nodes, whose texts are fixed",
     "api/admin/top.py": "Python's codecs",
-    "cli/importers/documents.py": "the parsers; it only joins their lines",
+    "formats/documents.py": "the parsers; it only joins their lines",
     "node/witness/stores/cluster.py": "the client; it only renames a flag in a hint",
     "client/connections.py": "OpenSSL",
-    "cli/importers/csv_table.py": "Python's csv",
+    "formats/csv_table.py": "Python's csv",
     "cli/options/loader.py": "Python's tomllib",
-    "cli/importers/toml.py": "Python's tomllib",
+    "formats/toml.py": "Python's tomllib",
     "node/witness/stores/s3.py": "S3",
 }
 """The modules that read errors which have no field for the purpose, and the errors' source."""
