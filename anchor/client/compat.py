@@ -33,8 +33,10 @@ MOVED_MODULES = {
     "config.threads": "config.blocking",
     "config.tree": "config.snapshot",
     "config.view": "config.mirror",
+    "core.idempotent_writes": "core.sessions",
     "core.members": "core.operations.cluster",
     "credentials": "core.credentials",
+    "discovery.keeper": "discovery.manager",
     "elections": "core.elections",
     "forking": "core.fork_safety",
     "history.blocking": "iterators",
@@ -46,7 +48,7 @@ MOVED_MODULES = {
     "members": "core.operations.cluster",
     "paging": "iterators",
     "retrying": "core.retry",
-    "sessions": "core.idempotent_writes",
+    "sessions": "core.sessions",
     "sockets": "sync_io",
     "ticks.blocking": "iterators",
     "ticks.cron": "ticks.schedule",
@@ -54,7 +56,7 @@ MOVED_MODULES = {
     "ticks.zones": "ticks.schedule",
     "watch": "iterators",
     "watching": "core.watch_resume",
-    "writes": "core.idempotent_writes",
+    "writes": "core.sessions",
 }
 """The current path for each old path, both relative to ``anchor.client``.
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.client import Client
 from anchor.client.config.blocking import close_all_of
 from anchor.client.discovery.blocking import close_registrations
-from anchor.client.discovery.keeper import WAIT_SECONDS
+from anchor.client.discovery.manager import WAIT_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -233,14 +233,14 @@ def test_the_command_runs_with_a_silent_cluster_and_stops_without_a_drain(web):
     [
         ("socket.getaddrinfo = lambda *a, **k: throw(socket.gaierror(-2, 'no name'))", "no name"),
         ("client.Client.register = lambda *a, **k: throw(MemoryError())", "MemoryError"),
-        ("keeper.Keeper._round = lambda self: throw(KeyError('bug'))", "bug"),
+        ("manager.RegistrationManager._round = lambda self: throw(KeyError('bug'))", "bug"),
     ],
-    ids=["lookup", "setup", "keeper"],
+    ids=["lookup", "setup", "manager"],
 )
 def test_no_error_in_the_background_stops_the_command(web, fault, message):
     script = (
         "import socket, sys; from anchor import __main__, client\n"
-        "from anchor.client.discovery import keeper\n"
+        "from anchor.client.discovery import manager\n"
         f"def throw(error): raise error\n{fault}\nsys.exit(__main__.main())"
     )
     process, log = web.start(FOREVER, "--ttl=1s", program=(sys.executable, "-c", script))

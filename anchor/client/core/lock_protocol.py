@@ -33,10 +33,10 @@ from anchor.client.clock import clock
 from anchor.client.connections import Request
 from anchor.client.core.arguments import check_seconds, to_bytes
 from anchor.client.core.fork_safety import reset_after_fork
-from anchor.client.core.idempotent_writes import open_session, renew_session
 from anchor.client.core.lock_queue import GONE, HOLDING, WAITING, LockQueue, check_limit, limit_key
 from anchor.client.core.responses import SESSION_LOST, SessionLost, is_transient
 from anchor.client.core.retry import TimeBudget
+from anchor.client.core.sessions import open_session, renew_session
 from anchor.client.errors import ClientError, Locked, Refused
 from anchor.client.transactions import Key, outcome_of
 
@@ -44,8 +44,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
     from anchor.client.core.backoff import Backoff
-    from anchor.client.core.idempotent_writes import Session
     from anchor.client.core.retry import Caller
+    from anchor.client.core.sessions import Session
     from anchor.client.transactions import Condition, Outcome
 
     Pace = Callable[[object, float, float], contextlib.AbstractAsyncContextManager[bool]]

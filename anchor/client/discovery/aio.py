@@ -12,7 +12,7 @@ from anchor.client.config.aio import TaskRuntime
 from anchor.client.config.mirror import sleep
 from anchor.client.core.awaitable import AwaitsToSelf
 from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
-from anchor.client.discovery.keeper import WAIT_SECONDS, Keeper
+from anchor.client.discovery.manager import WAIT_SECONDS, RegistrationManager
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -22,11 +22,11 @@ if TYPE_CHECKING:
     from anchor.client.errors import ClientError
     from anchor.conventions.instances import Instance
 
-_keepers: set[_TaskKeeper] = set()  # also keeps their tasks alive
-os.register_at_fork(after_in_child=_keepers.clear)
+_managers: set[_TaskManager] = set()  # also keeps their tasks alive
+os.register_at_fork(after_in_child=_managers.clear)
 
 
-class _TaskKeeper(Keeper):
+class _TaskManager(RegistrationManager):
     runtime: TaskRuntime
 
     def __init__(self, operations: Operations[Any], ttl_seconds: float) -> None:
@@ -35,11 +35,11 @@ class _TaskKeeper(Keeper):
         super().__init__(caller, runtime, ttl_seconds)
         self.owner, self.ttl_seconds = (operations, asyncio.get_running_loop()), ttl_seconds
         self._tasks = [
-            asyncio.create_task(self._keep(), name="registration-keeper"),
+            asyncio.create_task(self._keep(), name="registration-manager"),
             asyncio.create_task(self.report(), name="registration-callbacks"),
         ]
         self._tasks[0].add_done_callback(self._retire)
-        _keepers.add(self)
+        _managers.add(self)
 
     async def stop(self) -> None:
         self.is_ended = self.runtime.is_stopped = True
@@ -61,12 +61,12 @@ class _TaskKeeper(Keeper):
     def _retire(self, _task: object) -> None:
         self.is_ended = True
         self.runtime.notify()
-        _keepers.discard(self)
+        _managers.discard(self)
 
 
-def _keepers_of(operations: Operations[Any]) -> list[_TaskKeeper]:
+def _managers_of(operations: Operations[Any]) -> list[_TaskManager]:
     return [
-        each for each in list(_keepers) if each.owner == (operations, asyncio.get_running_loop())
+        each for each in list(_managers) if each.owner == (operations, asyncio.get_running_loop())
     ]
 
 
@@ -76,7 +76,7 @@ class Registration(BaseRegistration, AwaitsToSelf):
     Use it only in its event loop. ``on_error`` may be a coroutine function.
     """
 
-    _keeper: _TaskKeeper | None
+    _manager: _TaskManager | None
     _operations: Operations[Any]
 
     def _bind(self, operations: Operations[Any]) -> Self:
@@ -84,11 +84,11 @@ class Registration(BaseRegistration, AwaitsToSelf):
         return self
 
     async def __aenter__(self) -> Self:
-        if self._keeper is None:
-            keepers = _keepers_of(self._operations)
-            usable = (k for k in keepers if k.ttl_seconds == self._ttl_seconds and not k.is_ended)
-            self._keeper = next(usable, None) or _TaskKeeper(self._operations, self._ttl_seconds)
-            self._keeper.add(self._claim)
+        if self._manager is None:
+            managers = _managers_of(self._operations)
+            usable = (m for m in managers if m.ttl_seconds == self._ttl_seconds and not m.is_ended)
+            self._manager = next(usable, None) or _TaskManager(self._operations, self._ttl_seconds)
+            self._manager.add(self._record)
             try:
                 await self._first_attempt()
             except asyncio.CancelledError as error:  # the caller will not close it
@@ -105,21 +105,21 @@ class Registration(BaseRegistration, AwaitsToSelf):
 
     async def close(self, reason: str = CLOSED) -> None:
         """See :meth:`anchor.client.Registration.close`. Canceling it does not stop the removal."""
-        if (keeper := self._keeper) is not None and not keeper.is_ended:
+        if (manager := self._manager) is not None and not manager.is_ended:
             await self._close(reason)
-            if keeper.is_ended:
-                await keeper.stop()  # type: ignore[unreachable]
+            if manager.is_ended:
+                await manager.stop()  # type: ignore[unreachable]
 
 
 async def close_registrations(operations: Operations[Any], reason: str) -> None:
     """Close the registrations of a client. A key that remains will expire."""
-    keepers = _keepers_of(operations)
+    managers = _managers_of(operations)
     deadline = asyncio.get_running_loop().time() + WAIT_SECONDS
-    for keeper in keepers:
-        keeper.release_all(reason)
-    for keeper in keepers:
-        await keeper.wait_until_ended(deadline - asyncio.get_running_loop().time())
-        await keeper.stop()
+    for manager in managers:
+        manager.release_all(reason)
+    for manager in managers:
+        await manager.wait_until_ended(deadline - asyncio.get_running_loop().time())
+        await manager.stop()
 
 
 class Service(BaseService, AwaitsToSelf):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Self
 from anchor.client.clock import clock
 from anchor.client.config.blocking import Config, Stopped, ThreadRuntime, reject_async
 from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
-from anchor.client.discovery.keeper import WAIT_SECONDS, Keeper
+from anchor.client.discovery.manager import WAIT_SECONDS, RegistrationManager
 from anchor.client.sync_io import run_sync
 
 if TYPE_CHECKING:
@@ -22,10 +22,10 @@ if TYPE_CHECKING:
     from anchor.client.errors import ClientError
     from anchor.conventions.instances import Instance
 
-_keepers: dict[tuple[Operations[Any], float], _ThreadKeeper] = {}
+_managers: dict[tuple[Operations[Any], float], _ThreadManager] = {}
 
 
-class _ThreadKeeper(Keeper):
+class _ThreadManager(RegistrationManager):
     runtime: ThreadRuntime
 
     def __init__(
@@ -38,7 +38,7 @@ class _ThreadKeeper(Keeper):
 
     def start(self) -> None:
         try:
-            self.runtime.start("registration-keeper", self._keep)
+            self.runtime.start("registration-manager", self._keep)
             self.runtime.start("registration-callbacks", self.report)
         except BaseException:  # too many threads, or a signal
             self.stop()
@@ -61,8 +61,8 @@ class _ThreadKeeper(Keeper):
 
     def _retire(self) -> None:
         self.is_ended = True
-        if _keepers.get(self.place) is self:
-            _keepers.pop(self.place, None)
+        if _managers.get(self.place) is self:
+            _managers.pop(self.place, None)
 
 
 class Registration(BaseRegistration):
@@ -74,24 +74,24 @@ class Registration(BaseRegistration):
     _operations: Operations[Any]
 
     def _start(self, operations: Operations[Any], credentials: Credentials | None) -> Self:
-        reject_async(self._claim.on_error)
+        reject_async(self._record.on_error)
         self._operations, place = operations, (operations, self._ttl_seconds)
         try:
-            while self._keeper is None:
-                if (keeper := _keepers.get(place)) is None:
-                    keeper = _ThreadKeeper(operations, credentials, self._ttl_seconds)
-                    keeper.add(self._claim)
-                    if _keepers.setdefault(place, keeper) is keeper:
-                        self._keeper = keeper
-                        keeper.start()
-                elif keeper.add(self._claim):
-                    self._keeper = keeper
+            while self._manager is None:
+                if (manager := _managers.get(place)) is None:
+                    manager = _ThreadManager(operations, credentials, self._ttl_seconds)
+                    manager.add(self._record)
+                    if _managers.setdefault(place, manager) is manager:
+                        self._manager = manager
+                        manager.start()
+                elif manager.add(self._record):
+                    self._manager = manager
                 else:
                     time.sleep(0.001)  # It has ended, and its thread is about to remove it.
             with contextlib.suppress(Stopped):
                 run_sync(self._first_attempt())
         except BaseException as error:  # a signal: the caller will not close it
-            if self._keeper is not None:
+            if self._manager is not None:
                 self._release(exit_reason(type(error)))
             raise
         return self
@@ -124,18 +124,18 @@ def close_registrations(
     operations: Operations[Any] | None, reason: str, seconds: float = WAIT_SECONDS
 ) -> None:
     """Close the registrations of one client, or of all. A key that remains will expire."""
-    keepers = [each for each in list(_keepers.values()) if operations in {None, each.place[0]}]
+    managers = [each for each in list(_managers.values()) if operations in {None, each.place[0]}]
     deadline = clock() + seconds
-    for keeper in keepers:
-        keeper.release_all(reason)
-    for keeper in keepers:
+    for manager in managers:
+        manager.release_all(reason)
+    for manager in managers:
         with contextlib.suppress(Stopped):
-            run_sync(keeper.wait_until_ended(deadline - clock()))
-        keeper.stop()
+            run_sync(manager.wait_until_ended(deadline - clock()))
+        manager.stop()
 
 
 atexit.register(close_registrations, None, "the process exited")
-os.register_at_fork(after_in_child=_keepers.clear)
+os.register_at_fork(after_in_child=_managers.clear)
 
 
 class Service(BaseService):

@@ -9,8 +9,8 @@ from anchor.client.clock import clock
 from anchor.client.config.follower import check_callable
 from anchor.client.config.mirror import tree_of
 from anchor.client.core.arguments import check_seconds, wrong_type
-from anchor.client.core.idempotent_writes import MAX_TTL_SECONDS
-from anchor.client.discovery.keeper import Claim, Wish, log
+from anchor.client.core.sessions import MAX_TTL_SECONDS
+from anchor.client.discovery.manager import DesiredState, Record, log
 from anchor.client.errors import ConfigTimeout
 from anchor.conventions import instances
 from anchor.settings import MAX_MESSAGE_BYTES
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from anchor.client.config.mirror import ConfigView
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
-    from anchor.client.discovery.keeper import Keeper
+    from anchor.client.discovery.manager import RegistrationManager
     from anchor.client.errors import ClientError
     from anchor.conventions.instances import Instance
 
@@ -49,9 +49,9 @@ class BaseRegistration:
         if not 1 <= ttl <= MAX_TTL_SECONDS:
             raise ValueError(f"ttl must be from 1 to {MAX_TTL_SECONDS:g} seconds, not {ttl}")
         self._ttl_seconds = float(ttl)
-        self._keeper: Keeper | None = None
-        wish = self._healthy_wish() if healthy else Wish(None)
-        self._claim = Claim(self.key.encode(), on_error, wish)
+        self._manager: RegistrationManager | None = None
+        desired = self._healthy_state() if healthy else DesiredState(None)
+        self._record = Record(self.key.encode(), on_error, desired)
 
     def __repr__(self) -> str:
         return f"<Registration of {self.instance.address} as {self.key!r}>"
@@ -59,66 +59,66 @@ class BaseRegistration:
     @property
     def is_registered(self) -> bool:
         """Whether the key was this registration's at the last check, and its TTL has not passed."""
-        if (keeper := self._keeper) is None or keeper.is_ended:
+        if (manager := self._manager) is None or manager.is_ended:
             return False
-        return self._claim.is_held and clock() < keeper.expires_at
+        return self._record.is_held and clock() < manager.expires_at
 
     @property
     def error(self) -> ClientError | None:
         """Why the key cannot be updated, or None. Its ``code`` is "displaced" after a takeover."""
-        return self._claim.error
+        return self._record.error
 
     def set_healthy(self, healthy: bool, reason: str = "") -> None:  # noqa: FBT001 - a setter
         """Add or remove the key in the background. ``reason`` is the message of a removal."""
-        keeper, old = self._started(), self._claim.wish
+        manager, old = self._started(), self._record.desired
         message = _message(reason, "the instance is unhealthy")
         if healthy and old.value is None:
-            keeper.change(self._claim, self._healthy_wish())
+            manager.change(self._record, self._healthy_state())
         elif not healthy and not old.message:
             # If the first verdict is bad, a predecessor's key must not outlive it.
-            keeper.change(self._claim, Wish(None, message, is_forced=old.value is None))
+            manager.change(self._record, DesiredState(None, message, is_forced=old.value is None))
 
-    def _healthy_wish(self) -> Wish:
-        return Wish(instances.encode(self.instance, datetime.now(UTC)), is_forced=True)
+    def _healthy_state(self) -> DesiredState:
+        return DesiredState(instances.encode(self.instance, datetime.now(UTC)), is_forced=True)
 
-    def _started(self) -> Keeper:
-        if self._keeper is None:
+    def _started(self) -> RegistrationManager:
+        if self._manager is None:
             raise RuntimeError("the registration has not started; use `async with` or `await`")
-        return self._keeper
+        return self._manager
 
     async def _first_attempt(self) -> None:
-        claim = self._claim
-        if claim.wish.value is not None:
-            await self._started().wait_briefly(lambda: claim.tried or claim.error)
+        record = self._record
+        if record.desired.value is not None:
+            await self._started().wait_briefly(lambda: record.tried or record.error)
 
     async def _wait_registered(self, seconds: float) -> None:
         check_seconds(seconds, "timeout")
-        keeper, claim = self._started(), self._claim
+        manager, record = self._started(), self._record
 
         def is_done() -> bool:
-            return self.is_registered and claim.wish is claim.applied
+            return self.is_registered and record.desired is record.applied
 
         def is_closed() -> bool:
-            return claim.wish.is_last or keeper.is_ended
+            return record.desired.is_last or manager.is_ended
 
         if not is_closed():
-            await keeper.runtime.wait_until(lambda: is_done() or is_closed(), seconds)
+            await manager.runtime.wait_until(lambda: is_done() or is_closed(), seconds)
         if is_closed():
             raise self._closed_error()
         if not is_done():
-            error = claim.error or ConfigTimeout(f"{self.key} was not registered in {seconds:g} s")
+            error = record.error or ConfigTimeout(f"{self.key} was not registered in {seconds:g} s")
             raise error.with_traceback(None)
 
     def _closed_error(self) -> RuntimeError:
         return RuntimeError(f"the registration {self.key} is closed, or belongs to another process")
 
     def _release(self, reason: object) -> None:
-        self._started().release(self._claim, _message(reason, CLOSED))
+        self._started().release(self._record, _message(reason, CLOSED))
 
     async def _close(self, reason: object) -> None:
-        keeper = self._started()
+        manager = self._started()
         self._release(reason)
-        await keeper.wait_briefly(lambda: keeper.has_released(self._claim))
+        await manager.wait_briefly(lambda: manager.has_released(self._record))
 
 
 def exit_reason(kind: type[BaseException] | None) -> str:

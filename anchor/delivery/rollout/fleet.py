@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, TypeVar
 from anchor.client import ClientError, Key, Lock, Locked, Refused
 from anchor.client.connections import Request
 from anchor.client.core.backoff import jittered
-from anchor.client.core.idempotent_writes import open_session
 from anchor.client.core.lock_protocol import (
     RELEASE_SECONDS,
     RENEW_FRACTION,
@@ -22,13 +21,14 @@ from anchor.client.core.lock_protocol import (
 )
 from anchor.client.core.responses import SESSION_LOST, is_transient
 from anchor.client.core.retry import TimeBudget
+from anchor.client.core.sessions import open_session
 from anchor.client.sync_io import run_sync
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from anchor.client import Client
-    from anchor.client.core.idempotent_writes import Session
+    from anchor.client.core.sessions import Session
     from anchor.delivery.source import Input
 
 TURN, HOSTS, ATTEMPTS = b"turn/", b"hosts/", b"attempts/"

@@ -1,4 +1,4 @@
-"""The real caller, lock protocol and keeper against a model of a busy cluster, in virtual time."""
+"""The real caller, locks and registrations against a model of a busy cluster, in virtual time."""
 
 import contextlib
 import heapq
@@ -16,7 +16,7 @@ from anchor.client.connections import NotSent, Request, Response
 from anchor.client.core import backoff
 from anchor.client.core.lock_protocol import LockProtocol, LockQueue
 from anchor.client.core.retry import RetryingCaller, TimeBudget
-from anchor.client.discovery.keeper import Claim, Keeper, Wish
+from anchor.client.discovery.manager import DesiredState, Record, RegistrationManager
 from anchor.client.endpoints import Endpoints
 from anchor.client.errors import Refused
 
@@ -24,7 +24,7 @@ REVISION = 7
 
 
 class World:
-    """The clock, the connection pool and the keepers' runtime."""
+    """The clock, the connection pool and the managers' runtime."""
 
     def __init__(self):
         self.now = 0.0
@@ -61,7 +61,7 @@ class World:
             await self.sleep(seconds)
 
     def notify(self):
-        """Do nothing: no test changes a wish that a keeper waits for."""
+        """Do nothing: no test changes a desired state that a manager waits for."""
 
     def times(self, suffix=""):
         return [at for at, _, path in self.requests if path.endswith(suffix)]
@@ -116,10 +116,10 @@ def lock(world, ttl, limit=1):
 
 
 def register(world, ttl):
-    keeper = Keeper(world.caller(), world, ttl)
-    keeper.add(Claim(b"k", None, Wish(b"v")))
-    world.run(0, keeper.keep())
-    return keeper
+    manager = RegistrationManager(world.caller(), world, ttl)
+    manager.add(Record(b"k", None, DesiredState(b"v")))
+    world.run(0, manager.keep())
+    return manager
 
 
 def gaps(times):
@@ -175,10 +175,10 @@ def test_a_waiter_renews_while_its_stream_is_rejected(world, ttl):
 
 @pytest.mark.parametrize("ttl", [1, 3, 10])
 def test_a_registration_renews_while_another_is_rejected(world, ttl):
-    keeper = register(world, ttl)
+    manager = register(world, ttl)
     world.run(0.1)
     world.admits = lambda: False
-    keeper.add(Claim(b"other", None, Wish(b"v")))
+    manager.add(Record(b"other", None, DesiredState(b"v")))
     world.run(60)
     assert max(gaps([0, *world.times("/keepalive"), 60])) < 0.6 * ttl
     assert len(world.requests) < 60 * (2 + 9 / ttl)

@@ -20,7 +20,7 @@ import pytest
 
 from anchor.client import Client, ClientError, ConfigTimeout, Key, Refused, Unreachable, aio
 from anchor.client.discovery import aio as aio_discovery
-from anchor.client.discovery import blocking, keeper
+from anchor.client.discovery import blocking, manager
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.backups.support import run_cli
 from tests.cluster.harness import relay as relays
@@ -79,10 +79,10 @@ def web():
 def timing(monkeypatch, request):
     """Make rounds frequent, and waits long enough for a busy machine."""
     if "real_timing" not in request.fixturenames:
-        monkeypatch.setattr(keeper, "MAX_ROUND_SECONDS", 0.03)
-        monkeypatch.setattr(keeper, "RETRY_SECONDS", 0.03)
-        monkeypatch.setattr(keeper, "MAX_ATTEMPT_SECONDS", READY_SECONDS)
-    monkeypatch.setattr(keeper, "WAIT_SECONDS", READY_SECONDS)
+        monkeypatch.setattr(manager, "MAX_ROUND_SECONDS", 0.03)
+        monkeypatch.setattr(manager, "RETRY_SECONDS", 0.03)
+        monkeypatch.setattr(manager, "MAX_ATTEMPT_SECONDS", READY_SECONDS)
+    monkeypatch.setattr(manager, "WAIT_SECONDS", READY_SECONDS)
     monkeypatch.setattr(aio_discovery, "WAIT_SECONDS", READY_SECONDS)
     monkeypatch.setattr(blocking.close_registrations, "__defaults__", (READY_SECONDS,))
     yield
@@ -99,8 +99,8 @@ def real_timing():
 
 @pytest.fixture
 def await_rounds(monkeypatch):
-    """Return a function that waits until each of some keepers has checked its keys again."""
-    counts, original = Counter(), keeper.Keeper._round
+    """Return a function that waits until each of some managers has checked its keys again."""
+    counts, original = Counter(), manager.RegistrationManager._round
 
     async def counted(self):
         try:
@@ -110,10 +110,10 @@ def await_rounds(monkeypatch):
 
     def wait(*registrations):
         handles = [vars(each).get("_context", each) for each in registrations]
-        goals = {each._keeper: counts[each._keeper] + 3 for each in handles}
+        goals = {each._manager: counts[each._manager] + 3 for each in handles}
         eventually("rounds pass", lambda: all(counts[each] >= n for each, n in goals.items()))
 
-    monkeypatch.setattr(keeper.Keeper, "_round", counted)
+    monkeypatch.setattr(manager.RegistrationManager, "_round", counted)
     return wait
 
 
@@ -161,7 +161,7 @@ def test_idle_registrations_only_renew(node, web, await_rounds, monkeypatch):
         kept, _, closed = (client.register(web, each, ttl=LONG) for each in (B, A, C))
         closed.close()
         await_rounds(kept)
-        patch.setattr(keeper, "_Read", reads := Mock(wraps=keeper._Read))
+        patch.setattr(manager, "_Read", reads := Mock(wraps=manager._Read))
         await_rounds(kept)
         assert (reads.call_count, kept.is_registered) == (0, True)
 
@@ -171,7 +171,7 @@ def test_the_key_returns_after_it_was_deleted_or_overwritten(
     node, admin, web, monkeypatch, has_revisions
 ):
     if not has_revisions:  # as with a released node
-        monkeypatch.setattr(keeper, "renew_session", AsyncMock(return_value=None))
+        monkeypatch.setattr(manager, "renew_session", AsyncMock(return_value=None))
     with Client(node.url) as client, client.register(web, A, ttl=LONG) as one:
         key, value, session = one.key, admin.get(one.key), session_of(admin, one.key)
         for damage in (
@@ -210,7 +210,7 @@ def test_it_starts_without_a_cluster_and_returns_after_an_expiry(node, admin, re
 def test_it_outlives_an_unexpected_error(node, web, monkeypatch):
     errors = queue.Queue()
     with Client(node.url) as client, monkeypatch.context() as patch:
-        patch.setattr(keeper, "open_session", Mock(side_effect=MemoryError))
+        patch.setattr(manager, "open_session", Mock(side_effect=MemoryError))
         with client.register(web, A, on_error=errors.put) as one:
             assert "MemoryError" in str(take(errors))
             patch.undo()
@@ -231,10 +231,10 @@ def test_retries_slow_down_to_the_rate_of_normal_rounds(node, web, monkeypatch):
         times.append(time.monotonic())
         raise Unreachable("the node does not respond")
 
-    monkeypatch.setattr(keeper, "RETRY_SECONDS", 0.001)
-    monkeypatch.setattr(keeper, "MAX_ROUND_SECONDS", 0.2)
+    monkeypatch.setattr(manager, "RETRY_SECONDS", 0.001)
+    monkeypatch.setattr(manager, "MAX_ROUND_SECONDS", 0.2)
     with Client(node.url) as client, monkeypatch.context() as outage:
-        outage.setattr(keeper.Keeper, "_round", fail)
+        outage.setattr(manager.RegistrationManager, "_round", fail)
         client.register(web, A)
         eventually("it has retried", lambda: len(times) > 10)
     assert times[10] - times[9] >= 0.1
@@ -325,7 +325,7 @@ def test_removals_during_an_outage_happen_afterwards(node, admin, relay, web, mo
         relay.switch_to(None)
         sick.set_healthy(False, "sick")
         with monkeypatch.context() as patch:
-            patch.setattr(keeper, "WAIT_SECONDS", 0.05)
+            patch.setattr(manager, "WAIT_SECONDS", 0.05)
             closed.close("stopped")
         relay.switch_to(node.http_port)
         eventually("both are removed", lambda: len(admin.keys(f"services/{web}/").entries) == 1)
@@ -335,16 +335,16 @@ def test_removals_during_an_outage_happen_afterwards(node, admin, relay, web, mo
 
 
 def test_only_one_close_waits_in_an_outage(relay, web, monkeypatch):
-    monkeypatch.setattr(keeper, "MAX_ATTEMPT_SECONDS", 0.2)
+    monkeypatch.setattr(manager, "MAX_ATTEMPT_SECONDS", 0.2)
     with Client(relay.endpoint) as client:
         first, second = (client.register(web, each, ttl=LONG) for each in (A, B))
         second.wait_registered(READY_SECONDS)
         port = relay.port
         relay.switch_to(None)
         eventually("the outage is noticed", lambda: second.error)
-        monkeypatch.setattr(keeper, "WAIT_SECONDS", 0.05)
+        monkeypatch.setattr(manager, "WAIT_SECONDS", 0.05)
         first.close()
-        monkeypatch.setattr(keeper, "WAIT_SECONDS", math.inf)
+        monkeypatch.setattr(manager, "WAIT_SECONDS", math.inf)
         second.close()
         assert second.is_registered
         relay.switch_to(port)
@@ -501,7 +501,7 @@ def test_a_full_cluster_refuses_only_new_keys(tmp_path, web, await_rounds):
 
 
 def test_many_closed_keys_are_forgotten_with_their_session(node, admin, web, monkeypatch):
-    monkeypatch.setattr(keeper, "MAX_CLOSED_KEYS", 2)
+    monkeypatch.setattr(manager, "MAX_CLOSED_KEYS", 2)
     with Client(node.url) as client, client.register(web, A, ttl=LONG) as kept:
         session = session_of(admin, kept.key)
         for port in (1, 2, 3):
@@ -565,7 +565,7 @@ def test_cancellation_removes_the_key(node, admin, web):
             task.cancel()
         await asyncio.wait(tasks[1:])
         assert (await client.get(f"services/{web}/10-0-0-8-80")) is None
-        return client  # ``asyncio.run`` cancels the first task together with the keeper.
+        return client  # ``asyncio.run`` cancels the first task together with the manager.
 
     asyncio.run(asyncio.run(main()).close())
     assert admin.keys(f"services/{web}/").entries == ()

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from anchor.client import sync_io
 from anchor.client.aio import connection as aio
 from anchor.client.connections import Request, Response
-from anchor.client.core.idempotent_writes import open_session
 from anchor.client.core.responses import (
     SessionLost,
     TryAgain,
@@ -27,6 +26,7 @@ from anchor.client.core.responses import (
     mod_index_of,
 )
 from anchor.client.core.retry import TimeBudget
+from anchor.client.core.sessions import open_session
 from anchor.client.core.watch_resume import ResumingWatch
 from anchor.client.endpoints import Endpoints
 from anchor.client.entries import entry_of, page_of

@@ -15,18 +15,18 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 from anchor.client.core.arguments import check_seconds, to_revision
 from anchor.client.core.elections import LeaderObserver
-from anchor.client.core.idempotent_writes import (
-    MAX_TTL_SECONDS,
-    TTL_SECONDS,
-    IdempotentWriter,
-    SessionPool,
-)
 from anchor.client.core.lock_protocol import LockProtocol
 from anchor.client.core.lock_queue import LockQueue
 from anchor.client.core.operations.base import TIMEOUT_SECONDS, Send, given
 from anchor.client.core.operations.cluster import LEADER_STATUS_SECONDS, ClusterOperations
 from anchor.client.core.operations.keys import KeyOperations
 from anchor.client.core.retry import RetryingCaller
+from anchor.client.core.sessions import (
+    MAX_TTL_SECONDS,
+    TTL_SECONDS,
+    IdempotentWriter,
+    SessionPool,
+)
 from anchor.client.core.watch_resume import ResumingWatch
 from anchor.client.endpoints import Endpoints
 

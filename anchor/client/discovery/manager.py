@@ -1,10 +1,10 @@
 """Keeps the keys of all registrations of one client that have the same TTL, on one session.
 
-The application only states a ``Wish``. Each round renews the session. Unless the response shows
-that the keys are unchanged, it reads them, and writes a difference on the condition that the key
-has not changed since. Any failure is repaired by a later round.
+The application only sets a ``DesiredState``. Each round renews the session. Unless the response
+shows that the keys are unchanged, it reads them, and writes a difference on the condition that the
+key has not changed since. Any failure is repaired by a later round.
 
-1. A new wish to be healthy takes the key from anyone. After that, a key on another's session is
+1. A registration that becomes healthy takes over its key. After that, a key on another session is
    left alone, so two live registrations of one address do not fight.
 2. A key that was written on the session is still checked after its registration is closed. A
    delayed request or a restore can bring it back, and it would be renewed with the others.
@@ -29,7 +29,6 @@ from anchor.client.connections import Request, RetrySafety
 from anchor.client.core.arguments import message_headers
 from anchor.client.core.backoff import Delays, jittered
 from anchor.client.core.fork_safety import reset_after_fork
-from anchor.client.core.idempotent_writes import open_session, renew_session
 from anchor.client.core.responses import (
     SESSION_LOST,
     is_overload,
@@ -38,6 +37,7 @@ from anchor.client.core.responses import (
     parsing,
 )
 from anchor.client.core.retry import TimeBudget
+from anchor.client.core.sessions import open_session, renew_session
 from anchor.client.entries import bytes_of
 from anchor.client.errors import BadCredentials, ClientError, Refused
 from anchor.client.transactions import Key, outcome_of
@@ -64,7 +64,7 @@ log = logging.getLogger("anchor.client")
 
 
 @dataclass(frozen=True, eq=False)
-class Wish:
+class DesiredState:
     """The key's wanted value, or None. ``is_forced`` applies it once to another's key too."""
 
     value: bytes | None
@@ -74,14 +74,14 @@ class Wish:
 
 
 @dataclass(eq=False)
-class Claim:
-    """The state of a registration. The application sets ``wish``, and the keeper the rest."""
+class Record:
+    """The state of a registration. The application sets only ``desired``."""
 
     key: bytes
     on_error: Callable[[ClientError], object] | None
-    wish: Wish
-    tried: Wish | None = None  # the last wish that was applied or refused
-    applied: Wish | None = None
+    desired: DesiredState
+    tried: DesiredState | None = None  # the last desired state that was applied or refused
+    applied: DesiredState | None = None
     session: str = ""  # of the last attempt to put the key
     is_held: bool = False
     mod_revision: int = 0  # of the key, when it last had the wanted value
@@ -89,10 +89,10 @@ class Claim:
 
 
 class _Step(NamedTuple):
-    """A claim with the wish that this round applies, and the revision at which it saw the key."""
+    """A record, the state that this round applies, and the revision at which it saw the key."""
 
-    claim: Claim
-    wish: Wish
+    record: Record
+    desired: DesiredState
     mod_revision: int = 0
 
 
@@ -104,8 +104,8 @@ class _Read(Request):
         return RetrySafety.SAFE
 
 
-class Keeper:
-    """``keep`` and ``report`` run concurrently, and return when the last claim is gone."""
+class RegistrationManager:
+    """``keep`` and ``report`` run concurrently, and return when the last registration is gone."""
 
     def __init__(self, caller: Caller, runtime: Runtime, ttl_seconds: float) -> None:
         self.runtime = runtime
@@ -115,59 +115,59 @@ class Keeper:
         self._ttl_seconds = ttl_seconds
         self._round_seconds = min(ROUND_FRACTION * ttl_seconds, MAX_ROUND_SECONDS)
         self._lock = threading.RLock()  # orders ``add`` and the end
-        self._claims: dict[Claim, None] = {}
-        self._writers: dict[bytes, Claim] = {}  # the last claim that tried to put each key
+        self._records: dict[Record, None] = {}
+        self._writers: dict[bytes, Record] = {}  # the last record that tried to put each key
         self._session = ""
         self._own_numbers: deque[str] = deque(maxlen=100)  # of this session and earlier ones
         self._renew_at = self._check_at = -math.inf
-        self._has_news = self._is_overdue = False
-        self._unreported: dict[Claim, ClientError] = {}
+        self._has_changes = self._is_overdue = False
+        self._unreported: dict[Record, ClientError] = {}
         reset_after_fork(self)
 
     def forked(self) -> None:
         """Leave the keys to the parent process."""
         self.is_ended = self.is_forked = True
 
-    def add(self, claim: Claim) -> bool:
-        """Start keeping a key. Returns False if this keeper has ended."""
+    def add(self, record: Record) -> bool:
+        """Start keeping a key. Returns False if this manager has ended."""
         if self.is_forked:
             return False
         with self._lock:
             if self.is_ended:
                 return False
-            self._claims[claim] = None
-        self.change(claim, claim.wish)
+            self._records[record] = None
+        self.change(record, record.desired)
         return True
 
-    def change(self, claim: Claim, wish: Wish) -> None:
-        """Replace a claim's wish, unless it was the last."""
-        if not claim.wish.is_last and not self.is_ended:
-            claim.wish, self._has_news = wish, True
+    def change(self, record: Record, desired: DesiredState) -> None:
+        """Replace a record's desired state, unless it was the last."""
+        if not record.desired.is_last and not self.is_ended:
+            record.desired, self._has_changes = desired, True
             self.runtime.notify()
 
-    def release(self, claim: Claim, message: str) -> None:
+    def release(self, record: Record, message: str) -> None:
         """Remove a key for good. A removal that is still pending keeps its message."""
-        old = claim.wish
-        is_pending = old.value is None and old is not claim.applied and bool(old.message)
+        old = record.desired
+        is_pending = old.value is None and old is not record.applied and bool(old.message)
         message = old.message if is_pending else message
-        self.change(claim, Wish(None, message, is_pending and old.is_forced, is_last=True))
+        self.change(record, DesiredState(None, message, is_pending and old.is_forced, is_last=True))
 
     def release_all(self, message: str) -> None:
         """Remove all keys for good."""
-        for claim in list(self._claims):
-            self.release(claim, message)
-        self._has_news = True  # A canceled round may have left work.
+        for record in list(self._records):
+            self.release(record, message)
+        self._has_changes = True  # A canceled round may have left work.
 
-    def has_released(self, claim: Claim) -> bool:
-        """Return whether the claim is gone, and the session too if no other needs it."""
-        return self.is_ended or (claim not in self._claims and bool(self._claims))
+    def has_released(self, record: Record) -> bool:
+        """Return whether the record is gone, and the session too if no other needs it."""
+        return self.is_ended or (record not in self._records and bool(self._records))
 
     async def wait_briefly(self, condition: Callable[[], object]) -> None:
-        """Wait for the keeper. In an outage only one caller waits, not each of hundreds."""
+        """Wait for the manager. In an outage only one caller waits, not each of hundreds."""
         if not self.is_ended and not await self.runtime.wait_until(
             lambda: condition() or self._is_overdue or self.is_ended, WAIT_SECONDS
         ):
-            self._is_overdue = any(claim.error for claim in list(self._claims))
+            self._is_overdue = any(record.error for record in list(self._records))
 
     async def wait_until_ended(self, seconds: float) -> None:
         """Wait for the effect of ``release_all``."""
@@ -183,8 +183,8 @@ class Keeper:
         delays = Delays(RETRY_SECONDS, self._round_seconds)
         is_first_period = True
         while not self.is_ended:
-            await self.runtime.wait_until(lambda: self._has_news, self._check_at - clock())
-            self._has_news = False
+            await self.runtime.wait_until(lambda: self._has_changes, self._check_at - clock())
+            self._has_changes = False
             try:
                 await self._round()
                 delays.reset()
@@ -194,12 +194,12 @@ class Keeper:
             except Exception as cause:  # noqa: BLE001 - a lack of memory must not end it for good
                 error = cause if isinstance(cause, ClientError) else ClientError(repr(cause))
                 self._check_at, is_first_period = -math.inf, True
-                for claim in list(self._claims):
-                    if claim.wish.value is not None or claim.wish is not claim.applied:
-                        self._set_error(claim, error)
+                for record in list(self._records):
+                    if record.desired.value is not None or record.desired is not record.applied:
+                        self._set_error(record, error)
                 self.runtime.notify()
-                await self.runtime.wait_until(lambda: self._has_news, self._delay(error, delays))
-            if not self._claims:
+                await self.runtime.wait_until(lambda: self._has_changes, self._delay(error, delays))
+            if not self._records:
                 await self._end()
             self.runtime.notify()
 
@@ -212,11 +212,11 @@ class Keeper:
         """Call ``on_error``, apart from ``keep``, so that a slow callback costs no session."""
         while not self.is_ended:
             await self.runtime.wait_until(lambda: self._unreported or self.is_ended, math.inf)
-            for claim in list(self._unreported):
-                error, name = self._unreported.pop(claim), claim.key.decode()
-                if claim.on_error is None:
+            for record in list(self._unreported):
+                error, name = self._unreported.pop(record), record.key.decode()
+                if record.on_error is None:
                     log.warning("the registration %s is not being updated: %s", name, error)
-                elif failure := await self.runtime.call(claim.on_error, error):
+                elif failure := await self.runtime.call(record.on_error, error):
                     log.error("a callback of the registration %s failed", name, exc_info=failure)
 
     async def _end(self) -> None:
@@ -225,43 +225,44 @@ class Keeper:
             with contextlib.suppress(ClientError):
                 await self._caller.call(Request("DELETE", f"/sessions/{session}"), self._budget())
         with self._lock:
-            self.is_ended = self.is_ended or not self._claims
+            self.is_ended = self.is_ended or not self._records
 
     async def _round(self) -> None:
-        if len(self._writers) > len(self._claims) + MAX_CLOSED_KEYS:
+        if len(self._writers) > len(self._records) + MAX_CLOSED_KEYS:
             self._abandon_session()
-        claims = list(self._claims)
+        records = list(self._records)
         started_at = clock()
         if is_full := started_at >= self._check_at:
-            claims += [claim for claim in self._writers.values() if claim not in self._claims]
+            records += [record for record in self._writers.values() if record not in self._records]
         else:
-            claims = [claim for claim in claims if claim.wish is not claim.tried]
+            records = [record for record in records if record.desired is not record.tried]
         steps = []
-        for step in [_Step(claim, claim.wish) for claim in claims]:
-            if step.wish.value is not None or step.wish.is_forced or step.claim.session:
+        for step in [_Step(record, record.desired) for record in records]:
+            if step.desired.value is not None or step.desired.is_forced or step.record.session:
                 steps.append(step)
             else:
                 self._finish(step, is_held=False)
         if is_full:
-            if any(step.wish.value for step in steps) and _are_intact(steps, await self._renew()):
+            needs_session = any(step.desired.value for step in steps)
+            if needs_session and _are_intact(steps, await self._renew()):
                 for step in steps:
-                    step.claim.error = None
+                    step.record.error = None
                 steps, self._is_overdue = [], False
             self._check_at = started_at + self._round_seconds
-        steps.sort(key=lambda step: step.wish is step.claim.tried)  # new wishes first
+        steps.sort(key=lambda step: step.desired is step.record.tried)  # changes first
         await self._in_batches(self._reconcile, steps)
 
     async def _in_batches(
         self, send: Callable[[list[_Step]], Awaitable[None]], steps: list[_Step]
     ) -> None:
         """Send the steps. A refusal affects only the keys that cause it."""
-        alone = [step for step in steps if _concerns_key(step.claim.error)]
-        others = [step for step in steps if not _concerns_key(step.claim.error)]
+        alone = [step for step in steps if _concerns_key(step.record.error)]
+        others = [step for step in steps if not _concerns_key(step.record.error)]
         batches = deque(others[n : n + BATCH_KEYS] for n in range(0, len(others), BATCH_KEYS))
         batches.extend([step] for step in alone)
         while batches:
             batch = batches.popleft()
-            if clock() >= self._renew_at and any(step.wish.value for step in batch):
+            if clock() >= self._renew_at and any(step.desired.value for step in batch):
                 await self._renew()
             try:
                 await send(batch)
@@ -277,83 +278,83 @@ class Keeper:
             self._is_overdue = False
 
     async def _reconcile(self, steps: list[_Step]) -> None:
-        body = json.dumps({"then": [Key(step.claim.key).get() for step in steps]}).encode()
+        body = json.dumps({"then": [Key(step.record.key).get() for step in steps]}).encode()
         response = await self._caller.call(_Read("POST", "/txn", body, _JSON), self._budget())
         writes: dict[tuple[bool, str], list[_Step]] = defaultdict(list)
         with parsing(response):
             for step, found in zip(steps, json_object(response)["results"], strict=True):
                 if self._needs_write(step, found):
                     seen = step._replace(mod_revision=found.get("mod_revision", 0))
-                    writes[step.wish.value is not None, step.wish.message].append(seen)
+                    writes[step.desired.value is not None, step.desired.message].append(seen)
         for kind in sorted(writes):  # removals first
             await self._in_batches(self._write, writes[kind])
 
     def _needs_write(self, step: _Step, found: dict[str, Any]) -> bool:
-        """Compare the wish with the result of a get, and finish the step if nothing is to do."""
-        claim, wish, _ = step
+        """Compare the desired state with the result of a get, and finish the step if they agree."""
+        record, desired, _ = step
         exists, number = found["value"] is not None, (found.get("ends") or {}).get("session")
-        is_own = number in self._own_numbers and self._writers.get(claim.key) is claim
-        is_forced = wish.is_forced and wish is not claim.applied
-        if wish.value is None:
-            if exists and (is_own or is_forced or (claim.is_held and not number)):
+        is_own = number in self._own_numbers and self._writers.get(record.key) is record
+        is_forced = desired.is_forced and desired is not record.applied
+        if desired.value is None:
+            if exists and (is_own or is_forced or (record.is_held and not number)):
                 return True
             self._finish(step, is_held=False)
         elif is_own and number == self._session[:_NUMBER_DIGITS]:
-            if bytes_of(found["value"], found.get("encoding", "utf-8")) != wish.value:
+            if bytes_of(found["value"], found.get("encoding", "utf-8")) != desired.value:
                 return True
-            claim.mod_revision = found["mod_revision"]
+            record.mod_revision = found["mod_revision"]
             self._finish(step, is_held=True)
         elif is_own or is_forced or not number:
-            claim.is_held &= exists
+            record.is_held &= exists
             return True
         else:
-            claim.is_held = False
+            record.is_held = False
             detail = "another registration has taken over this address; waiting until it is gone"
-            self._set_error(claim, Refused("displaced", detail, 409))
+            self._set_error(record, Refused("displaced", detail, 409))
         return False
 
     async def _write(self, steps: list[_Step]) -> None:
         conditions, operations = [], []
-        for claim, wish, mod_revision in steps:
-            key = Key(claim.key)
+        for record, desired, mod_revision in steps:
+            key = Key(record.key)
             conditions.append(key.mod_revision == mod_revision)
-            if wish.value is None:
+            if desired.value is None:
                 operations.append(key.delete())
             else:
-                operations.append({**key.put(wish.value), "session": self._session})
-                claim.session, self._writers[claim.key] = self._session, claim
+                operations.append({**key.put(desired.value), "session": self._session})
+                record.session, self._writers[record.key] = self._session, record
         body = json.dumps({"if": conditions, "then": operations}).encode()
-        headers = _JSON | message_headers(steps[0].wish.message)
+        headers = _JSON | message_headers(steps[0].desired.message)
         request = Request("POST", "/txn", body, headers | {"Idempotency-Key": secrets.token_hex()})
         outcome = outcome_of(await self._caller.call(request, self._budget()))
         if outcome.succeeded:
             for step in steps:
-                step.claim.mod_revision = outcome.revision
-                self._finish(step, is_held=step.wish.value is not None)
+                step.record.mod_revision = outcome.revision
+                self._finish(step, is_held=step.desired.value is not None)
         else:
             self._check_soon()
 
     def _finish(self, step: _Step, *, is_held: bool) -> None:
-        claim, wish, _ = step
-        claim.is_held, claim.error = is_held, None
-        claim.tried = claim.applied = wish
-        if wish.is_last:
-            self._claims.pop(claim, None)
+        record, desired, _ = step
+        record.is_held, record.error = is_held, None
+        record.tried = record.applied = desired
+        if desired.is_last:
+            self._records.pop(record, None)
 
     def _refuse(self, step: _Step, error: Refused) -> None:
-        claim, wish, _ = step
-        self._set_error(claim, error)
-        claim.tried = wish
-        claim.is_held &= claim.session == self._session and error.status != 403
-        if wish.is_last:
-            self._claims.pop(claim, None)
-        if wish.value is None and self._session and claim.session == self._session:
+        record, desired, _ = step
+        self._set_error(record, error)
+        record.tried = desired
+        record.is_held &= record.session == self._session and error.status != 403
+        if desired.is_last:
+            self._records.pop(record, None)
+        if desired.value is None and self._session and record.session == self._session:
             self._abandon_session()
 
-    def _set_error(self, claim: Claim, error: ClientError) -> None:
-        if claim.error is None or _kind(claim.error) != _kind(error):
-            self._unreported[claim] = error
-        claim.error = error
+    def _set_error(self, record: Record, error: ClientError) -> None:
+        if record.error is None or _kind(record.error) != _kind(error):
+            self._unreported[record] = error
+        record.error = error
 
     async def _renew(self) -> object:
         """Renew the session and return the revisions of its keys, or else open one."""
@@ -365,8 +366,8 @@ class Keeper:
                 if error.code not in SESSION_LOST and error.status != 403:
                     raise
                 self._abandon_session()
-                for claim in list(self._claims):
-                    claim.is_held &= error.status == 403 or claim.wish.value is None
+                for record in list(self._records):
+                    record.is_held &= error.status == 403 or record.desired.value is None
         if not self._session:
             self._session = (await open_session(self._caller, self._ttl_seconds, self._budget())).id
             self._own_numbers.append(self._session[:_NUMBER_DIGITS])
@@ -377,7 +378,7 @@ class Keeper:
     def _abandon_session(self) -> None:
         self._session, self._renew_at = "", -math.inf
         self._check_soon()
-        self._writers = {key: each for key, each in self._writers.items() if each in self._claims}
+        self._writers = {key: each for key, each in self._writers.items() if each in self._records}
 
     def _check_soon(self) -> None:
         self._check_at = min(self._check_at, clock() + RECHECK_SECONDS)
@@ -389,12 +390,13 @@ class Keeper:
 
 
 def _are_intact(steps: list[_Step], revisions: object) -> bool:
-    """Return whether all wishes are applied, and the session has exactly the keys they wrote."""
-    wanted = sorted((step.claim for step in steps if step.wish.value), key=lambda each: each.key)
+    """Return whether all steps are applied, and the session has exactly the keys they wrote."""
+    wanted = [step.record for step in steps if step.desired.value]
+    wanted.sort(key=lambda record: record.key)
     return (
-        all(step.wish is step.claim.applied for step in steps)
-        and all(claim.is_held for claim in wanted)
-        and revisions == [claim.mod_revision for claim in wanted]
+        all(step.desired is step.record.applied for step in steps)
+        and all(record.is_held for record in wanted)
+        and revisions == [record.mod_revision for record in wanted]
     )
 
 
