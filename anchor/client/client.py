@@ -245,3 +245,5 @@ class Client:
 
     _call = _blocking(_Operations._call)  # noqa: SLF001 - lets subclasses send other requests
     _send_once = _blocking(_Operations._send_once)  # noqa: SLF001 - for the diagnostics
+    _open_session = _blocking(_Operations._open_session)  # noqa: SLF001 - for rollouts and load tests
+    _lock_queue = _delegated(_Operations.lines_of)  # for rollouts

@@ -58,6 +58,7 @@ MAX_HEDGES = 2
 SLOW_MEMORY_SECONDS = 10.0
 """How long hedging starts later after a response that was merely slow, to spare a busy node."""
 
+JSON_CONTENT = {"Content-Type": "application/json"}
 INTERIM_STATUSES = frozenset(range(100, 200)) - {101}
 """The final response follows these, such as 103 Early Hints (RFC 9110 §15.2)."""
 

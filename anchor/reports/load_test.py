@@ -182,10 +182,10 @@ class Target(Protocol):
     def open_session(self, ttl_seconds: int) -> str:
         """Open a session and return its id."""
 
-    def keep_alive(self, session: str) -> None:
+    def keep_alive(self, session: str, /) -> None:
         """Renew the session."""
 
-    def close_session(self, session: str) -> None:
+    def close_session(self, session: str, /) -> None:
         """Close the session, which deletes its keys."""
 
     def connect(self, client: int) -> Connection:

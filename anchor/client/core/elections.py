@@ -76,7 +76,7 @@ class LeaderObserver:
 
     async def _read_head(self) -> Entry | None:
         """Read the head of the queue, retrying transient errors indefinitely."""
-        backoff: Backoff = self._caller.backoff(TimeBudget.start(math.inf, math.inf))
+        backoff: Backoff = self._caller.backoff(TimeBudget.start(math.inf))
         while not self._closed:
             try:
                 return await self._queue.first()

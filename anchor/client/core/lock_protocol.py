@@ -30,13 +30,13 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
-from anchor.client.connections import Request
+from anchor.client.connections import JSON_CONTENT, Request
 from anchor.client.core.arguments import check_seconds, to_bytes
 from anchor.client.core.fork_safety import reset_after_fork
 from anchor.client.core.lock_queue import GONE, HOLDING, WAITING, LockQueue, check_limit, limit_key
-from anchor.client.core.responses import SESSION_LOST, SessionLost, is_transient
+from anchor.client.core.responses import SessionLost, is_session_lost, is_transient
 from anchor.client.core.retry import TimeBudget
-from anchor.client.core.sessions import open_session, renew_session
+from anchor.client.core.sessions import open_session
 from anchor.client.errors import ClientError, Locked, Refused
 from anchor.client.transactions import Key, outcome_of
 
@@ -44,7 +44,6 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
     from anchor.client.core.backoff import Backoff
-    from anchor.client.core.retry import Caller
     from anchor.client.core.sessions import Session
     from anchor.client.transactions import Condition, Outcome
 
@@ -102,16 +101,11 @@ class LockProtocol:
     """
 
     def __init__(
-        self,
-        caller: Caller,
-        queue: LockQueue,
-        value: str | bytes,
-        ttl_seconds: float,
-        limit: int = 1,
+        self, queue: LockQueue, value: str | bytes, ttl_seconds: float, limit: int = 1
     ) -> None:
         check_limit(limit)
         self.token = 0
-        self._caller = caller
+        self._caller = queue.caller
         self._queue = queue
         self._value = to_bytes(value, "value")
         check_seconds(ttl_seconds, "ttl")
@@ -178,7 +172,7 @@ class LockProtocol:
         try:
             async with self._pace(("join", self._caller.configured_endpoints), clock(), deadline):
                 session, token = await self._enqueue()
-            backoff = self._caller.backoff(TimeBudget.start(math.inf, math.inf))
+            backoff = self._caller.backoff(TimeBudget.start(math.inf))
             is_holder, since = False, clock()
             while not self.token:
                 state = await self._await_turn(session, since, deadline, backoff)
@@ -259,7 +253,7 @@ class LockProtocol:
         seconds = min(_REQUEST_FRACTION * session.ttl_seconds, self._queue.timeouts[0])
         urgent_at = session.used_at + _WAITER_URGENT_FRACTION * session.ttl_seconds
         renew_at = session.used_at + _HEARTBEAT_FRACTION * session.ttl_seconds
-        return replace(TimeBudget.start(seconds, seconds), urgent_at=urgent_at, renew_at=renew_at)
+        return replace(TimeBudget.start(seconds), urgent_at=urgent_at, renew_at=renew_at)
 
     async def _keep_position(
         self, session: Session, deadline: float, backoff: Backoff, early_seconds: float = 0.0
@@ -272,13 +266,12 @@ class LockProtocol:
         if clock() + early_seconds < session.used_at + _HEARTBEAT_FRACTION * session.ttl_seconds:
             return
         give_up_at = clock() + session.ttl_seconds + self._queue.timeouts[0]
-        request = Request("POST", f"/sessions/{session.id}/keepalive")
         while True:
             budget = self._waiter_budget(session)
             try:
-                await self._caller.call(request, budget)
+                await session.renew(budget)
             except ClientError as error:
-                if isinstance(error, Refused) and error.code in SESSION_LOST:
+                if is_session_lost(error):
                     self._drop_session(session)
                     raise QueueEntryLost from None
                 if clock() >= deadline:
@@ -350,7 +343,7 @@ class LockProtocol:
         """Return whether a keepalive confirms the keys. Raises ClientError at the deadline."""
         revisions = [self.token, self.token] if self._limit > 1 else [self.token]
         try:
-            return await renew_session(self._caller, session.id, budget) == revisions
+            return await session.renew(budget) == revisions
         except ClientError:
             if clock() >= budget.deadline:
                 raise
@@ -364,8 +357,7 @@ class LockProtocol:
         self, transaction: Mapping[str, Any], session: Session, budget: TimeBudget
     ) -> Outcome:
         """Send a transaction as the session's next write, which renews the session."""
-        headers = {"Content-Type": "application/json"}
-        request = Request("POST", "/txn", json.dumps(transaction).encode(), headers)
+        request = Request("POST", "/txn", json.dumps(transaction).encode(), JSON_CONTENT)
         sent_at = clock()
         try:
             response = await self._caller.call(session.with_next_sequence(request), budget)
@@ -379,11 +371,8 @@ class LockProtocol:
         """Release the lock or leave the queue. If the request fails, the session expires."""
         session, self._session = self._session, None
         self.token = 0
-        if session is None:
-            return
-        budget = TimeBudget.start(RELEASE_SECONDS, RELEASE_SECONDS)
-        with contextlib.suppress(ClientError):
-            await self._caller.call(Request("DELETE", f"/sessions/{session.id}"), budget)
+        if session is not None:
+            await session.close(TimeBudget.start(RELEASE_SECONDS))
 
 
 class Held:

@@ -100,7 +100,7 @@ class LockQueue:
             raise ValueError("the lock name must not be empty")
         self.prefix = name + b"/"
         self.timeouts = seconds
-        self._caller = caller
+        self.caller = caller
 
     async def read(self) -> QueueSnapshot:
         """Return the queue, ignoring unrelated keys under the lock's name."""
@@ -157,7 +157,7 @@ class LockQueue:
         query = urlencode({"key": key, "heartbeat": f"{round(1000 * heartbeat_seconds)}ms"})
         request = Request("GET", f"/locks/wait?{query}", is_streaming=True)
         try:
-            return Turn(await self._caller.call(request, budget))
+            return Turn(await self.caller.call(request, budget))
         except Refused as error:
             if error.code != UPGRADING:
                 raise
@@ -172,7 +172,7 @@ class LockQueue:
         """
         wait = f"wait={max(0, round(1000 * seconds))}ms&since={since}"
         request = Request("GET", path_of(listed.key, wait), None, _ACCEPT_JSON)
-        response = await self._caller.call(request, budget)
+        response = await self.caller.call(request, budget)
         if response.status == 404:
             return None
         entry = entry_of(response)
@@ -186,7 +186,7 @@ class LockQueue:
         return bool(session) and listed.key[len(self.prefix) :] in {session, session.lstrip(b"0")}
 
     async def _call(self, request: Request) -> Response:
-        return await self._caller.call(request, TimeBudget.start(*self.timeouts))
+        return await self.caller.call(request, TimeBudget.start(*self.timeouts))
 
 
 class Turn:
@@ -250,7 +250,7 @@ class PolledTurn:
         if (left := self._reread_at - clock()) <= 0:
             return None
         seconds = min(seconds, left, self._poll_seconds)
-        budget = TimeBudget.start(2 * self._poll_seconds, 2 * self._poll_seconds)
+        budget = TimeBudget.start(2 * self._poll_seconds)
         try:
             revision = await self._queue.poll(self._predecessor[0], self._revision, seconds, budget)
         except Compacted:

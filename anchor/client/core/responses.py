@@ -136,6 +136,11 @@ def may_be_stalled(error: ClientError) -> bool:
     return isinstance(error, Refused) and bool(error.details.get("leader"))
 
 
+def is_session_lost(error: ClientError) -> bool:
+    """Return whether the request's session has expired or is otherwise unusable."""
+    return isinstance(error, Refused) and error.code in SESSION_LOST
+
+
 def is_session_limit(error: Refused) -> bool:
     """Return whether the cluster has no room for another session of this client."""
     return error.code == "overloaded" and error.details.get("limit") == "sessions"

@@ -115,7 +115,7 @@ class TimeBudget:
     """The deadline that applies under overload, because the caller must then renew a session."""
 
     @classmethod
-    def start(cls, seconds: float, connect_seconds: float) -> TimeBudget:
+    def start(cls, seconds: float, connect_seconds: float = math.inf) -> TimeBudget:
         now = clock()
         return cls(now, now + seconds, now + min(seconds, connect_seconds))
 

@@ -1,4 +1,9 @@
-"""Makes writes safe to retry, in one of three ways.
+"""Sessions, and the writes that they make safe to retry.
+
+``open_session`` and ``Session`` send all requests that open, renew and close a session. Their
+callers, such as locks and registrations, decide when to renew it and what its loss means.
+
+A write is made safe to retry in one of three ways.
 
 1. A session and sequence number: the default.
 2. A random idempotency key: for ``sessions=False``, after the client was closed, and while the
@@ -16,7 +21,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
-from anchor.client.connections import Request
+from anchor.client.connections import JSON_CONTENT, Request
 from anchor.client.core.fork_safety import reset_after_fork
 from anchor.client.core.responses import (
     UPGRADING,
@@ -44,6 +49,60 @@ SESSION_PROBE_SECONDS = 5.0
 """How long to write without sessions after the cluster reported that it has none, or no room."""
 
 _UNSUPPORTED_STATUSES = frozenset({404, 405, 501})
+
+
+@dataclass(slots=True)
+class Session:
+    """An open session. ``sequence`` is the number of its last completed write."""
+
+    caller: Caller
+    id: str
+    ttl_seconds: float
+    used_at: float
+    sequence: int = 0
+
+    async def renew(self, budget: TimeBudget) -> object:
+        """Restart the TTL, and return the list of the keys' revisions. Raises ClientError.
+
+        Returns None if there are no keys or too many, and for a node up to 0.5.0. It does not
+        advance ``used_at``, because a lock's holder must first check its key.
+        """
+        response = await self.caller.call(Request("POST", f"/sessions/{self.id}/keepalive"), budget)
+        return json_object(response).get("mod_revisions")
+
+    async def close(self, budget: TimeBudget) -> bool:
+        """Delete the session and its keys, and return whether that worked. If not, they expire."""
+        try:
+            await self.caller.call(Request("DELETE", f"/sessions/{self.id}"), budget)
+        except ClientError:
+            return False
+        return True
+
+    def with_next_sequence(self, request: Request) -> Request:
+        """Return the write with the session's ID and next sequence number."""
+        return request.with_headers(
+            X_Session=self.id, X_Sequence=str(self.sequence + 1), X_Acked=str(self.sequence)
+        )
+
+    def complete_write(self, sent_at: float) -> None:
+        """Record that the pending write, first sent at ``sent_at``, got its response."""
+        self.sequence += 1
+        self.used_at = sent_at
+
+
+async def open_session(
+    caller: Caller, ttl_seconds: float, budget: TimeBudget, *, has_fallback: bool = False
+) -> Session:
+    """Open a session. Without a fallback, wait for room at the limit. Raises ClientError."""
+    sent_at = clock()
+    body = json.dumps({"ttl_seconds": ttl_seconds}).encode()
+    request = Request("POST", "/sessions", body, JSON_CONTENT, has_fallback=has_fallback)
+    response = await caller.call(request, budget)
+    fields = json_object(response)
+    session_id, granted_ttl = fields.get("session"), fields.get("ttl_seconds")
+    if not isinstance(session_id, str) or not isinstance(granted_ttl, int | float):
+        raise not_anchor(response)
+    return Session(caller, session_id, granted_ttl, sent_at)
 
 
 class IdempotentWriter:
@@ -147,7 +206,7 @@ class _DeduplicationUnsupported(Exception):  # noqa: N818 - control flow, not an
     """The cluster cannot deduplicate this write, which was not sent."""
 
 
-# --------------------------------------------------------------------- sessions
+# --------------------------------------------------------------------- session pool
 # Client sessions, which make writes safe to retry (Raft thesis §6.3).
 #
 # The cluster caches the responses to each session's recent writes by sequence number. A retried
@@ -170,27 +229,6 @@ SAFE_FRACTION = 0.5
 
 CLOSE_SECONDS = 1.0
 """The time limit for deleting all sessions. Any that remain expire later."""
-
-
-@dataclass(slots=True)
-class Session:
-    """An open session. ``sequence`` is the number of its last completed write."""
-
-    id: str
-    ttl_seconds: float
-    used_at: float
-    sequence: int = 0
-
-    def with_next_sequence(self, request: Request) -> Request:
-        """Return the write with the session's ID and next sequence number."""
-        return request.with_headers(
-            X_Session=self.id, X_Sequence=str(self.sequence + 1), X_Acked=str(self.sequence)
-        )
-
-    def complete_write(self, sent_at: float) -> None:
-        """Record that the pending write, first sent at ``sent_at``, got its response."""
-        self.sequence += 1
-        self.used_at = sent_at
 
 
 class SessionPool:
@@ -239,40 +277,13 @@ class SessionPool:
             self.closed = True
             self._drop_stale()
             idle, self._idle = self._idle, []
-        budget = TimeBudget.start(CLOSE_SECONDS, CLOSE_SECONDS)
+        budget = TimeBudget.start(CLOSE_SECONDS)
         for session in reversed(idle):
-            try:
-                await self._caller.call(Request("DELETE", f"/sessions/{session.id}"), budget)
-            except ClientError:
+            if not await session.close(budget):
                 return
 
     def _drop_stale(self) -> None:
         self._idle = [session for session in self._idle if _is_safe(session)]
-
-
-async def open_session(
-    caller: Caller, ttl_seconds: float, budget: TimeBudget, *, has_fallback: bool = False
-) -> Session:
-    """Open a session. Without a fallback, wait for room at the limit. Raises ClientError."""
-    sent_at = clock()
-    body = json.dumps({"ttl_seconds": ttl_seconds}).encode()
-    headers = {"Content-Type": "application/json"}
-    request = Request("POST", "/sessions", body, headers, has_fallback=has_fallback)
-    response = await caller.call(request, budget)
-    fields = json_object(response)
-    session_id, granted_ttl = fields.get("session"), fields.get("ttl_seconds")
-    if not isinstance(session_id, str) or not isinstance(granted_ttl, int | float):
-        raise not_anchor(response)
-    return Session(session_id, granted_ttl, sent_at)
-
-
-async def renew_session(caller: Caller, session_id: str, budget: TimeBudget) -> object:
-    """Renew a session, and return the list of its keys' revisions. Raises ClientError.
-
-    Returns None if there are no keys or too many, and for a node up to 0.5.0.
-    """
-    response = await caller.call(Request("POST", f"/sessions/{session_id}/keepalive"), budget)
-    return json_object(response).get("mod_revisions")
 
 
 def _is_safe(session: Session) -> bool:

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 MAX_SILENCE_SECONDS = 12.0
 """The initial silence limit. A healthy node sends something every 5 seconds."""
 
-_UNLIMITED = TimeBudget.start(math.inf, math.inf)
+_UNLIMITED = TimeBudget.start(math.inf)
 
 
 T_co = TypeVar("T_co", covariant=True)

@@ -14,7 +14,6 @@ key has not changed since. Any failure is repaired by a later round.
 
 from __future__ import annotations
 
-import contextlib
 import json
 import logging
 import math
@@ -25,19 +24,20 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.client.clock import clock
-from anchor.client.connections import Request, RetrySafety
+from anchor.client.connections import JSON_CONTENT, Request, RetrySafety
 from anchor.client.core.arguments import message_headers
 from anchor.client.core.backoff import Delays, jittered
 from anchor.client.core.fork_safety import reset_after_fork
 from anchor.client.core.responses import (
     SESSION_LOST,
     is_overload,
+    is_session_lost,
     is_transient,
     json_object,
     parsing,
 )
 from anchor.client.core.retry import TimeBudget
-from anchor.client.core.sessions import open_session, renew_session
+from anchor.client.core.sessions import Session, open_session
 from anchor.client.entries import bytes_of
 from anchor.client.errors import BadCredentials, ClientError, Refused
 from anchor.client.transactions import Key, outcome_of
@@ -57,7 +57,6 @@ RETRY_SECONDS, RECHECK_SECONDS = 0.4, 0.05  # after the first error, and after a
 BATCH_KEYS = 128  # the limit of a transaction
 MAX_CLOSED_KEYS = 1000  # beyond that, a new session is cheaper than checking them
 
-_JSON = {"Content-Type": "application/json"}
 _NUMBER_DIGITS = 16  # a key shows only this part of its session's ID
 
 log = logging.getLogger("anchor.client")
@@ -117,7 +116,7 @@ class RegistrationManager:
         self._lock = threading.RLock()  # orders ``add`` and the end
         self._records: dict[Record, None] = {}
         self._writers: dict[bytes, Record] = {}  # the last record that tried to put each key
-        self._session = ""
+        self._session: Session | None = None
         self._own_numbers: deque[str] = deque(maxlen=100)  # of this session and earlier ones
         self._renew_at = self._check_at = -math.inf
         self._has_changes = self._is_overdue = False
@@ -222,8 +221,7 @@ class RegistrationManager:
     async def _end(self) -> None:
         if session := self._session:  # Deleting it also defeats a put that is still on its way.
             self._abandon_session()
-            with contextlib.suppress(ClientError):
-                await self._caller.call(Request("DELETE", f"/sessions/{session}"), self._budget())
+            await session.close(self._budget())
         with self._lock:
             self.is_ended = self.is_ended or not self._records
 
@@ -279,7 +277,9 @@ class RegistrationManager:
 
     async def _reconcile(self, steps: list[_Step]) -> None:
         body = json.dumps({"then": [Key(step.record.key).get() for step in steps]}).encode()
-        response = await self._caller.call(_Read("POST", "/txn", body, _JSON), self._budget())
+        response = await self._caller.call(
+            _Read("POST", "/txn", body, JSON_CONTENT), self._budget()
+        )
         writes: dict[tuple[bool, str], list[_Step]] = defaultdict(list)
         with parsing(response):
             for step, found in zip(steps, json_object(response)["results"], strict=True):
@@ -299,7 +299,7 @@ class RegistrationManager:
             if exists and (is_own or is_forced or (record.is_held and not number)):
                 return True
             self._finish(step, is_held=False)
-        elif is_own and number == self._session[:_NUMBER_DIGITS]:
+        elif is_own and number == self._session_id[:_NUMBER_DIGITS]:
             if bytes_of(found["value"], found.get("encoding", "utf-8")) != desired.value:
                 return True
             record.mod_revision = found["mod_revision"]
@@ -321,10 +321,10 @@ class RegistrationManager:
             if desired.value is None:
                 operations.append(key.delete())
             else:
-                operations.append({**key.put(desired.value), "session": self._session})
-                record.session, self._writers[record.key] = self._session, record
+                operations.append({**key.put(desired.value), "session": self._session_id})
+                record.session, self._writers[record.key] = self._session_id, record
         body = json.dumps({"if": conditions, "then": operations}).encode()
-        headers = _JSON | message_headers(steps[0].desired.message)
+        headers = JSON_CONTENT | message_headers(steps[0].desired.message)
         request = Request("POST", "/txn", body, headers | {"Idempotency-Key": secrets.token_hex()})
         outcome = outcome_of(await self._caller.call(request, self._budget()))
         if outcome.succeeded:
@@ -345,10 +345,10 @@ class RegistrationManager:
         record, desired, _ = step
         self._set_error(record, error)
         record.tried = desired
-        record.is_held &= record.session == self._session and error.status != 403
+        record.is_held &= record.session == self._session_id and error.status != 403
         if desired.is_last:
             self._records.pop(record, None)
-        if desired.value is None and self._session and record.session == self._session:
+        if desired.value is None and self._session and record.session == self._session_id:
             self._abandon_session()
 
     def _set_error(self, record: Record, error: ClientError) -> None:
@@ -361,22 +361,26 @@ class RegistrationManager:
         started_at, revisions = clock(), None
         if self._session:
             try:
-                revisions = await renew_session(self._caller, self._session, self._budget())
+                revisions = await self._session.renew(self._budget())
             except Refused as error:
-                if error.code not in SESSION_LOST and error.status != 403:
+                if not is_session_lost(error) and error.status != 403:
                     raise
                 self._abandon_session()
                 for record in list(self._records):
                     record.is_held &= error.status == 403 or record.desired.value is None
         if not self._session:
-            self._session = (await open_session(self._caller, self._ttl_seconds, self._budget())).id
-            self._own_numbers.append(self._session[:_NUMBER_DIGITS])
+            self._session = await open_session(self._caller, self._ttl_seconds, self._budget())
+            self._own_numbers.append(self._session_id[:_NUMBER_DIGITS])
         self._renew_at = started_at + self._round_seconds
         self.expires_at = started_at + self._ttl_seconds
         return revisions
 
+    @property
+    def _session_id(self) -> str:
+        return self._session.id if self._session else ""
+
     def _abandon_session(self) -> None:
-        self._session, self._renew_at = "", -math.inf
+        self._session, self._renew_at = None, -math.inf
         self._check_soon()
         self._writers = {key: each for key, each in self._writers.items() if each in self._records}
 

@@ -10,8 +10,7 @@ import threading
 from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, TypeVar
 
-from anchor.client import ClientError, Key, Lock, Locked, Refused
-from anchor.client.connections import Request
+from anchor.client import ClientError, Key, Lock, Locked
 from anchor.client.core.backoff import jittered
 from anchor.client.core.lock_protocol import (
     RELEASE_SECONDS,
@@ -19,9 +18,8 @@ from anchor.client.core.lock_protocol import (
     TTL_SECONDS,
     LockProtocol,
 )
-from anchor.client.core.responses import SESSION_LOST, is_transient
+from anchor.client.core.responses import is_session_lost, is_transient
 from anchor.client.core.retry import TimeBudget
-from anchor.client.core.sessions import open_session
 from anchor.client.sync_io import run_sync
 
 if TYPE_CHECKING:
@@ -120,9 +118,8 @@ class Turn(LockProtocol):
     """A place in the semaphore, which another thread can give up for good."""
 
     def __init__(self, client: Client, root: bytes, host: str, limit: int) -> None:
-        operations = client._operations  # noqa: SLF001 - not for applications
-        queue = operations.lines_of(root + TURN.rstrip(b"/"))
-        super().__init__(operations._caller, queue, os.fsencode(host), TTL_SECONDS, limit)  # noqa: SLF001 - as above
+        queue = client._lock_queue(root + TURN.rstrip(b"/"))  # noqa: SLF001 - not for applications
+        super().__init__(queue, os.fsencode(host), TTL_SECONDS, limit)
         self.is_canceled = False
 
     @property
@@ -160,10 +157,9 @@ class Presence:
         self.revision = 0
         self.on_error: Callable[[ClientError], object] = lambda _: None
         self._client = client
-        self._caller = client._operations._caller  # noqa: SLF001 - not for applications
         self._prefix = root + HOSTS
         self._status = Status(process=secrets.token_hex(8))
-        self._session = ""
+        self._session: Session | None = None
         self._has_joined = self._is_closed = False
         self._woken = threading.Event()
 
@@ -187,8 +183,7 @@ class Presence:
         self._is_closed = True
         self._woken.set()
         if self._session:
-            with contextlib.suppress(ClientError):
-                self._call("DELETE", f"/sessions/{self._session}")
+            run_sync(self._session.close(TimeBudget.start(RELEASE_SECONDS)))
 
     def _run(self) -> None:
         reported = ""
@@ -209,7 +204,8 @@ class Presence:
                     self.on_error(error)
 
     def _publish(self) -> None:
-        is_new_session = self._renew()
+        previous = self._session
+        self._session = session = self._renew()
         timeout = min(self._client.timeout, RELEASE_SECONDS)  # The next renewal must be in time.
         number = 1
         while True:
@@ -221,29 +217,23 @@ class Presence:
                 self.host = f"{self._first_name}#{number}"
                 continue
             value = encode(replace(self._status, host=self.host))
-            if entry and entry.value == value.encode() and not is_new_session:
+            if entry and entry.value == value.encode() and session is previous:
                 return
             is_unchanged = Key(key).mod_revision == (entry.mod_revision if entry else 0)
-            put = {**Key(key).put(value), "session": self._session}
+            put = {**Key(key).put(value), "session": session.id}
             if self._client.txn([is_unchanged], [put], timeout=timeout).succeeded:
                 return
 
-    def _renew(self) -> bool:
-        """Renew the session, or else open one and return True."""
+    def _renew(self) -> Session:
+        """Return the renewed session, or a new one if it was lost."""
         if self._session:
             try:
-                self._call("POST", f"/sessions/{self._session}/keepalive")
-            except Refused as error:
-                if error.code not in SESSION_LOST:
+                run_sync(self._session.renew(TimeBudget.start(RELEASE_SECONDS)))
+            except ClientError as error:
+                if not is_session_lost(error):
                     raise
             else:
-                return False
+                return self._session
         if self._is_closed:
             raise ClientError("the host has left the rollout")
-        budget = TimeBudget.start(RELEASE_SECONDS, RELEASE_SECONDS)
-        self._session = run_sync(open_session(self._caller, TTL_SECONDS, budget)).id
-        return True
-
-    def _call(self, method: str, path: str) -> None:
-        budget = TimeBudget.start(RELEASE_SECONDS, RELEASE_SECONDS)
-        run_sync(self._caller.call(Request(method, path), budget))
+        return self._client._open_session(TTL_SECONDS, TimeBudget.start(RELEASE_SECONDS))  # noqa: SLF001 - not for applications

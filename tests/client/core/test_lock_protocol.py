@@ -52,7 +52,7 @@ class SlowToRenew(FakeCaller):
 async def reacquire_during_renewal() -> LockProtocol:
     """Release a lock during a renewal, and reacquire it before the renewal fails."""
     cluster = SlowToRenew()
-    protocol = LockProtocol(cluster, LockQueue(cluster, "nightly", (5.0, 5.0)), "me", 15.0)
+    protocol = LockProtocol(LockQueue(cluster, "nightly", (5.0, 5.0)), "me", 15.0)
     released = False
 
     async def is_released(_: float) -> bool:
@@ -77,7 +77,7 @@ async def reacquire_after_loss() -> None:
     """Lose a lock and acquire it again without releasing it."""
     cluster = SlowToRenew()
     cluster.may_respond.set()
-    protocol = LockProtocol(cluster, LockQueue(cluster, "nightly", (5.0, 5.0)), "me", 15.0)
+    protocol = LockProtocol(LockQueue(cluster, "nightly", (5.0, 5.0)), "me", 15.0)
 
     async def is_released(_: float) -> bool:
         return False
@@ -128,6 +128,6 @@ class Relocked(FakeCaller):
 def test_requeued_holder_is_behind_the_waiter() -> None:
     """Otherwise each would wait for the other forever."""
     cluster = Relocked()
-    protocol = LockProtocol(cluster, LockQueue(cluster, "nightly", (5.0, 5.0)), "me", 15.0)
+    protocol = LockProtocol(LockQueue(cluster, "nightly", (5.0, 5.0)), "me", 15.0)
     asyncio.run(asyncio.wait_for(protocol.acquire(None), 8))
     assert protocol.token == 3

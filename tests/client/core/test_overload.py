@@ -112,7 +112,7 @@ async def read(caller, seconds):
 
 def lock(world, ttl, limit=1):
     caller = world.caller()
-    return LockProtocol(caller, LockQueue(caller, "job", (10.0, 10.0)), "", ttl, limit)
+    return LockProtocol(LockQueue(caller, "job", (10.0, 10.0)), "", ttl, limit)
 
 
 def register(world, ttl):

@@ -209,7 +209,7 @@ class LockClient(Process):
             endpoints, connections, self._rng, self.sleep_for, discovers_members=False
         )
         lines = LockQueue(calls, LOCK_NAME, (CALL_TIMEOUT_SECONDS, CALL_TIMEOUT_SECONDS))
-        holding = self._holding = LockProtocol(calls, lines, self.id, self._ttl_seconds, self.limit)
+        holding = self._holding = LockProtocol(lines, self.id, self._ttl_seconds, self.limit)
         while not self.is_done:
             if await self._acquire(holding, blocking=self._is_stopping or self._rng.random() < 0.7):
                 is_last = self._is_stopping

@@ -23,8 +23,9 @@ from anchor.client import ClientError, Refused
 from anchor.client.clock import clock
 from anchor.client.connections import NotSent, describe_error
 from anchor.client.core.responses import PARSE_ERRORS, UPGRADING
-from anchor.client.core.retry import CONNECT_SECONDS
+from anchor.client.core.retry import CONNECT_SECONDS, TimeBudget
 from anchor.client.endpoints import host_and_path
+from anchor.client.sync_io import run_sync
 from anchor.reports.bench import describe_throughput, plan_lines, result_lines
 from anchor.reports.lines import bytes_of
 from anchor.reports.load_test import (
@@ -174,22 +175,24 @@ class NetworkTarget:
 
     def open_session(self, ttl_seconds: int) -> str:
         """Raises ClientError."""
-        response = self._client.administer("POST", "/sessions", {"ttl_seconds": ttl_seconds})
-        return str(response.get("session"))
+        budget = self._budget(self._client.timeout)
+        self._session = self._client._open_session(ttl_seconds, budget)  # noqa: SLF001 - not for applications
+        return self._session.id
 
-    def keep_alive(self, session: str) -> None:
-        self._call("POST", f"/sessions/{session}/keepalive", _RENEW_TIMEOUT_SECONDS)
-
-    def close_session(self, session: str) -> None:
-        self._call("DELETE", f"/sessions/{session}", None)
-
-    def _call(self, method: str, path: str, timeout: float | None) -> None:
+    def keep_alive(self, _session: str) -> None:
         try:
-            self._client.administer(method, path, timeout=timeout)
+            run_sync(self._session.renew(self._budget(_RENEW_TIMEOUT_SECONDS)))
         except Refused as error:
             raise RequestError(error.status, error.code, error.detail) from None
         except ClientError as error:
             raise RequestError(0, "unreachable", str(error)) from None
+
+    def close_session(self, _session: str) -> None:
+        if not run_sync(self._session.close(self._budget(self._client.timeout))):
+            raise RequestError(0, "unreachable", "the session could not be closed")
+
+    def _budget(self, seconds: float) -> TimeBudget:
+        return TimeBudget.start(seconds, self._client.patience)
 
     def connect(self, client: int) -> _Connection:
         return _Connection(self._client, client, self._consistency)

@@ -66,13 +66,7 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
         self._endpoints = Endpoints(endpoints, None if credentials is None else credentials.resolve)
         self._make_watch = make_watch
         self._connections = connections
-        self._caller = RetryingCaller(
-            self._endpoints,
-            self._connections,
-            random.Random(),  # noqa: S311 - jitter, not a secret
-            sleep,
-            discovers_members=sessions,
-        )
+        self._caller = self.caller_through(connections, sleep, discovers_members=sessions)
         ttl_seconds = min(max(TTL_SECONDS, 4 * timeout), MAX_TTL_SECONDS)
         self._sessions = SessionPool(self._caller, ttl_seconds) if sessions else None
         self._writer = IdempotentWriter(self._caller, self._sessions)
@@ -163,7 +157,7 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
     ) -> LockProtocol:
         """Return the object that acquires and renews a lock; ``value`` identifies the holder."""
         holder = f"process {os.getpid()} on {socket.gethostname()}" if value is None else value
-        return LockProtocol(self._caller, self.lines_of(name), holder, ttl, limit)
+        return LockProtocol(self.lines_of(name), holder, ttl, limit)
 
     def observe_leader(self, name: str | bytes) -> LeaderObserver:
         """Return an observer of a lock's successive holders."""

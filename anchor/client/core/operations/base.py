@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.client.core.arguments import check_seconds, to_parameter
 from anchor.client.core.retry import RetryingCaller, TimeBudget
+from anchor.client.core.sessions import Session, open_session
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -33,6 +34,9 @@ class BaseOperations:
 
     async def _call(self, request: Request, timeout: float | None) -> Response:
         return await self._send(request, self._budget(timeout))
+
+    async def _open_session(self, ttl_seconds: float, budget: TimeBudget) -> Session:
+        return await open_session(self._caller, ttl_seconds, budget)
 
     def _budget(self, timeout: float | None) -> TimeBudget:
         return TimeBudget.start(self._seconds(timeout), self.patience)

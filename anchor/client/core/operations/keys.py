@@ -6,7 +6,7 @@ import json
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
-from anchor.client.connections import Request
+from anchor.client.connections import JSON_CONTENT, Request
 from anchor.client.core.arguments import message_headers, to_body, to_bytes, to_int, to_parameter
 from anchor.client.core.log_index import DeletedCount, LogIndex
 from anchor.client.core.operations.base import BaseOperations, given
@@ -278,7 +278,7 @@ class KeyOperations(BaseOperations):
     async def _transact(
         self, transaction: bytes, message: str | None, timeout: float | None
     ) -> Response:
-        headers = {"Content-Type": "application/json", **message_headers(message)}
+        headers = JSON_CONTENT | message_headers(message)
         return await self._write(Request("POST", "/txn", transaction, headers), timeout)
 
     async def _put(self, request: Request, timeout: float | None) -> LogIndex:
