@@ -6,9 +6,9 @@ import functools
 import math
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
-from anchor.client.config.blocking import Config
+from anchor.client.config.blocking import Config, reject_async
 from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.operations import TIMEOUT_SECONDS
@@ -19,7 +19,7 @@ from anchor.client.endpoints import parse_endpoints
 from anchor.client.entries import Difference, HistoryChange
 from anchor.client.iterators import History, Items, Ticks, Watch
 from anchor.client.lock import Election, Lock
-from anchor.client.sync_io import as_async_sleep, connect, connect_async, run_sync
+from anchor.client.sync_io import Closing, as_async_sleep, connect, connect_async, run_sync
 from anchor.conventions.instances import PREFIX
 
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ def _blocking(
     return call
 
 
-class Client:
+class Client(Closing):
     """A client that uses any node of a cluster. :mod:`anchor.client` lists its guarantees.
 
     ``endpoints`` are HTTP addresses: ``"host1:8001,host2:8001"`` or an iterable. ``timeout`` limits
@@ -116,12 +116,6 @@ class Client:
             credentials=credentials,
             make_watch=Watch,
         )
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     @property
     def endpoints(self) -> tuple[str, ...]:
@@ -195,6 +189,7 @@ class Client:
         ``on_change`` is called with the instances after later changes. Malformed values are logged
         and skipped. Raises ClientError if the keys cannot be loaded.
         """
+        reject_async(on_change)
         return Service(self.config, name, prefix, on_change, on_error)
 
     def close(self) -> None:

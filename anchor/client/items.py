@@ -19,11 +19,9 @@ from anchor.client.core.responses import UPGRADING, json_object, not_anchor, par
 from anchor.client.entries import Entry, bytes_of, entry_in, entry_of, next_key_in, path_of
 from anchor.client.errors import Compacted, Refused
 from anchor.client.history.points import Point
-from anchor.client.history.reader import resolve
+from anchor.client.history.reader import Call, resolve
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
     from anchor.client.connections import Response
 
 _TOO_OLD = "items() needs revisions, which this cluster is too old for; upgrade all of its nodes"
@@ -35,12 +33,7 @@ class ItemReader:
     A call that fails or is canceled loses nothing, and can be repeated.
     """
 
-    def __init__(
-        self,
-        call: Callable[[Request], Awaitable[Response]],
-        prefix: bytes,
-        revision: int | Point | None,
-    ) -> None:
+    def __init__(self, call: Call, prefix: bytes, revision: int | Point | None) -> None:
         self._call = call
         self._prefix = prefix
         self._revision = revision

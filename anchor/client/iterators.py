@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Generic, Protocol, Self, TypeVar
 from anchor.client.core.elections import Leader
 from anchor.client.core.fork_safety import reset_after_fork
 from anchor.client.entries import Change, Entry
-from anchor.client.sync_io import run_sync
+from anchor.client.sync_io import Closing, run_sync
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -62,7 +62,7 @@ class _Iterator(Generic[T]):
 # The iterators over changes and over election leaders.
 
 
-class _Events(_Iterator[T]):
+class _Events(Closing, _Iterator[T]):
     """A blocking iterator that yields events until it is closed."""
 
     _source: EventSource[T]
@@ -81,9 +81,6 @@ class _Events(_Iterator[T]):
             stream.close()
         self._reading = threading.Lock()
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
     def close(self) -> None:
         """Close the iterator. A thread that waits for the next event stops iterating."""
         self._source.close()
@@ -101,14 +98,12 @@ class Watch(_Events[Change]):
     Compacted if the next change was compacted, or Refused.
     """
 
-    def __init__(self, following: ResumingWatch) -> None:
-        self._watch = following
-        super().__init__(following)
+    _source: ResumingWatch
 
     @property
     def revision(self) -> int:
         """The revision up to which all changes were delivered."""
-        return self._watch.revision
+        return self._source.revision
 
     def begin_anew(self) -> None:
         """After Compacted, restart at the current revision, which ``revision`` then reports.
@@ -116,7 +111,7 @@ class Watch(_Events[Change]):
         Waits indefinitely for an unavailable cluster, and raises only permanent errors.
         """
         with self._reading:
-            run_sync(self._watch.restart())
+            run_sync(self._source.restart())
 
 
 class Leaders(_Events[Leader]):
@@ -157,9 +152,6 @@ class Items(_Iterator[Entry]):
 
     _source: ItemReader
 
-    def __init__(self, reader: ItemReader) -> None:
-        super().__init__(reader)
-
     @property
     def revision(self) -> int:
         """The revision of the snapshot. A watch with this ``since`` yields every later change."""
@@ -175,14 +167,11 @@ class History(BaseHistory[T], _Iterator[T]):
 
     _source: PageReader[T]
 
-    def __init__(self, reader: PageReader[T]) -> None:
-        super().__init__(reader)
-
 
 # --------------------------------------------------------------------- ticks
 
 
-class Ticks:
+class Ticks(Closing):
     """Yields the scheduled times that this process claims, until it is closed.
 
     It claims a time only while a caller waits for the next tick, and has no background thread.
@@ -204,12 +193,6 @@ class Ticks:
     def next_time(self) -> datetime:
         """The first scheduled time after now, whichever process will get it."""
         return self._protocol.next_time
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def __iter__(self) -> Self:
         return self

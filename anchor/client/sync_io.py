@@ -47,6 +47,19 @@ def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
     raise RuntimeError("the coroutine suspended, but the blocking client has no event loop")
 
 
+class Closing:
+    """A context manager that calls ``close`` at the end of its block."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        raise NotImplementedError
+
+
 class Connection:
     """An open connection. All operations time out at ``timed.deadline``."""
 
@@ -159,7 +172,7 @@ def as_async_sleep(sleep: Callable[[float], None]) -> Callable[[float], Coroutin
     return async_sleep
 
 
-class Download:
+class Download(Closing):
     """A streamed response body. Each read times out after ``timeout`` seconds."""
 
     def __init__(
@@ -170,12 +183,6 @@ class Download:
         self._response = response
         self.headers = response.headers
         self.timeout = timeout
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def close(self) -> None:
         """Close the connection. If another thread is reading, call ``abort`` first."""
@@ -227,16 +234,34 @@ def describe_read_error(error: Exception) -> str:
 # forever. The timeout is therefore reset before each operation to the time remaining.
 
 
-class TimedSocket:
-    """The socket interface that ``http.client`` needs. ``deadline`` is on the client's clock."""
+class BaseSocket:
+    """The part of a socket that both clients share. ``deadline`` is on the client's clock."""
 
     def __init__(self, sock: socket.socket, deadline: float) -> None:
         self.deadline = deadline
         self.stall_seconds = math.inf  # the limit for a single read or write
         self.peeked = b""  # what ``wait_readable`` has taken from the socket
-        self.at_eof = False  # the last read returned EOF
         self._sock = sock
         self._expects_tickets = False
+
+    def fileno(self) -> int:
+        """Return the file descriptor, or -1 after ``close``."""
+        return self._sock.fileno()
+
+    def abort(self) -> None:
+        """Shut the connection down, which wakes a thread or task that waits on it."""
+        with contextlib.suppress(OSError):  # already disconnected
+            self._sock.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        """Close the socket, once the files from ``makefile`` are closed. No task may wait on it."""
+        self._sock.close()
+
+
+class TimedSocket(BaseSocket):
+    """The socket interface that ``http.client`` needs."""
+
+    at_eof = False  # the last read returned EOF
 
     def start_tls(self, context: ssl.SSLContext, host: str) -> None:
         """Perform the TLS handshake. On failure, closes the socket and raises OSError."""
@@ -285,19 +310,6 @@ class TimedSocket:
                 self.peeked = self._sock.recv(1)
                 self._expects_tickets = False
         return True
-
-    def fileno(self) -> int:
-        """Return the file descriptor, or -1 after ``close``."""
-        return self._sock.fileno()
-
-    def abort(self) -> None:
-        """Shut the connection down, which wakes a thread that is blocked on it."""
-        with contextlib.suppress(OSError):  # already disconnected
-            self._sock.shutdown(socket.SHUT_RDWR)
-
-    def close(self) -> None:
-        """Close the socket. This takes effect once the files from ``makefile`` are closed too."""
-        self._sock.close()
 
     def apply_deadline(self) -> None:
         """Set the socket's timeout to the time remaining. Raises TimeoutError if there is none."""

@@ -173,7 +173,7 @@ def test_silent_node_is_abandoned_and_the_silence_limit_doubles(
         client.watch("k") as watch,
     ):
         assert next(watch).revision == 4
-        assert watch._watch._silence_seconds >= 0.4
+        assert watch._source._silence_seconds >= 0.4
 
 
 def test_progress_restores_the_silence_limit(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -184,7 +184,7 @@ def test_progress_restores_the_silence_limit(monkeypatch: pytest.MonkeyPatch) ->
         client.watch("k") as watch,
     ):
         assert next(watch).revision == 4
-        assert watch._watch._silence_seconds == 0.1
+        assert watch._source._silence_seconds == 0.1
 
 
 def test_another_node_is_tried_after_a_silence(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import http.client
 import io
-import math
 import os
 import re
 import socket
@@ -19,7 +18,7 @@ from anchor.client.core.credentials import open_connection
 from anchor.client.core.resolver import LOOKUP_WAIT_SECONDS, connect_to_first, name_of
 from anchor.client.endpoints import host_and_port
 from anchor.client.errors import Unreachable
-from anchor.client.sync_io import close_abandoned_socket
+from anchor.client.sync_io import BaseSocket, close_abandoned_socket
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -285,15 +284,11 @@ _RECEIVE_BYTES = 1 << 18
 _Subscribe: TypeAlias = "Callable[..., object]"
 
 
-class TimedSocket:
+class TimedSocket(BaseSocket):
     """A socket whose operations raise TimeoutError at ``deadline`` on the client's clock."""
 
     def __init__(self, sock: socket.socket, deadline: float) -> None:
-        self.deadline = deadline
-        self.stall_seconds = math.inf  # the limit for a single read or write
-        self._sock = sock
-        self._expects_tickets = False
-        self._peeked = b""  # what ``wait_readable`` has taken from the socket
+        super().__init__(sock, deadline)
         self._pending: Callable[[], int] = int  # the count of decrypted, unread bytes
         self._is_readable = False  # according to ``wait_readable``
 
@@ -341,8 +336,8 @@ class TimedSocket:
 
         ``wait_readable`` counts as that wait.
         """
-        if self._peeked:
-            peeked, self._peeked = self._peeked, b""
+        if self.peeked:
+            peeked, self.peeked = self.peeked, b""
             return peeked
         loop = asyncio.get_running_loop()
         while True:
@@ -356,7 +351,7 @@ class TimedSocket:
 
     async def wait_readable(self, seconds: float) -> bool:
         """Wait up to ``seconds`` for data; return whether there is any."""
-        if self._peeked or self._pending():
+        if self.peeked or self._pending():
             return True
         loop = asyncio.get_running_loop()
         until = min(self.deadline, clock() + seconds)
@@ -366,7 +361,7 @@ class TimedSocket:
                 return True
             # TLS 1.3 session tickets make the socket readable too.
             with contextlib.suppress(BlockingIOError, ssl.SSLWantReadError):
-                self._peeked = self._sock.recv(_RECEIVE_BYTES)
+                self.peeked = self._sock.recv(_RECEIVE_BYTES)
                 self._expects_tickets = False
                 return True
         return False
@@ -375,19 +370,6 @@ class TimedSocket:
         until = min(self.deadline, clock() + self.stall_seconds)
         if not await _is_ready(self._sock, until, register, unregister):
             raise TimeoutError
-
-    def fileno(self) -> int:
-        """Return the file descriptor, or -1 after ``close``."""
-        return self._sock.fileno()
-
-    def abort(self) -> None:
-        """Shut the connection down, which wakes a task that waits on it."""
-        with contextlib.suppress(OSError):  # already disconnected
-            self._sock.shutdown(socket.SHUT_RDWR)
-
-    def close(self) -> None:
-        """Close the socket. No task may be waiting on it."""
-        self._sock.close()
 
 
 async def _is_ready(

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
-from anchor.client.core.awaitable import AwaitsToSelf
+from anchor.client.core.awaitable import AsyncClosing, AwaitsToSelf
 from anchor.client.core.elections import Leader
 from anchor.client.entries import Change, Entry
 from anchor.client.iterators import BaseHistory
@@ -60,13 +60,10 @@ class _Iterator(AwaitsToSelf, Generic[T]):
 # The iterators over changes and over election leaders.
 
 
-class _Events(_Iterator[T]):
+class _Events(AsyncClosing, _Iterator[T]):
     """An asynchronous iterator that yields events until it is closed."""
 
     _source: EventSource[T]
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
 
     async def close(self) -> None:
         """Close the iterator. A task that waits for the next event stops iterating."""
@@ -82,14 +79,12 @@ class Watch(_Events[Change]):
     Compacted if the next change was compacted, or Refused.
     """
 
-    def __init__(self, following: ResumingWatch) -> None:
-        self._watch = following
-        super().__init__(following)
+    _source: ResumingWatch
 
     @property
     def revision(self) -> int:
         """The revision up to which all changes were delivered; 0 before the watch starts."""
-        return self._watch.revision
+        return self._source.revision
 
     async def begin_anew(self) -> None:
         """After Compacted, restart at the current revision, which ``revision`` then reports.
@@ -98,7 +93,7 @@ class Watch(_Events[Change]):
         """
         async with self._reading:
             self._has_started = True
-            await self._watch.restart()
+            await self._source.restart()
 
 
 class Leaders(_Events[Leader]):
@@ -114,9 +109,6 @@ class Items(_Iterator[Entry]):
 
     _source: ItemReader
 
-    def __init__(self, reader: ItemReader) -> None:
-        super().__init__(reader)
-
     @property
     def revision(self) -> int:
         """The revision of the snapshot. Raises RuntimeError before the start has determined it."""
@@ -128,14 +120,11 @@ class History(BaseHistory[T], _Iterator[T]):
 
     _source: PageReader[T]
 
-    def __init__(self, reader: PageReader[T]) -> None:
-        super().__init__(reader)
-
 
 # --------------------------------------------------------------------- ticks
 
 
-class Ticks(AwaitsToSelf):
+class Ticks(AsyncClosing):
     """Yields the scheduled times that this process claims, until it is closed.
 
     If a wait is canceled during a claim, the next wait finds out whether the claim succeeded.
@@ -150,12 +139,6 @@ class Ticks(AwaitsToSelf):
     def next_time(self) -> datetime:
         """The first scheduled time after now, whichever process will get it."""
         return self._protocol.next_time
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
 
     def __aiter__(self) -> Self:
         return self

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from anchor.client.config.follower import Callbacks, Follower, Prober
 from anchor.client.config.mirror import ConfigView, Mirror
 from anchor.client.config.snapshot import K
-from anchor.client.core.awaitable import AwaitsToSelf
+from anchor.client.core.awaitable import AsyncClosing
 from anchor.client.core.fork_safety import reset_after_fork
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Coroutine
 
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
     from anchor.client.core.operations import Operations
@@ -28,13 +28,27 @@ class TaskRuntime:
     """See :class:`anchor.client.config.mirror.Runtime`."""
 
     def __init__(self) -> None:
-        self.is_stopped = False
+        self._is_stopped = False
         self.is_forked = False
         self._changed = asyncio.Event()
+        self._tasks: list[asyncio.Task[None]] = []
         reset_after_fork(self)
 
     def forked(self) -> None:
         self.is_forked = True
+
+    def start(self, name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        self._tasks.append(task := asyncio.create_task(work, name=name))
+        return task
+
+    async def stop(self) -> None:
+        """Cancel the tasks, except the calling one, and wait for them."""
+        self._is_stopped = True
+        others = [task for task in self._tasks if task is not asyncio.current_task()]
+        for task in others:
+            task.cancel()
+        if others:
+            await asyncio.wait(others)
 
     def notify(self) -> None:
         self._changed.set()
@@ -58,12 +72,12 @@ class TaskRuntime:
         except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - the caller logs it
             failure = error
         # The callback may have closed the configuration, or swallowed this task's cancellation.
-        if self.is_stopped or ((task := asyncio.current_task()) and task.cancelling()):
+        if self._is_stopped or ((task := asyncio.current_task()) and task.cancelling()):
             raise asyncio.CancelledError
         return failure
 
 
-class Config(ConfigView[K], AwaitsToSelf):
+class Config(ConfigView[K], AsyncClosing):
     """See :class:`anchor.client.Config`. Load it with ``async with`` or ``await``.
 
     Callbacks run in the event loop, and may be coroutine functions. It cannot be used after a fork.
@@ -81,7 +95,6 @@ class Config(ConfigView[K], AwaitsToSelf):
         self._runtime = TaskRuntime()
         self._mirror: Mirror[K] = Mirror(prefix, self._runtime)
         self._loading = asyncio.Lock()
-        self._tasks: list[asyncio.Task[None]] = []
 
     async def __aenter__(self) -> Self:
         mirror = self._mirror
@@ -93,13 +106,6 @@ class Config(ConfigView[K], AwaitsToSelf):
                     self._start(follower)
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
-
-    def __repr__(self) -> str:
-        mirror = self._mirror
-        return f"<Config of {mirror.prefix!r} at revision {mirror.snapshot.revision}>"
-
     async def wait_for(
         self, revision: int | None = None, *, timeout: float | None = None
     ) -> ConfigSnapshot[K]:
@@ -110,23 +116,16 @@ class Config(ConfigView[K], AwaitsToSelf):
         """Stop the updates, and cancel a running callback. The last values remain readable."""
         if self._runtime.is_forked:  # the tasks and their sockets belong to the parent
             return
-        self._mirror.is_closed = self._runtime.is_stopped = True
+        self._mirror.is_closed = True
         self._runtime.notify()
-        others = [task for task in self._tasks if task is not asyncio.current_task()]
-        for task in others:
-            task.cancel()
-        if others:
-            await asyncio.wait(others)
+        await self._runtime.stop()
 
     def _start(self, follower: Follower) -> None:
         mirror = self._mirror
         self._callbacks.start_at(mirror.snapshot)
-        prober = Prober(self._operations, mirror, follower)
-        self._tasks = [
-            asyncio.create_task(follower.run(), name="config-follower"),
-            asyncio.create_task(prober.run(), name="config-prober"),
-            asyncio.create_task(self._callbacks.run(mirror), name="config-callbacks"),
-        ]
+        self._runtime.start("config-follower", follower.run())
+        self._runtime.start("config-prober", Prober(self._operations, mirror, follower).run())
+        self._runtime.start("config-callbacks", self._callbacks.run(mirror))
 
     def _current_mirror(self) -> Mirror[K]:
         if not self._mirror.snapshot.revision:

@@ -12,14 +12,14 @@ import threading
 import time
 import weakref
 from functools import partial
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from anchor.client.clock import clock
 from anchor.client.config.follower import Callbacks, Follower, Prober
 from anchor.client.config.mirror import ConfigView, Mirror, sleep
 from anchor.client.config.snapshot import K
 from anchor.client.connections import ConnectionPool
-from anchor.client.sync_io import TimedSocket, connect_async, run_sync
+from anchor.client.sync_io import Closing, TimedSocket, connect_async, run_sync
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 _open: dict[int, Config[Any]] = {}  # by ID, because a mapping is not hashable
 
 
-class Config(ConfigView[K]):
+class Config(ConfigView[K], Closing):
     """The keys below a prefix, kept current by background threads. Call ``close``, or use ``with``.
 
     Any thread can read it. In a forked child it keeps itself current too.
@@ -62,15 +62,6 @@ class Config(ConfigView[K]):
             self.close()
             raise
 
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    def __repr__(self) -> str:
-        return f"<Config of {self._mirror.prefix!r} at revision {self.revision}>"
-
     def wait_for(
         self, revision: int | None = None, *, timeout: float | None = None
     ) -> ConfigSnapshot[K]:
@@ -90,9 +81,6 @@ class Config(ConfigView[K]):
         _open.pop(id(self), None)
         self._mirror.is_closed = True
         self._runtime.stop()
-
-    def _current_mirror(self) -> Mirror[K]:
-        return self._mirror
 
     def _start(self, runtime: ThreadRuntime, mirror: Mirror[K]) -> None:
         operations = self._operations.reading_through(runtime.connections, runtime.sleep)
@@ -115,10 +103,10 @@ def reject_async(*callbacks: object) -> None:
         raise TypeError("a callback must be a function; async def needs anchor.client.aio")
 
 
-def close_all_of(operations: Operations[Any]) -> None:
-    """Close the configurations that one client has opened."""
+def close_all_of(operations: Operations[Any] | None) -> None:
+    """Close the configurations of one client, or of all."""
     for config in list(_open.values()):
-        if config._operations is operations:  # noqa: SLF001 - not for applications
+        if operations is None or config._operations is operations:  # noqa: SLF001 - not for applications
             config.close()
 
 
@@ -127,13 +115,8 @@ def _continue_all_in_child() -> None:
         config._continue_in_child()  # noqa: SLF001 - not for applications
 
 
-@atexit.register
-def _close_all() -> None:
-    """End the threads in time: one that waits in gevent can crash the interpreter's shutdown."""
-    for config in list(_open.values()):
-        config.close()
-
-
+# A thread that waits in gevent can crash the interpreter's shutdown, so the threads end before it.
+atexit.register(close_all_of, None)
 # Registered after the hook of ``fork_safety``, so the client's locks are reset before this runs.
 os.register_at_fork(after_in_child=_continue_all_in_child)
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 import inspect
 import math
 import threading
-from abc import abstractmethod
 from collections import deque
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
@@ -207,12 +206,17 @@ def _calling_instruction() -> object:
 class ConfigView(Mapping[K, bytes]):
     """A mapping that reads from the newest snapshot of a mirror. Reading never waits."""
 
+    _mirror: Mirror[K]
+
     def __init__(self, operations: Operations[Any]) -> None:
         self._operations = operations
         self._copy = _Copy()
 
-    @abstractmethod
-    def _current_mirror(self) -> Mirror[K]: ...
+    def __repr__(self) -> str:
+        return f"<Config of {self._mirror.prefix!r} at revision {self._mirror.snapshot.revision}>"
+
+    def _current_mirror(self) -> Mirror[K]:
+        return self._mirror
 
     def snapshot(self) -> ConfigSnapshot[K]:
         """Return the current keys and values as a mapping that never changes. Nothing is copied."""

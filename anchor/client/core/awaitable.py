@@ -19,10 +19,20 @@ class AwaitsToSelf:
     """
 
     async def __aenter__(self) -> Self:
-        raise NotImplementedError
+        return self
 
     def __await__(self) -> Generator[Any, None, Self]:
         return self.__aenter__().__await__()
+
+
+class AsyncClosing(AwaitsToSelf):
+    """Calls ``close`` at the end of its block."""
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        raise NotImplementedError
 
 
 class ContextCoroutine(Coroutine[Any, Any, T]):

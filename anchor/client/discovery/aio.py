@@ -8,19 +8,14 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self
 
-from anchor.client.config.aio import TaskRuntime
+from anchor.client.config.aio import Config, TaskRuntime
 from anchor.client.config.mirror import sleep
-from anchor.client.core.awaitable import AwaitsToSelf
+from anchor.client.core.awaitable import AsyncClosing, AwaitsToSelf
 from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
 from anchor.client.discovery.manager import WAIT_SECONDS, RegistrationManager
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from anchor.client.config.aio import Config
     from anchor.client.core.operations import Operations
-    from anchor.client.errors import ClientError
-    from anchor.conventions.instances import Instance
 
 _managers: set[_TaskManager] = set()  # also keeps their tasks alive
 os.register_at_fork(after_in_child=_managers.clear)
@@ -34,19 +29,13 @@ class _TaskManager(RegistrationManager):
         caller = operations.caller_through(None, partial(sleep, runtime))
         super().__init__(caller, runtime, ttl_seconds)
         self.owner, self.ttl_seconds = (operations, asyncio.get_running_loop()), ttl_seconds
-        self._tasks = [
-            asyncio.create_task(self._keep(), name="registration-manager"),
-            asyncio.create_task(self.report(), name="registration-callbacks"),
-        ]
-        self._tasks[0].add_done_callback(self._retire)
+        runtime.start("registration-manager", self._keep()).add_done_callback(self._retire)
+        runtime.start("registration-callbacks", self.report())
         _managers.add(self)
 
     async def stop(self) -> None:
-        self.is_ended = self.runtime.is_stopped = True
-        others = [task for task in self._tasks if task is not asyncio.current_task()]
-        for task in others:
-            task.cancel()
-        await asyncio.wait(others)
+        self.is_ended = True
+        await self.runtime.stop()
 
     async def _keep(self) -> None:
         try:
@@ -65,9 +54,8 @@ class _TaskManager(RegistrationManager):
 
 
 def _managers_of(operations: Operations[Any]) -> list[_TaskManager]:
-    return [
-        each for each in list(_managers) if each.owner == (operations, asyncio.get_running_loop())
-    ]
+    loop = asyncio.get_running_loop()
+    return [each for each in list(_managers) if each.owner == (operations, loop)]
 
 
 class Registration(BaseRegistration, AwaitsToSelf):
@@ -77,7 +65,6 @@ class Registration(BaseRegistration, AwaitsToSelf):
     """
 
     _manager: _TaskManager | None
-    _operations: Operations[Any]
 
     def _bind(self, operations: Operations[Any]) -> Self:
         self._operations = operations
@@ -101,7 +88,7 @@ class Registration(BaseRegistration, AwaitsToSelf):
 
     async def wait_registered(self, timeout: float | None = None) -> None:
         """See :meth:`anchor.client.Registration.wait_registered`."""
-        await self._wait_registered(self._operations.timeout if timeout is None else timeout)
+        await self._wait_registered(timeout)
 
     async def close(self, reason: str = CLOSED) -> None:
         """See :meth:`anchor.client.Registration.close`. Canceling it does not stop the removal."""
@@ -122,31 +109,15 @@ async def close_registrations(operations: Operations[Any], reason: str) -> None:
         await manager.stop()
 
 
-class Service(BaseService, AwaitsToSelf):
+class Service(BaseService[Config[bytes]], AsyncClosing):
     """See :class:`anchor.client.Service`. Load it with ``async with`` or ``await``.
 
     Callbacks run in the event loop, and may be coroutine functions. It cannot be used after a fork.
     """
 
-    _config: Config[bytes]
-
-    def __init__(
-        self,
-        open_config: Callable[..., Config[bytes]],
-        name: str,
-        prefix: str,
-        on_change: Callable[[tuple[Instance, ...]], object] | None,
-        on_error: Callable[[ClientError], object] | None,
-    ) -> None:
-        super().__init__(name, prefix, on_change)
-        self._config = open_config(self._prefix, on_change=self._report, on_error=on_error)
-
     async def __aenter__(self) -> Self:
         await self._config
         return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
 
     async def close(self) -> None:
         """Stop the updates. The last instances remain readable."""

@@ -12,15 +12,11 @@ from anchor.client.clock import clock
 from anchor.client.config.blocking import Config, Stopped, ThreadRuntime, reject_async
 from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
 from anchor.client.discovery.manager import WAIT_SECONDS, RegistrationManager
-from anchor.client.sync_io import run_sync
+from anchor.client.sync_io import Closing, run_sync
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from anchor.client.core.credentials import Credentials
     from anchor.client.core.operations import Operations
-    from anchor.client.errors import ClientError
-    from anchor.conventions.instances import Instance
 
 _managers: dict[tuple[Operations[Any], float], _ThreadManager] = {}
 
@@ -71,8 +67,6 @@ class Registration(BaseRegistration):
     Any thread can use it. A forked child neither renews nor removes the key.
     """
 
-    _operations: Operations[Any]
-
     def _start(self, operations: Operations[Any], credentials: Credentials | None) -> Self:
         reject_async(self._record.on_error)
         self._operations, place = operations, (operations, self._ttl_seconds)
@@ -108,9 +102,7 @@ class Registration(BaseRegistration):
         Then it raises ``error``, or else ConfigTimeout. The attempts continue.
         """
         try:
-            run_sync(
-                self._wait_registered(self._operations.timeout if timeout is None else timeout)
-            )
+            run_sync(self._wait_registered(timeout))
         except Stopped:
             raise self._closed_error() from None
 
@@ -138,31 +130,11 @@ atexit.register(close_registrations, None, "the process exited")
 os.register_at_fork(after_in_child=_managers.clear)
 
 
-class Service(BaseService):
+class Service(BaseService[Config[bytes]], Closing):
     """A service's instances, kept current by background threads. Call ``close``, or use ``with``.
 
     Any thread can read it. In a forked child it keeps itself current too.
     """
-
-    _config: Config[bytes]
-
-    def __init__(
-        self,
-        open_config: Callable[..., Config[bytes]],
-        name: str,
-        prefix: str,
-        on_change: Callable[[tuple[Instance, ...]], object] | None,
-        on_error: Callable[[ClientError], object] | None,
-    ) -> None:
-        reject_async(on_change)
-        super().__init__(name, prefix, on_change)
-        self._config = open_config(self._prefix, on_change=self._report, on_error=on_error)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def close(self) -> None:
         """Stop the updates. The last instances remain readable."""

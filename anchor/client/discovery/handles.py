@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from anchor.client.clock import clock
 from anchor.client.config.follower import check_callable
-from anchor.client.config.mirror import tree_of
+from anchor.client.config.mirror import ConfigView, tree_of
 from anchor.client.core.arguments import check_seconds, wrong_type
 from anchor.client.core.sessions import MAX_TTL_SECONDS
 from anchor.client.discovery.manager import DesiredState, Record, log
@@ -18,11 +18,13 @@ from anchor.settings import MAX_MESSAGE_BYTES
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from anchor.client.config.mirror import ConfigView
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
+    from anchor.client.core.operations import Operations
     from anchor.client.discovery.manager import RegistrationManager
     from anchor.client.errors import ClientError
     from anchor.conventions.instances import Instance
+
+ConfigT = TypeVar("ConfigT", bound=ConfigView[bytes])
 
 TTL_SECONDS = 10.0
 CLOSED = "the registration was closed"
@@ -30,6 +32,8 @@ CLOSED = "the registration was closed"
 
 class BaseRegistration:
     """The registration of ``instance`` under ``key``."""
+
+    _operations: Operations[Any]
 
     def __init__(  # noqa: PLR0913, PLR0917 - the arguments of ``register``
         self,
@@ -91,7 +95,8 @@ class BaseRegistration:
         if record.desired.value is not None:
             await self._started().wait_briefly(lambda: record.tried or record.error)
 
-    async def _wait_registered(self, seconds: float) -> None:
+    async def _wait_registered(self, timeout: float | None) -> None:
+        seconds = self._operations.timeout if timeout is None else timeout
         check_seconds(seconds, "timeout")
         manager, record = self._started(), self._record
 
@@ -143,13 +148,16 @@ def _directory(prefix: object, service: object) -> str:
     return instances.service_prefix(prefix, service)
 
 
-class BaseService:
+class BaseService(Generic[ConfigT]):
     """The instances of the service ``name``, parsed from a configuration of its keys."""
 
-    _config: ConfigView[bytes]
-
     def __init__(
-        self, name: str, prefix: str, on_change: Callable[[tuple[Instance, ...]], object] | None
+        self,
+        open_config: Callable[..., ConfigT],
+        name: str,
+        prefix: str,
+        on_change: Callable[[tuple[Instance, ...]], object] | None,
+        on_error: Callable[[ClientError], object] | None,
     ) -> None:
         check_callable(on_change, "on_change")
         self.name = name
@@ -157,6 +165,7 @@ class BaseService:
         self._on_change = on_change
         self._parsed: dict[tuple[bytes, bytes], Instance | ValueError] = {}
         self._latest: tuple[Any, tuple[Instance, ...]] = (None, ())
+        self._config = open_config(self._prefix, on_change=self._report, on_error=on_error)
 
     def __repr__(self) -> str:
         return f"<Service {self.name!r}>"

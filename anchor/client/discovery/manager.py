@@ -277,9 +277,8 @@ class RegistrationManager:
 
     async def _reconcile(self, steps: list[_Step]) -> None:
         body = json.dumps({"then": [Key(step.record.key).get() for step in steps]}).encode()
-        response = await self._caller.call(
-            _Read("POST", "/txn", body, JSON_CONTENT), self._budget()
-        )
+        request = _Read("POST", "/txn", body, JSON_CONTENT)
+        response = await self._caller.call(request, self._budget())
         writes: dict[tuple[bool, str], list[_Step]] = defaultdict(list)
         with parsing(response):
             for step, found in zip(steps, json_object(response)["results"], strict=True):
