@@ -1,4 +1,4 @@
-"""The keys of a rollout: statuses, attempts and turns. ``rollout.py`` describes their layout."""
+"""The keys of a rollout: statuses, attempts and turns. ``host.py`` describes their layout."""
 
 from __future__ import annotations
 
