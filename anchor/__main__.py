@@ -27,7 +27,9 @@ def main() -> int:
 
     process.reset_streams_and_signals()
     if os.getpid() == 1:
-        process.fork_init()
+        from anchor.runner.signals import fork_init  # noqa: PLC0415 - see above
+
+        fork_init()
     try:
         return quick.run(sys.argv[1:], os.environ)
     except quick.DeclinedError as declined:

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
-from anchor.cli.process import FORWARDED_SIGNALS, wait_for_signal
 from anchor.conventions.text import printable
+from anchor.runner.signals import FORWARDED_SIGNALS, wait_for_signal
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from anchor.cli.commands.discover.register import ECHO_SECONDS
 from anchor.client import Client
+from anchor.discovery.registrar import ECHO_SECONDS
 from tests.api.serving import serving
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cli.processes import COMMAND, environment, read_until, run

@@ -15,7 +15,7 @@ import pytest
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
 from anchor.conventions.instances import new_instance
-from anchor.discovery.checks import CheckError, Health, check_of
+from anchor.runner.checks import CheckError, Health, check_of
 from tests.cluster.processes import wait_until_gone
 from tests.ports import free_ports
 from tests.waiting import eventually
