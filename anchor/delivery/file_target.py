@@ -6,31 +6,26 @@ import hashlib
 import re
 import shlex
 import threading
-from dataclasses import replace
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.cli.commands.configure.options import (
-    TYPED_SWITCH,
-)
-from anchor.cli.serve.children import describe_exit
-from anchor.cli.terminal.errors import INFO, print_line, warn_of_skipped
 from anchor.client import ClientError
-from anchor.conventions.text import printable
-from anchor.delivery.files import explained, render
-from anchor.delivery.journal import Journal
+from anchor.delivery.files import explained
 from anchor.delivery.reconciler import Reconciler
 from anchor.delivery.target import Change, DeliveryError, NoKeysError
-from anchor.runner.run import Run
+from anchor.runner.command import CommandError, describe_exit
+from anchor.runner.supervisor import Stopped, Supervisor
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.cli.parse.actions import RunSubcommand
     from anchor.delivery.files import Content
+    from anchor.delivery.journal import Journal
     from anchor.delivery.source import Input
+    from anchor.runner.command import Command
+    from anchor.runner.supervisor import Reporter
 
-COMMAND_SECONDS = 120.0
 
 _PLACEHOLDER = re.compile(r"""(["']?)\{\}\1""")  # with any quotes, because the path gets its own
 
@@ -43,134 +38,128 @@ class ExitError(DeliveryError):
     """The check or the command has run to its end, and has failed."""
 
 
-class Commands:
-    """Runs the check and the command, one at a time. They may leave daemons behind."""
-
-    def __init__(self, plan: RunSubcommand) -> None:
-        self._plan = plan
-        self._seconds = plan.seconds("command-timeout") or COMMAND_SECONDS
-        self._woken = threading.Event()
-        self._is_stopped = False
-
-    def run(self, subject: str, command: tuple[str, ...]) -> None:
-        """Raise DeliveryError, which begins with ``subject``, unless the command succeeds."""
-        exited = threading.Event()
-
-        def on_exit(_event: str) -> None:
-            exited.set()
-            self._woken.set()
-
-        self._woken.clear()
-        if self._is_stopped:
-            raise DeliveryError(f"{subject} did not run, because sync was stopped")
-        try:
-            run = Run(replace(self._plan, command=command), {}, on_exit, keeps_daemons=True)
-        except OSError as error:
-            raise DeliveryError(f"{subject} cannot be started: {error.strerror}") from None
-        with run:
-            self._woken.wait(self._seconds)
-            if not exited.is_set():
-                run.stop()
-                exited.wait()
-                if self._is_stopped:
-                    raise DeliveryError(f"{subject} was interrupted, because sync was stopped")
-                limit = f"{self._seconds:g} s (--command-timeout)"
-                raise DeliveryError(f"{subject} was stopped, because it ran for more than {limit}")
-        if run.exit_code:
-            raise ExitError(f"{subject} {describe_exit(run.exit_code)}")
-
-    def stop(self) -> None:
-        """End the running command, and start no other. Any thread may call this."""
-        self._is_stopped = True
-        self._woken.set()
-
-
+@dataclass(kw_only=True)
 class FileTarget:
-    """A file or directory with its check and its command. See ``Target``."""
+    """A file or directory. The check and the command's words may be empty. See ``Target``."""
 
-    def __init__(self, plan: RunSubcommand, journal: Journal, commands: Commands) -> None:
-        self._plan = plan
-        self._render = _renderer(plan)
-        self._journal = journal
-        self._commands = commands
-        self._path = journal.destination.path
-        self._check: str = plan.options.get("check", "")
+    journal: Journal
+    render: Callable[[Input], Content]
+    check: str
+    command: Command
+    timeout_seconds: float
+    allows_empty: bool
+    is_in_rollout: bool
+    supervisor: Supervisor
+    reporter: Reporter
+
+    def __post_init__(self) -> None:
+        self._path = self.journal.destination.path
         self._rejected: dict[str, str] = {}  # why the newest content failed in place, by its digest
 
     @property
     def has_content(self) -> bool:
-        return self._journal.has_content
+        return self.journal.has_content
 
     def change_for(self, keys: Input) -> Change | None:
-        if not keys.keys and "--allow-empty" not in self._plan.switches:
+        if not keys.keys and not self.allows_empty:
             reason = f"there are no keys, so {self._path} stays as it is"
             raise NoKeysError(f"{reason}; --allow-empty would write it without any")
-        content = self._render(keys)
+        content = self.render(keys)
         digest = _digest(content)
         if digest in self._rejected:
             raise DeliveryError(self._rejected[digest])
         self._rejected.clear()
         with explained(self._path):
-            if self._journal.is_confirmed(content):
-                self._journal.confirm(content)  # A file that already held its key goes with it.
+            if self.journal.is_confirmed(content):
+                self.journal.confirm(content)  # A file that already held its key goes with it.
                 return None
         return Change(digest, partial(self._apply, content, keys.revision))
 
     def revert(self) -> None:
         with explained(self._path):
-            self._journal.restore()
-            if self._journal.is_reload_owed and self.has_content:
+            self.journal.restore()
+            if self.journal.is_reload_owed and self.has_content:
                 self._reload()
-            self._journal.confirm()
+            self.journal.confirm()
 
     def retry_reload(self) -> None:
         """Run the command for the installed content, if that is owed. Raises DeliveryError."""
-        if self._journal.is_reload_owed:
+        if self.journal.is_reload_owed:
             self._reload()
             with explained(self._path):
-                self._journal.confirm()
+                self.journal.confirm()
 
     def _apply(self, content: Content, revision: int) -> None:
-        journal = self._journal
-        checks_in_place = bool(self._check) and "{}" not in self._check
+        journal = self.journal
+        checks_in_place = bool(self.check) and "{}" not in self.check
         with explained(self._path):
-            if "{}" in self._check:
+            if "{}" in self.check:
                 with journal.destination.candidate(content, journal.directory) as path:
-                    self._run_check(_PLACEHOLDER.sub(lambda _: shlex.quote(str(path)), self._check))
+                    self._run_check(_PLACEHOLDER.sub(lambda _: shlex.quote(str(path)), self.check))
             try:
-                journal.install(content, is_final=not (checks_in_place or self._plan.command))
+                journal.install(content, is_final=not (checks_in_place or self.command.words))
                 if checks_in_place:
-                    self._run_check(self._check)
-                if self._plan.command:
+                    self._run_check(self.check)
+                if self.command.words:
                     journal.owe_reload()
             except (OSError, DeliveryError) as error:
                 journal.restore()
                 # Each retry would show the bad content to readers. A rollout has its own record.
-                if isinstance(error, ExitError) and "rollout" not in self._plan.options:
+                if isinstance(error, ExitError) and not self.is_in_rollout:
                     advice = "change the keys, or restart sync to try again"
                     self._rejected[_digest(content)] = reason = f"{error}; {advice}"
                     raise DeliveryError(reason) from None
                 raise
             self._reload()
             journal.confirm(content)
-        print_line(f"{_subject(self._plan)}: {self._path} is at revision {revision}", INFO)
+        self.reporter.info(f"{self._path} is at revision {revision}")
 
     def _run_check(self, line: str) -> None:
         subject = f"the new content of {self._path} was rejected: the check"
-        self._commands.run(subject, ("/bin/sh", "-c", line))
+        self._run(subject, self.command.shell(line))
 
     def _reload(self) -> None:
-        if command := self._plan.command:
+        if self.command.words:
             try:
-                self._commands.run(f"the command {printable(command[0], 80)}", command)
+                self._run(f"the command {self.command.name}", self.command)
             except DeliveryError as error:
                 raise ReloadError(str(error)) from None
+
+    def _run(self, subject: str, command: Command) -> None:
+        """Raise DeliveryError, which begins with ``subject``, unless the command succeeds."""
+        try:
+            run = self.supervisor.start(command)
+        except CommandError as error:
+            raise DeliveryError(f"{subject} cannot be started: {error.reason}") from None
+        except Stopped:
+            raise DeliveryError(f"{subject} did not run, because sync was stopped") from None
+        if not run.wait(self.timeout_seconds):
+            run.stop()
+            run.wait()
+            limit = f"{self.timeout_seconds:g} s (--command-timeout)"
+            raise DeliveryError(f"{subject} was stopped, because it ran for more than {limit}")
+        if run.is_stopping:
+            raise DeliveryError(f"{subject} was interrupted, because sync was stopped")
+        if run.exit_code:
+            raise ExitError(f"{subject} {describe_exit(run.exit_code)}")
 
 
 class FileReconciler(Reconciler):
     """Also runs an owed reload while no newer content can be had. A rollout reverts instead."""
 
     _target: FileTarget
+
+    def start_once(self, on_end: Callable[[BaseException | None], object]) -> None:
+        """Run one step in a new thread. ``on_end`` gets its error, if any."""
+
+        def run() -> None:
+            try:
+                self.step()
+                on_end(None)
+            except BaseException as error:  # noqa: BLE001 - the main thread raises it
+                on_end(error)
+
+        threading.Thread(target=run, daemon=True, name="reconciler").start()
 
     def step(self) -> None:
         try:
@@ -189,16 +178,3 @@ def _digest(content: Content) -> str:
     if isinstance(content, dict):
         content = repr(sorted((name, _digest(data)) for name, data in content.items())).encode()
     return hashlib.sha256(content).hexdigest()
-
-
-def _renderer(plan: RunSubcommand) -> Callable[[Input], Content]:
-    if "template" in plan.options:
-        from anchor.delivery.templates.template import Template  # noqa: PLC0415 - it loads Jinja2
-
-        allows_empty = "--allow-empty" in plan.switches
-        return Template(plan.options["template"], warn_of_skipped, allows_empty=allows_empty).render
-    return partial(render, plan.options["format"], typed=TYPED_SWITCH.flag in plan.switches)
-
-
-def _subject(plan: RunSubcommand) -> str:
-    return f"sync {printable(' '.join(plan.operands), 80)}"

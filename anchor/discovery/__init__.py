@@ -1,1 +1,1 @@
-"""Service discovery: the subcommands ``register`` and ``services``."""
+"""Service discovery for any program: ``registrar.Registrar`` is the work of ``register``."""

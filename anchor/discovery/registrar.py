@@ -1,37 +1,36 @@
-"""Keeps an instance's key while it is healthy."""
+"""Keeps an instance's key while the instance is healthy, and drains it before its command stops.
+
+The main thread decides when the command stops, and only a signal makes it do so. The checks and the
+requests to the cluster have their own threads, so neither their delays nor their errors reach it.
+
+In the foreground of a terminal, Ctrl-C reaches the command directly, and leaves no time to drain.
+"""
 
 from __future__ import annotations
 
 import contextlib
-import os
 import queue
 import signal
 import threading
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
-from anchor.cli.commands.dispatch import connect
-from anchor.cli.serve.children import describe_exit
-from anchor.cli.terminal.errors import INFO, WARNING, fail, print_error, print_line
-from anchor.cli.terminal.output import ERROR, OK, describe_error
 from anchor.client import ClientError
 from anchor.client.clock import clock
 from anchor.client.core.backoff import MAX_BACKOFF_SECONDS, Delays
-from anchor.client.core.credentials import VARIABLES
-from anchor.client.core.token_file import TokenFile
-from anchor.client.discovery.handles import TTL_SECONDS
-from anchor.conventions import instances
-from anchor.runner import service
+from anchor.client.discovery.blocking import close_registrations
 from anchor.runner.checks import CheckError, Health, check_of
-from anchor.runner.run import EXITED, Run
+from anchor.runner.command import describe_exit
+from anchor.runner.supervisor import SERVER, Signal, Supervisor
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Registration
-
-INTERVAL_SECONDS, TIMEOUT_SECONDS, RISE, FALL = 2.0, 2.0, 2, 3
+    from anchor.runner.command import Command
+    from anchor.runner.run import Run
+    from anchor.runner.supervisor import Reporter
 
 DRAIN_SECONDS = 3.0
 """``sync`` delays a change by up to 2 s while others follow, and the proxy must then reload."""
@@ -43,119 +42,74 @@ _FIRST_INTERVAL_SECONDS = 0.1
 _POLL_SECONDS = 0.25
 
 
-class _Signal(NamedTuple):
-    number: int
-    is_from_terminal: bool
-    received_at: float
+@dataclass(kw_only=True)
+class Registrar:
+    """Runs the command and the checks of one instance. ``check`` and the command may be empty."""
 
+    open_registration: Callable[[Callable[[Exception], None]], Registration]
+    """Takes a callback for errors, and returns a registration that is not healthy yet."""
+    command: Command
+    check: str
+    health: Health
+    drain_seconds: float
+    reporter: Reporter
 
-def _open_registration(plan: RunSubcommand, on_error: Callable[[Exception], None]) -> Registration:
-    """Return a registration that is not healthy yet. It waits for no node."""
-    if (path := os.environ.get(VARIABLES["token_file"])) and not os.environ.get(VARIABLES["token"]):
-        TokenFile(path).current()  # The kind of token decides for good whether a client uses TLS.
-    return connect(plan, sessions=True).register(
-        *plan.operands,
-        meta=dict(plan.options.get("meta", ())),
-        ttl=plan.seconds("ttl") or TTL_SECONDS,
-        prefix=plan.options.get("prefix", instances.PREFIX),
-        healthy=False,
-        on_error=on_error,
-    )
-
-
-class _Supervisor:
-    """Runs the command and the checks of one registration."""
-
-    def __init__(self, plan: RunSubcommand) -> None:
-        self._plan = plan
+    def __post_init__(self) -> None:
         self._registration: Registration | None = None  # until the credentials can be read
-        self._events: queue.SimpleQueue[_Signal | str] = queue.SimpleQueue()  # or the run's events
-        self._subject = f"register {plan.operands[0]}"
-        self._shares_group = bool(plan.command) and service.is_in_foreground()
-        self._command: Run | None = None
+        self._events: queue.SimpleQueue[Signal | Run] = queue.SimpleQueue()  # a stop, or an exit
         self._started = threading.Event()
         self._left = threading.Event()
         self._was_registered = self._is_reported = self._is_unhealthy = False
 
-    def has_key(self) -> bool:
+    def _has_key(self) -> bool:
         return self._registration is not None and self._registration.is_registered
 
     def run(self) -> int:
-        service.receive_signals(
-            lambda number, is_from_terminal: self._events.put(
-                _Signal(number, is_from_terminal, clock())
-            )
-        )
+        """Return the command's exit code, or 0 without a command. Raises CommandError."""
+        supervisor = Supervisor(SERVER, self.reporter, drain=self._events.put)
         # It starts first, because a lack of threads must not end a running command.
         threading.Thread(target=self._register, daemon=True, name="checks").start()
-        if self._plan.command:
-            try:
-                self._command = Run(
-                    self._plan, {}, self._events.put, stdin=True, shares_group=self._shares_group,
-                    grace_seconds=service.grace_seconds(self._plan),
-                    on_command_exit=lambda: self._events.put("command exited"),
-                )  # fmt: skip
-            except OSError as error:
-                return fail(self._subject, service.describe_start_error(self._plan, error), ERROR)
+        run = supervisor.start(self.command, self._events.put) if self.command.words else None
         self._started.set()
         while (event := self._next_event(_POLL_SECONDS)) is None:
             self._report()
-        if isinstance(event, _Signal):
-            event = self._stop(event)
-        elif self._command is not None:
-            self._leave(f"the command {describe_exit(self._command.exit_code)}")
-        if self._command is None:
-            return OK
-        while event != EXITED:
-            if isinstance(event, _Signal):
-                self._forward(event)
-            event = self._events.get()
-        self._command.close()
-        return service.shell_exit_code(self._command.exit_code)
+        if isinstance(event, Signal):
+            self._report()
+            self._leave(f"stopped by {signal.Signals(event.number).name}")
+            supervisor.stop(self._drain(event))
+        else:
+            self._leave(f"the command {describe_exit(event.exit_code)}")
+        if run is not None:
+            run.wait()
+        if self._has_key():
+            self.reporter.error("could not remove the key", "it will expire")
+        close_registrations(None, "register exited", 0)  # Do not wait for the cluster again.
+        return 0 if run is None else run.exit_code
 
-    def _stop(self, first: _Signal) -> str | None:
-        """Deregister, drain and signal the command. Return the run's event if it came first."""
-        self._report()
-        self._leave(f"stopped by {signal.Signals(first.number).name}")
-        seconds = self._plan.seconds("drain")
-        seconds = DRAIN_SECONDS if seconds is None else seconds
-        if seconds and self._was_registered and not self._has_reached_command(first):
-            print_line(f"{self._subject}: draining for {seconds:g} s", INFO)
-            drained_at, had_key = clock() + seconds, self.has_key()
+    def _drain(self, first: Signal) -> Signal:
+        """Wait for proxies, a second signal or an exit. Return the signal for the command."""
+        seconds = self.drain_seconds
+        if seconds and self._was_registered and not first.has_reached_command:
+            self.reporter.info(f"draining for {seconds:g} s")
+            drained_at, had_key = clock() + seconds, self._has_key()
             while (remaining := drained_at - clock()) > 0:
-                if isinstance(event := self._next_event(min(remaining, _POLL_SECONDS)), str):
-                    return event
-                if had_key and not self.has_key():  # A failover has delayed the removal.
+                if event := self._next_event(min(remaining, _POLL_SECONDS)):
+                    if not isinstance(event, Signal):
+                        break
+                    if event.received_at > first.received_at + ECHO_SECONDS:
+                        return event
+                if had_key and not self._has_key():  # A failover has delayed the removal.
                     drained_at, had_key = clock() + seconds, False
-                if event and event.received_at > first.received_at + ECHO_SECONDS:
-                    first = event
-                    break
-        if self._command is not None:
-            self._forward(first)
-            self._command.set_deadline(clock() + service.grace_seconds(self._plan))
-        return None
+        return first
 
-    def _next_event(self, seconds: float) -> _Signal | str | None:
-        """Return a request to stop or an event of the run. Other signals go to the command."""
+    def _next_event(self, seconds: float) -> Signal | Run | None:
         with contextlib.suppress(queue.Empty):
-            event = self._events.get(timeout=seconds)
-            if isinstance(event, str) or event.number in {signal.SIGTERM, signal.SIGINT}:
-                return event
-            if self._command is None and event.number in {signal.SIGHUP, signal.SIGQUIT}:
-                return event
-            self._forward(event)
+            return self._events.get(timeout=seconds)
         return None
-
-    def _forward(self, received: _Signal) -> None:
-        if self._command is not None and not self._has_reached_command(received):
-            self._command.forward(received.number)
-
-    def _has_reached_command(self, received: _Signal) -> bool:
-        return received.is_from_terminal and self._shares_group
 
     def _leave(self, reason: str) -> None:
         self._left.set()
-        print_line(f"{self._subject}: deregistering: {reason}", INFO)
+        self.reporter.info(f"deregistering: {reason}")
         if self._registration is not None:
             self._registration.close(reason)
 
@@ -168,39 +122,39 @@ class _Supervisor:
             elif not self._is_reported:
                 self._is_reported = True
                 place = f"{registration.instance.address} as {registration.key}"
-                print_line(f"{self._subject}: registered {place}", INFO)
+                self.reporter.info(f"registered {place}")
 
     def _report_error(self, error: Exception) -> None:
         self._is_reported = False
-        reason = describe_error(error) if isinstance(error, ClientError) else repr(error)
-        print_error(f"{self._subject}: {reason}; trying again")
+        self.reporter.error(
+            error if isinstance(error, ClientError) else repr(error), "trying again"
+        )
 
     def _register(self) -> None:
         self._started.wait()
         reported, delays = "", Delays(_POLL_SECONDS, MAX_BACKOFF_SECONDS)
         while self._registration is None:
             try:
-                self._registration = _open_registration(self._plan, self._report_error)
+                self._registration = self.open_registration(self._report_error)
             except Exception as error:  # noqa: BLE001 - an unreadable token, or a lack of threads
                 if repr(error) != reported:
                     self._report_error(error)
                 reported = repr(error)
                 time.sleep(delays.next())
-        if "check" in self._plan.options:
+        if self.check:
             self._run_checks(self._registration)
         elif not self._left.is_set():
             self._registration.set_healthy(True)
 
     def _run_checks(self, registration: Registration) -> None:
-        plan, reasons = self._plan, set[str]()  # those printed since it was last healthy
-        check = check_of(plan, registration.instance)
-        health = Health(plan.options.get("rise", RISE), plan.options.get("fall", FALL))
-        interval_seconds = plan.seconds("check-interval") or INTERVAL_SECONDS
+        reasons = set[str]()  # those printed since it was last healthy
+        health, instance = self.health, registration.instance
+        check = check_of(self.check, self.command, (instance.host, instance.port))
         started_at, seconds = clock(), 0.0
         while not self._left.wait(seconds):
             reason = output = ""
             try:
-                check(plan.seconds("check-timeout") or TIMEOUT_SECONDS)
+                check(health.timeout_seconds)
             except CheckError as error:
                 reason, output = str(error), error.output and f"; its output: {error.output}"
             if self._left.is_set():
@@ -217,8 +171,7 @@ class _Supervisor:
                 self._is_reported = False  # ``_report`` may miss a short absence of the key.
                 registration.set_healthy(False, f"unhealthy: {reason}")
                 state = "unhealthy" if health.has_passed else "not healthy yet"
-                print_line(f"{self._subject}: {state}: {reason}{output}", WARNING)
-            early_seconds = max(_FIRST_INTERVAL_SECONDS, (clock() - started_at) / 4)
-            seconds = min(
-                interval_seconds, interval_seconds if health.has_passed else early_seconds
-            )
+                self.reporter.warning(f"{state}: {reason}{output}")
+            seconds = health.interval_seconds
+            if not health.has_passed:
+                seconds = min(seconds, max(_FIRST_INTERVAL_SECONDS, (clock() - started_at) / 4))

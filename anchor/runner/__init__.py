@@ -1,11 +1,11 @@
-"""Runs a user's command so that stopping it stops all its descendants.
+"""Runs a user's command, with one policy for signals, time limits, descriptors and exits.
 
-1. Create a :class:`anchor.runner.run.Run`, and use it as a context manager.
-2. Wait for the event ``EXITED``. Meanwhile, call ``signal`` or ``stop``.
-3. Leave the block, and read ``exit_code``. Only now release what guarded the command.
+1. Create a :class:`anchor.runner.supervisor.Supervisor` before any other thread starts.
+2. Pass a ``Command`` to its ``start``, which returns a ``Run``.
+3. Call the run's ``wait``, and read ``exit_code``. Only now release what guarded the command.
 
 The command's parent is a small helper process (:mod:`anchor.runner.reaper`), which kills the
 run if this process is killed, or is paused past the run's deadline. If the reaper is killed, this
-process adopts the run's processes and kills them. For a run that started beside another, it kills
-only the command's process group.
+process adopts the run's processes and kills them. For a run that started beside another, as a
+health check does, it kills only the command's process group.
 """

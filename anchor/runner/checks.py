@@ -1,4 +1,4 @@
-"""The health checks of ``register``, and the thresholds that turn their results into a state."""
+"""Health checks, and the thresholds that turn their results into a state."""
 
 from __future__ import annotations
 
@@ -10,23 +10,23 @@ import re
 import select
 import shutil
 import ssl
-import threading
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import TYPE_CHECKING
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 
-from anchor.cli.serve.children import describe_exit
 from anchor.client.clock import clock
 from anchor.client.core.credentials import Credentials, is_not_tls
 from anchor.client.sync_io import Connection, open_socket, run_sync
+from anchor.runner.command import CommandError, describe_exit
 from anchor.runner.run import Run
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.cli.parse.actions import RunSubcommand
-    from anchor.conventions.instances import Instance
+    from anchor.runner.command import Command
+
+INTERVAL_SECONDS, TIMEOUT_SECONDS, RISE, FALL = 2.0, 2.0, 2, 3
 
 _MAX_BODY_BYTES = 64 * 1024  # Closing without reading would fill the service's log with resets.
 _MAX_OUTPUT_BYTES = 300
@@ -64,14 +64,16 @@ def parse_check(text: str) -> str:
     return text
 
 
-def check_of(plan: RunSubcommand, instance: Instance) -> Callable[[float], None]:
-    """Return the plan's check, which takes a time limit in seconds and raises CheckError."""
-    text = plan.options["check"]
+def check_of(text: str, command: Command, address: tuple[str, int]) -> Callable[[float], None]:
+    """Return a check, which takes a time limit in seconds and raises CheckError.
+
+    ``tcp`` connects to ``address``, and a shell command gets the variables of ``command``.
+    """
     if text == "tcp":
-        return partial(_attempt, "the TCP check", partial(_connect, instance))
+        return partial(_attempt, "the TCP check", partial(_connect, *address))
     if _URL.match(text):
         return partial(_attempt, "the HTTP check", partial(_get, text))
-    return partial(_attempt, "the check command", _Command(plan, text).run)
+    return partial(_attempt, "the check command", _Command(command.shell(text)).run)
 
 
 def _attempt(subject: str, check: Callable[[float], None], seconds: float) -> None:
@@ -87,6 +89,8 @@ def _attempt(subject: str, check: Callable[[float], None], seconds: float) -> No
     except OSError as error:
         reason = f"failed: {error.strerror or 'the connection was closed'}"
         reason = "reached a port without TLS" if is_not_tls(error) else reason
+    except CommandError as error:
+        reason = f"failed: {error.reason}"
     except http.client.HTTPException:
         reason = "got no valid HTTP response"
     except Exception as error:  # noqa: BLE001 - later checks must run, as after a lack of threads
@@ -94,8 +98,8 @@ def _attempt(subject: str, check: Callable[[float], None], seconds: float) -> No
     raise CheckError(f"{subject} {reason}")
 
 
-def _connect(instance: Instance, deadline: float) -> None:
-    run_sync(open_socket(instance.host, instance.port, deadline)).close()
+def _connect(host: str, port: int, deadline: float) -> None:
+    run_sync(open_socket(host, port, deadline)).close()
 
 
 @cache
@@ -134,19 +138,17 @@ def _get(text: str, deadline: float) -> None:
 class _Command:
     """A shell command. All its processes are killed when it exits, and at the deadline."""
 
-    def __init__(self, plan: RunSubcommand, text: str) -> None:
-        self._plan = replace(plan, command=("/bin/sh", "-c", text))
-        self._last: tuple[Run, threading.Event] | None = None
+    def __init__(self, command: Command) -> None:
+        self._command = command._replace(grace_seconds=0)
+        self._last: Run | None = None
 
     def run(self, deadline: float) -> None:
         self._await_last(deadline)
-        exited, output = threading.Event(), b""
+        output = b""
         read_end, write_end = os.pipe()
         with os.fdopen(read_end, "rb", buffering=0) as pipe:
             with os.fdopen(write_end, "wb", buffering=0):
-                run = Run(self._plan, {}, lambda _: exited.set(), output=write_end,
-                          grace_seconds=0, deadline=deadline)  # fmt: skip
-            self._last = run, exited
+                self._last = run = Run(self._command, output=write_end, deadline=deadline)
             while clock() < deadline and select.select([pipe], [], [], _until(deadline))[0]:
                 if not (chunk := pipe.read(65536)):
                     break
@@ -161,12 +163,8 @@ class _Command:
 
     def _await_last(self, deadline: float) -> None:
         """Raise TimeoutError while a process hangs in the kernel, so that no others join it."""
-        if self._last is not None:
-            run, exited = self._last
-            if not exited.wait(_until(deadline)):
-                raise TimeoutError
-            run.close()
-            self._last = None
+        if self._last is not None and not self._last.wait(_until(deadline)):
+            raise TimeoutError
 
 
 def _until(deadline: float) -> float:
@@ -182,6 +180,8 @@ class Health:
 
     rise: int
     fall: int
+    interval_seconds: float = INTERVAL_SECONDS
+    timeout_seconds: float = TIMEOUT_SECONDS
     is_healthy: bool = field(default=False, init=False)
     has_passed: bool = field(default=False, init=False)
     _contrary_results: int = field(default=0, init=False)

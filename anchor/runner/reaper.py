@@ -11,7 +11,7 @@ to its owner, the process that started it, in lines on a socket:
 - The owner sends ``signal NUMBER``, ``forward NUMBER`` and ``deadline TIME``. The end of the
   stream kills the run.
 - The reaper sends the command's process ID, or a negated ``errno``, and later the exit code. It
-  sends ``leftovers CODE`` in between if the command exits before its descendants.
+  sends ``leftovers CODE NAMES`` in between if the command exits before its descendants.
 
 Without subreapers or ``/proc``, as on macOS, only the command's process group can be stopped.
 """
@@ -28,17 +28,23 @@ import time
 TYPE_CHECKING = False  # ``typing`` and ``signal`` are slow to import
 if TYPE_CHECKING:
     import signal
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, MutableMapping
+    from typing import NoReturn
 else:
     import _signal as signal
 
 TERMINATION_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
+FORWARDED_SIGNALS = (
+    *TERMINATION_SIGNALS, signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH, signal.SIGALRM,
+    *range(getattr(signal, "SIGRTMIN", signal.NSIG), signal.NSIG),
+)  # fmt: skip
 NEVER = float("inf")
 
 PR_SET_PDEATHSIG, PR_SET_NAME, PR_SET_CHILD_SUBREAPER = 1, 15, 36
 
 _NAME = b"command-reaper"
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # the client's clock
+_MAX_NAMES = 5
 _POLL_SECONDS = 0.05
 _WARNING_SECONDS = 5.0  # until processes that survive SIGKILL are reported
 
@@ -52,6 +58,24 @@ def prctl(option: int, value: int | bytes) -> bool:
         return not ctypes.CDLL(None).prctl(option, argument, *[ctypes.c_ulong(0)] * 3)
     except (ImportError, OSError, AttributeError):
         return False
+
+
+def take_over_variables(environment: MutableMapping[bytes, bytes], parent: int) -> None:
+    """Address systemd's sockets and watchdog to this process, if they were the parent's.
+
+    See sd_listen_fds(3) and sd_watchdog_enabled(3).
+    """
+    environment.pop(b"LISTEN_PIDFDID", None)  # an optional second ID of the same process
+    for name in (b"LISTEN_PID", b"WATCHDOG_PID"):
+        if environment.get(name) == b"%d" % parent:
+            environment[name] = b"%d" % os.getpid()
+
+
+def execute(command: list[bytes], environment: dict[bytes, bytes]) -> NoReturn:
+    """Replace this process with the command. Raises OSError."""
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
+        signal.signal(number, signal.SIG_DFL)
+    os.execvpe(command[0], command, environment)  # noqa: S606 - the user's command
 
 
 def signal_group(group: int, number: int) -> bool:
@@ -120,6 +144,12 @@ class Descendants:
         except ChildProcessError:
             return not self._is_subreaper and signal_group(self._command, 0)
         return self._is_subreaper or self.exit_code is None or signal_group(self._command, 0)
+
+    def names(self) -> bytes:
+        """Name some of the processes that have lost their parent."""
+        orphans = _child_lister()(os.readlink("/proc/self")) if self._is_subreaper else []
+        names = {b" ".join(_status(process).get(b"Name", [])) for process in orphans}
+        return b", ".join(sorted(names)[:_MAX_NAMES]) or b"its process group"
 
     def signal(self, number: int) -> None:
         """Send a signal to all processes, and continue those that are stopped.
@@ -202,12 +232,13 @@ def _write(descriptor: int, data: bytes) -> None:
 # --------------------------------------------------------------------- the reaper process
 
 
-def main(
+def main(  # noqa: PLR0913, PLR0917 - one for each policy of a run
     command: list[bytes],
     environment: dict[bytes, bytes],
     deadline: float,
     grace_seconds: float,
     keeps_daemons: bool,  # noqa: FBT001 - the arguments arrive as a tuple
+    inherits_descriptors: bool,  # noqa: FBT001
 ) -> None:
     """Run the command. The socket's descriptor is the interpreter's only argument."""
     channel, owner = int(sys.argv[1]), os.getppid()
@@ -219,10 +250,12 @@ def main(
         if os.getppid() == owner:  # ``kill $PPID`` in a script means the owner
             _send(owner, number)
 
-    for number in TERMINATION_SIGNALS:
+    for number in FORWARDED_SIGNALS:
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, forward)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())  # The owner may block those that it waits for.
+    if inherits_descriptors:
+        take_over_variables(environment, owner)
     try:
         pid = _spawn(command, environment)
     except OSError as error:
@@ -246,11 +279,10 @@ def _spawn(command: list[bytes], environment: dict[bytes, bytes]) -> int:
         try:
             if os.getpgrp() == reaper:
                 os.setpgid(0, 0)
-            for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
-                signal.signal(number, signal.SIG_DFL)
+            take_over_variables(environment, reaper)
             prctl(PR_SET_PDEATHSIG, signal.SIGKILL)  # in case the owner is killed with the reaper
             if os.getppid() == reaper:
-                os.execvpe(command[0], command, environment)  # noqa: S606 - the user's command
+                execute(command, environment)
         except OSError as error:
             os.write(write_end, b"%d" % (error.errno or 1))
         finally:
@@ -273,7 +305,7 @@ def _supervise(  # noqa: C901 - one event loop
     while run.reap() and not (keeps_daemons and run.exit_code is not None):
         now = time.clock_gettime(_CLOCK)
         if run.exit_code is not None and grace_end == NEVER:
-            _write(channel, b"leftovers %d\n" % run.exit_code)
+            _write(channel, b"leftovers %d %b\n" % (run.exit_code, run.names()))
             grace_end = now + grace_seconds
             if now > terminated_at + grace_seconds:  # a second SIGTERM could abort a cleanup
                 run.signal(signal.SIGTERM)

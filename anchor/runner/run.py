@@ -15,32 +15,22 @@ from typing import TYPE_CHECKING, Self
 
 from anchor.client.clock import clock
 from anchor.runner import reaper
+from anchor.runner.command import CommandError
 from anchor.system import interpreter
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable
 
-    from anchor.cli.parse.actions import RunSubcommand
-
-EXITED = "exited"
-"""The event for the end of a run: the command has exited, and so has all that had to be stopped."""
-
-GRACE_SECONDS = 5.0
-"""The default time from SIGTERM to SIGKILL."""
+    from anchor.runner.command import Command
 
 # The reaper gets its source and the command on its socket. So an upgrade that replaces our files
 # does not affect later runs, and a ``pkill -f`` for anchor or the command does not match it.
 _REAPER_SOURCE = interpreter.read_file(reaper.__file__)
+_FLAGS = "-PS" if "PYTHONHOME" in os.environ and not sys.flags.ignore_environment else "-IS"
 _BOOTSTRAP = (
     "import marshal,sys;s,a=marshal.load(open(int(sys.argv[1]),'rb',closefd=False));"
     "exec(s);main(*a)"
 )
-
-
-def environment_of(plan: RunSubcommand, variables: Mapping[str, bytes]) -> dict[bytes, bytes]:
-    """Return the environment of the plan's command: ours, the endpoints and ``variables``."""
-    variables = {"ANCHOR_ENDPOINTS": ",".join(plan.endpoints).encode(), **variables}
-    return {**os.environb, **{name.encode(): value for name, value in variables.items()}}
 
 
 class Run:
@@ -48,33 +38,59 @@ class Run:
 
     def __init__(  # noqa: PLR0913 - the policies are optional keywords
         self,
-        plan: RunSubcommand,
-        variables: Mapping[str, bytes],
-        on_event: Callable[[str], None],
+        command: Command,
+        on_exit: Callable[[Run], object] = lambda _: None,
         *,
         stdin: bool = False,
+        inherits_descriptors: bool = False,
         shares_group: bool = False,
         keeps_daemons: bool = False,
-        grace_seconds: float = GRACE_SECONDS,
         deadline: float = reaper.NEVER,
         output: int | None = None,
-        on_command_exit: Callable[[], None] = lambda: None,
     ) -> None:
-        """Start the plan's command in a new process group. Raises OSError.
+        """Start the command in a new process group, or in ours. Raises CommandError.
 
-        ``on_event`` is called with EXITED in another thread. If descendants outlive the command,
-        ``on_command_exit`` is called first. ``output`` replaces standard output and error.
-        The command inherits standard input only if ``stdin`` is true. Processes that it leaves
-        behind get SIGTERM, and SIGKILL after ``grace_seconds``. With ``keeps_daemons``, they stay
-        if the run was never signaled. For ``deadline``, see ``set_deadline``. With
-        ``shares_group``, the command stays in our process group, and so can use our terminal.
+        Processes that it leaves behind get SIGTERM, and SIGKILL after its grace period. With
+        ``keeps_daemons``, they stay if the run was never signaled. ``on_exit`` is called in another
+        thread when the command exits, and again when any such processes are gone. ``output``
+        replaces standard output and error. For ``deadline``, see ``set_deadline``.
         """
         self.exit_code = -signal.SIGKILL.value
-        """The command's, once it has exited; the negated number if a signal killed it."""
-        environment = environment_of(plan, variables)
-        command = [os.fsencode(word) for word in plan.command]
-        arguments = command, environment, deadline, grace_seconds, keeps_daemons
-        self._on_event, self._on_command_exit = on_event, on_command_exit
+        """The command's, once it ``has_exited``; the negated number if a signal killed it."""
+        self.leftovers = ""
+        """The names of the processes that outlive the command, until they are gone."""
+        self.has_exited = self.is_stopping = False
+        self.was_interrupted = False
+        """Whether it got a SIGINT or SIGQUIT that it was free to survive."""
+        self._on_exit, self._grace_seconds = on_exit, command.grace_seconds
+        self._kill_at = reaper.NEVER
+        self._sending = threading.Lock()
+        arguments = (
+            [*map(os.fsencode, command.words)], command.environment(), deadline,
+            command.grace_seconds, keeps_daemons, inherits_descriptors,
+        )  # fmt: skip
+
+        def spawn(channel: int) -> subprocess.Popen[bytes]:
+            os.set_inheritable(channel, inherits_descriptors)  # unlike all else that Python opens
+            return subprocess.Popen(  # noqa: S603 - our own program
+                [interpreter.executable(), _FLAGS, "-c", _BOOTSTRAP, str(channel)],
+                stdin=None if stdin else subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                close_fds=not inherits_descriptors,
+                pass_fds=[] if inherits_descriptors else [channel],
+                # Out of the reach of the terminal and of a kill of our group, or it leaves later.
+                process_group=None if shares_group else 0,
+            )
+
+        try:
+            self._start(spawn, marshal.dumps((_REAPER_SOURCE, arguments)))
+        except OSError as error:
+            raise CommandError(command.name, error.strerror) from None
+        self._waiter = threading.Thread(target=self._wait, daemon=True, name="run")
+        self._waiter.start()
+
+    def _start(self, spawn: Callable[[int], subprocess.Popen[bytes]], program: bytes) -> None:
         self._channel, other_end = socket.socketpair()
         self._replies = self._channel.makefile("rb")
         with contextlib.ExitStack() as on_failure, other_end:
@@ -83,11 +99,9 @@ class Run:
             # Another run, or children from before an ``exec``, must not be taken for this run's.
             self._is_subreaper = not _has_children() and _adopt_orphans(True)
             on_failure.callback(self._stop_adopting)
-            self._reaper = _start_reaper(
-                other_end.fileno(), output, stdin=stdin, shares_group=shares_group
-            )
+            self._reaper = spawn(other_end.fileno())
             other_end.close()
-            self._send(marshal.dumps((_REAPER_SOURCE, arguments)))
+            self._send(program)
             self._pid = self._receive() or 0
             if self._pid < 0:
                 self._reaper.wait()
@@ -95,14 +109,13 @@ class Run:
             if not self._pid and self._reaper.wait() >= 0:
                 raise OSError(errno.ECHILD, f"its helper process {sys.executable} failed")
             on_failure.pop_all()
-        self._waiter = threading.Thread(target=self._wait, daemon=True, name="run")
-        self._waiter.start()
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.close()
+        self.set_deadline(0.0)
+        self.wait()
 
     def signal(self, number: int) -> None:
         """Send a termination signal to every process of the run. The command may take its time."""
@@ -116,17 +129,23 @@ class Run:
         """Have the run killed at this time of the client's ``clock``, even if we are paused."""
         self._send(b"deadline %f\n" % deadline)
 
-    def stop(self, seconds: float = GRACE_SECONDS) -> None:
-        """Send SIGTERM to every process of the run, and SIGKILL after ``seconds``."""
-        self.signal(signal.SIGTERM)
-        self.set_deadline(clock() + seconds)
+    def expect_exit(self, seconds: float | None = None) -> None:
+        """Kill the run after ``seconds`` or its grace period. Repeating this adds no time."""
+        self.is_stopping = True
+        kill_at = clock() + (self._grace_seconds if seconds is None else seconds)
+        if kill_at < self._kill_at:
+            self._kill_at = kill_at
+            self.set_deadline(kill_at)
 
-    def close(self) -> None:
-        """Kill the run unless it has ended, and wait until its processes are gone."""
-        self._hang_up()
-        self._waiter.join()
-        self._replies.close()
-        self._channel.close()
+    def stop(self, seconds: float | None = None) -> None:
+        """Send SIGTERM to every process of the run, and SIGKILL as ``expect_exit`` does."""
+        self.expect_exit(seconds)
+        self.signal(signal.SIGTERM)
+
+    def wait(self, seconds: float | None = None) -> bool:
+        """Wait until the run has ended, including all that had to be stopped; False on timeout."""
+        self._waiter.join(seconds)
+        return not self._waiter.is_alive()
 
     def _wait(self) -> None:
         if (code := self._receive()) is not None:
@@ -139,16 +158,19 @@ class Run:
             else:
                 reaper.signal_group(command, signal.SIGKILL)
         self._stop_adopting()  # before the reaper exits, so that daemons move to init
-        self._hang_up()
+        with self._sending:
+            self._replies.close()
+            self._channel.close()
         self._reaper.wait()
-        self._on_event(EXITED)
+        self.leftovers, self.has_exited = "", True
+        self._on_exit(self)
 
     def _stop_adopting(self) -> None:
         if self._is_subreaper:
             _adopt_orphans(False)
 
     def _send(self, data: bytes) -> None:
-        with contextlib.suppress(OSError):  # the run has ended
+        with self._sending, contextlib.suppress(OSError):  # the run has ended
             self._channel.sendall(data)
 
     def _receive(self) -> int | None:
@@ -156,28 +178,10 @@ class Run:
             while line := self._replies.readline():
                 if not line.startswith(b"leftovers"):
                     return int(line)
-                self.exit_code = int(line.split()[1])
-                self._on_command_exit()
+                _, code, self.leftovers = os.fsdecode(line.strip()).split(" ", 2)
+                self.exit_code, self.has_exited = int(code), True
+                self._on_exit(self)
         return None
-
-    def _hang_up(self) -> None:
-        with contextlib.suppress(OSError):
-            self._channel.shutdown(socket.SHUT_WR)
-
-
-def _start_reaper(
-    channel: int, output: int | None, *, stdin: bool, shares_group: bool
-) -> subprocess.Popen[bytes]:
-    needs_home = "PYTHONHOME" in os.environ and not sys.flags.ignore_environment
-    return subprocess.Popen(  # noqa: S603 - our own program
-        [interpreter.executable(), "-PS" if needs_home else "-IS", "-c", _BOOTSTRAP, str(channel)],
-        stdin=None if stdin else subprocess.DEVNULL,
-        stdout=output,
-        stderr=output,
-        pass_fds=[channel],
-        # Out of the reach of the terminal, and of a kill of our group. Otherwise it leaves later.
-        process_group=None if shares_group else 0,
-    )
 
 
 def _adopt_orphans(is_enabled: bool) -> bool:  # noqa: FBT001 - a setter

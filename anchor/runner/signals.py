@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import os
 
+from anchor.runner.reaper import FORWARDED_SIGNALS, TERMINATION_SIGNALS, take_over_variables
+
 TYPE_CHECKING = False  # ``typing`` and ``signal`` are slow to import
 if TYPE_CHECKING:
     import signal
@@ -18,10 +20,6 @@ if TYPE_CHECKING:
 else:
     import _signal as signal
 
-FORWARDED_SIGNALS = {
-    signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM,
-    signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH,
-}  # fmt: skip
 _TERMINAL_SIGNALS = {signal.SIGINT, signal.SIGQUIT, signal.SIGWINCH}
 _SI_KERNEL = 0x80  # siginfo_t: sent by the kernel, not by a process
 
@@ -33,6 +31,7 @@ def fork_init() -> None:
     child = os.fork()
     if child:
         _run_init(child)
+    take_over_variables(os.environb, os.getppid())
     signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
 
 
@@ -54,6 +53,13 @@ def wait_for_signal(numbers: Iterable[int]) -> tuple[int, bool]:
         return number, number in _TERMINAL_SIGNALS
     info = signal.sigwaitinfo(numbers)
     return info.si_signo, info.si_code == _SI_KERNEL and info.si_signo in _TERMINAL_SIGNALS
+
+
+def drop_signals() -> None:
+    """Survive the signals that are meant for a command, until it replaces this process."""
+    for number in FORWARDED_SIGNALS:
+        if number not in TERMINATION_SIGNALS and signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, lambda _number, _frame: None)  # It would inherit SIG_IGN.
 
 
 def _reap(child: int) -> None:

@@ -18,7 +18,7 @@ from anchor.delivery.target import DeliveryError
 from anchor.delivery.variables import variables_of
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cli.processes import COMMAND, environment, read_until, run
-from tests.cluster.processes import children_of, running_cluster
+from tests.cluster.processes import running_cluster
 
 pytestmark = pytest.mark.system
 
@@ -152,21 +152,6 @@ def test_a_command_that_cannot_start_says_why(app, words, code, message):
 
 
 @MODES
-@pytest.mark.parametrize("wrapper", [(), NAMESPACE], ids=["child", "pid1"])
-def test_signals_reach_the_command_and_not_its_workers(app, mode, wrapper):
-    if wrapper:
-        require_namespaces()
-    process = app.start(*mode, wrapper=wrapper)
-    assert line_of(process) == "started 1"
-    (pid,) = children_of(process.pid) if wrapper else (process.pid,)
-    for name in ("SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH", "SIGQUIT", "SIGINT"):
-        os.kill(pid, signal.Signals[name])
-        assert line_of(process) == name
-    os.kill(pid, signal.SIGTERM)
-    assert process.wait(60) == 7
-
-
-@MODES
 def test_orphans_are_reaped_as_pid_1(app, mode):
     require_namespaces()
     script = "pid=$(true & echo $!); while [ -e /proc/$pid ]; do sleep 0.01; done; kill -9 $$"
@@ -230,6 +215,7 @@ def test_it_waits_for_the_cluster_until_it_is_stopped(app, mode):
         endpoint = f"127.0.0.1:{closed.getsockname()[1]}"
         process = app.start(*mode, "--endpoints", endpoint, "--timeout", "200ms")
         error_of(process, endpoint)
+        process.send_signal(signal.SIGUSR1)
         process.terminate()
         assert process.wait(60) in {-signal.SIGTERM, 128 + signal.SIGTERM}
 

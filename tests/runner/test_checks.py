@@ -16,6 +16,7 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
 from anchor.conventions.instances import new_instance
 from anchor.runner.checks import CheckError, Health, check_of
+from anchor.runner.command import Command
 from tests.cluster.processes import wait_until_gone
 from tests.ports import free_ports
 from tests.waiting import eventually
@@ -32,7 +33,8 @@ def parse(*words):
 def check(text, address="127.0.0.1:1"):
     plan = parse("web", address, "--check", text)
     assert isinstance(plan, RunSubcommand), plan
-    return check_of(plan, new_instance("web", address, {}))
+    instance = new_instance("web", address, {})
+    return check_of(plan.options["check"], Command((), {}), (instance.host, instance.port))
 
 
 def reason_of(attempt, seconds=LONG):

@@ -242,8 +242,3 @@ def test_the_reaper_does_not_change_what_the_command_inherits(job):
     direct = subprocess.check_output(["sh", "-c", script], env=environment())
     result = run("lock", "same", f"--endpoints={job.endpoint}", "--", "sh", "-c", script, stdin=b"")
     assert result.stdout == direct
-
-
-def test_a_signal_to_the_commands_parent_reaches_anchor(job):
-    process = job.spawn(job.words("watch", script="kill $PPID; exec sleep 60"))
-    assert process.wait(30) == -signal.SIGTERM

@@ -18,7 +18,7 @@ import threading
 import time
 from typing import IO, TYPE_CHECKING
 
-from anchor.runner.reaper import PR_SET_PDEATHSIG, TERMINATION_SIGNALS, prctl, signal_group
+from anchor.runner.reaper import PR_SET_PDEATHSIG, prctl, signal_group
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -85,23 +85,6 @@ class Child:
         signal_group(self.pid, signal.SIGKILL)
 
 
-def describe_exit(code: int) -> str:
-    """Describe an exit code: ``exited with 1``, ``was killed by SIGKILL``."""
-    if code >= 0:
-        return f"exited with {code}"
-    try:
-        return f"was killed by {signal.Signals(-code).name}"
-    except ValueError:
-        return f"was killed by signal {-code}"
-
-
-def exit_by_signal(number: signal.Signals) -> int:
-    """Terminate this process with a signal. If it survives, as PID 1 does, return the exit code."""
-    signal.signal(number, signal.SIG_DFL)
-    os.kill(os.getpid(), number)
-    return 128 + number
-
-
 def _lines(output: IO[bytes]) -> Iterator[bytes]:
     while line := output.readline(MAX_LINE_BYTES):
         yield line.rstrip(b"\r\n")
@@ -137,13 +120,6 @@ class EventQueue:
     def wake_on_signals(self) -> None:
         """Wake the consumer on signals, so that their handlers can run and ``put`` events."""
         signal.set_wakeup_fd(self._wake_writer.fileno(), warn_on_full_buffer=False)
-
-    def on_termination_signal(self, handler: Callable[[signal.Signals], None]) -> None:
-        """Call ``handler`` for the termination signals that this process does not ignore."""
-        self.wake_on_signals()
-        for number in TERMINATION_SIGNALS:
-            if signal.getsignal(number) != signal.SIG_IGN:
-                signal.signal(number, lambda received, _: handler(signal.Signals(received)))
 
     def put(self, event: object) -> None:
         """Add an event. Safe to call from any thread or signal handler."""

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.cli.options.options import SUPERVISED_VARIABLE
 from anchor.cli.serve import preflight
-from anchor.cli.serve.children import Child, EventQueue, describe_exit
+from anchor.cli.serve.children import Child, EventQueue
 from anchor.cli.serve.logs import color_enabled
 from anchor.cli.serve.preflight import StartError
 from anchor.cli.terminal.output import ERROR, OK
@@ -30,6 +30,7 @@ from anchor.cli.terminal.streams import OutputError
 from anchor.cli.usage.help import program_name
 from anchor.client import Client, ClientError
 from anchor.client.core.operations.cluster import peers_in
+from anchor.runner.command import describe_exit
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from anchor.system.line_writer import LineWriter
 from anchor.system.supervisor import STOP_SIGNALS

@@ -112,23 +112,6 @@ def test_a_missed_run_starts_within_grace_and_the_next_one_is_logged(node):
         assert process.wait() == -signal.SIGTERM
 
 
-def test_a_signal_is_forwarded_and_the_command_may_finish(node):
-    script = "trap 'echo cleaned up; exit' HUP; echo ready; while :; do sleep 0.05; done"
-    with cron(node, "signal", "@every 50ms", script=script) as process:
-        read_until(process, "ready")
-        process.send_signal(signal.SIGHUP)
-        read_until(process, "cleaned up")
-        assert "starts" not in process.stdout.read()
-        assert process.wait() == -signal.SIGHUP
-
-
-def test_the_command_dies_with_cron(node):
-    with cron(node, "killed", "@every 50ms", script="echo pid $$; exec sleep 600") as process:
-        pid = int(read_until(process, "pid ").split()[1])
-        os.kill(process.pid, signal.SIGKILL)
-        eventually("the command is gone", lambda: not is_running(pid))
-
-
 def test_orphans_do_not_remain_as_zombies_when_cron_is_the_init_process(node):
     adopt_orphans = partial(ctypes.CDLL(None).prctl, PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     script = "sleep 600 & echo pid $!; [ $ANCHOR_TICK_PREVIOUS ] && kill $!"

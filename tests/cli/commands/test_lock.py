@@ -135,24 +135,6 @@ def test_lost_lock_kills_a_process_group_that_ignores_sigterm(
         assert not any(is_running(int(each)) for each in running_pids)
 
 
-@pytest.mark.parametrize("is_lost", [False, True])
-def test_leftover_processes_are_killed_even_if_they_ignore_sigterm(
-    endpoint: str, tmp_path: Path, *, is_lost: bool
-) -> None:
-    pid = tmp_path / "pid"
-    ignores_sigterm = f"sh -c 'trap \"\" TERM; echo $$ > {pid}; exec sleep 60' >&- 2>&- &"
-    program = (
-        f"{ignores_sigterm} until [ -s {pid} ]; do sleep 0.01; done; {'exec sleep 60' * is_lost}"
-    )
-    arguments = ("lock", "left", "--ttl", "2s", "--endpoints", endpoint, "--", "sh", "-c", program)
-    with start(*arguments) as process, Client(endpoint) as client:
-        leftover_pid = int(eventually("it runs", lambda: pid.read_text() if pid.exists() else ""))
-        if is_lost:
-            client.delete_prefix("left/")
-        process.wait(30)
-        eventually("it has ended", lambda: not is_running(leftover_pid))
-
-
 def test_elect_survives_an_outage_but_fails_if_the_cluster_is_unreachable_at_start(
     cluster: Cluster, endpoint: str
 ) -> None:

@@ -7,25 +7,21 @@ import os
 import pty
 import signal
 import subprocess
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from anchor.cli.commands.read_write.watch import CHANGED, CommandRunner, PendingChanges
+from anchor.cli.commands.read_write.watch import PendingChanges
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
-from anchor.cli.serve.children import EventQueue
 from anchor.client import Change, Client, Compacted
 from tests.cli.processes import COMMAND, environment, read_to_end, run
 from tests.client.fakes import FakeNode, Reply, json_reply
 from tests.client.replies import NUMBERS, line, put, watch_reply
-from tests.cluster.processes import Cluster, is_running, running_cluster
-from tests.waiting import eventually
+from tests.cluster.processes import Cluster, running_cluster
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
     from pathlib import Path
 
     from anchor.client import Watch
@@ -142,79 +138,27 @@ class FakeWatch:
         self.revision, self._keys = 9, ()
 
 
-class RunnerHarness:
-    """Runs a command that logs each run to a file and blocks until ``finish_run``."""
-
-    def __init__(self, directory: Path, watch: FakeWatch) -> None:
-        self._log, self._go = directory / "log", directory / "go"
-        os.mkfifo(self._go)
-        log_run = 'echo "$ANCHOR_WATCH_KEY $ANCHOR_WATCH_REVISION" $ANCHOR_WATCH_CHANGED >> log'
-        # With "<", a run would get an end of file if the previous line's writer closed late.
-        command = ("sh", "-c", f"cd {directory}; {log_run}; read line <> go; exit 3")
-        self.events = EventQueue()
-        self.changes = PendingChanges(cast("Watch", watch), self.events)
-        self._runner = CommandRunner(
-            RunSubcommand("watch", ("k",), command=command), self.changes, self.events
-        )
-
-    def lines(self, count: int) -> list[str]:
-        """Return the log once it has ``count`` lines."""
-
-        def read_log() -> list[str] | None:
-            lines = self._log.read_text().splitlines() if self._log.exists() else []
-            return lines if len(lines) >= count else None
-
-        return eventually(f"it ran {count} times", read_log)
-
-    def finish_run(self) -> None:
-        """Let the current run exit."""
-        self._go.write_text("\n")
-
-    def run_with(self, scenario: Callable[[], None]) -> object:
-        """Run the runner while ``scenario`` runs in a thread; return what stopped the runner."""
-        with closing(self.events), ThreadPoolExecutor(1) as pool:
-            future = pool.submit(scenario)
-            try:
-                return self._runner.run()
-            finally:
-                future.result()
-
-
-def test_changes_during_a_run_trigger_exactly_one_more_run(
-    tmp_path: Path, capfd: pytest.CaptureFixture[str]
-) -> None:
-    harness = RunnerHarness(tmp_path, FakeWatch(b"a", b"b", b"a"))
-
-    def scenario() -> None:
-        assert harness.lines(1) == ["k 1"]
-        harness.changes.collect()
-        harness.finish_run()
-        assert harness.lines(2) == ["k 1", "k 4 a b"]
-        harness.events.put(signal.SIGTERM)
-
-    assert harness.run_with(scenario) is signal.SIGTERM
-    assert harness.lines(2) == ["k 1", "k 4 a b"]
-    message = "anchor: watch k: sh exited with 3; it will run again after the next change\n"
-    assert capfd.readouterr().err == message  # the terminated run is not reported
+def test_changes_during_a_run_trigger_exactly_one_more_run() -> None:
+    changes = PendingChanges(cast("Watch", FakeWatch(b"a", b"b", b"a")))
+    assert changes.take() == (1, b"")
+    changes.collect()
+    assert changes.take() == (4, b"a\nb")
+    assert not changes._due.is_set()
 
 
 def test_changed_keys_are_omitted_if_unlistable_or_too_many() -> None:
     for keys in ((b"a", b"\n"), [b"%d" % number + b"x" * 4000 for number in range(20)]):
-        watch = cast("Watch", FakeWatch(*keys))
-        with closing(EventQueue()) as events:
-            changes = PendingChanges(watch, events)
-            assert changes.take() == (1, b"")
-            changes.collect()
-            assert changes.take() == (len(keys) + 1, b"")
+        changes = PendingChanges(cast("Watch", FakeWatch(*keys)))
+        assert changes.take() == (1, b"")
+        changes.collect()
+        assert changes.take() == (len(keys) + 1, b"")
 
 
 def test_compaction_restarts_the_watch_and_triggers_a_run() -> None:
-    with closing(EventQueue()) as events:
-        changes = PendingChanges(cast("Watch", FakeWatch(b"a", is_compacted=True)), events)
-        changes.take()
-        changes.collect()
-        assert changes.take() == (9, b"")
-        assert [events.get(0) for _ in range(3)] == [CHANGED, CHANGED, None]
+    changes = PendingChanges(cast("Watch", FakeWatch(b"a", is_compacted=True)))
+    changes.take()
+    changes.collect()
+    assert changes.take() == (9, b"")
 
 
 def test_watch_fails_if_the_command_cannot_start(cluster: Cluster) -> None:
@@ -226,36 +170,25 @@ def test_watch_fails_if_the_command_cannot_start(cluster: Cluster) -> None:
     )
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_signal_is_forwarded_to_the_command_and_then_ends_the_watch(
-    cluster: Cluster, number: signal.Signals
-) -> None:
+def test_a_failed_run_is_reported_and_a_stopped_one_is_not(cluster: Cluster) -> None:
     at = f"127.0.0.1:{cluster.nodes[0].http_port}"
     program = (
-        "trap 'echo ends; exit' TERM INT; echo at $ANCHOR_ENDPOINTS; while :; do sleep 0.05; done"
+        '[ "$ANCHOR_WATCH_CHANGED" ] || exit 3; '
+        "echo $ANCHOR_ENDPOINTS $ANCHOR_WATCH_KEY $ANCHOR_WATCH_REVISION; kill $PPID; exec sleep 60"
     )
-    command = [*COMMAND, "watch", "k", "--endpoints", at, "--", "sh", "-c", program]
-    with subprocess.Popen(
-        command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environment()
-    ) as process:
+    command = [*COMMAND, "watch", "job", "--endpoints", at, "--", "sh", "-c", program]
+    with (
+        subprocess.Popen(
+            command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environment(), text=True
+        ) as process,
+        Client(at) as client,
+    ):
         assert process.stdout is not None
-        assert process.stdout.readline() == f"at {at}\n".encode()
-        process.send_signal(number)
-        # Some shells first report that the signal killed their own child.
-        assert process.stdout.read().splitlines()[-1] == b"ends"
-        assert process.wait(30) == -number
-
-
-def test_killing_the_watch_kills_the_command_and_its_children(cluster: Cluster) -> None:
-    at = f"127.0.0.1:{cluster.nodes[0].http_port}"
-    program = "sleep 600 & echo $$ $!; wait"
-    command = [*COMMAND, "watch", "k", "--endpoints", at, "--", "sh", "-c", program]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment()) as process:
-        assert process.stdout is not None
-        pids = [int(word) for word in process.stdout.readline().split()]
-        assert [is_running(pid) for pid in pids] == [True, True]
-        process.kill()
-    eventually("the command and its child have exited", lambda: not any(map(is_running, pids)))
+        failure = process.stdout.readline()
+        revision = client.put("job", "1").revision
+        assert failure.endswith("job: sh exited with 3; it will run again after the next change\n")
+        assert process.stdout.read() == f"{at} job {revision}\n"
+        assert process.wait(30) == -signal.SIGTERM
 
 
 def test_watch_continues_after_leader_failover(cluster: Cluster) -> None:

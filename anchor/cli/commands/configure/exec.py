@@ -1,19 +1,14 @@
 """The ``exec`` subcommand, which runs a command with keys as its environment variables.
 
 Without ``--restart``, the command replaces this process, and so has its signals, terminal and exit
-code. That is safe as PID 1, where a small init has been forked off (:mod:`anchor.cli.process`).
-
-With ``--restart``, the reconciler's thread starts and stops the command, another thread passes on
-signals, and the main thread waits for the exit code. In a terminal, the command stays in our
-process group, so that it can read there, and Ctrl-C and Ctrl-Z reach it directly.
+code. That is safe as PID 1, where a small init has been forked off (:mod:`anchor.runner.signals`).
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
-import signal
 import sys
-import time
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -21,24 +16,25 @@ from anchor.cli.commands.configure.options import (
     ROLLOUT_OPTIONS,
     check_prefixes,
     check_rollout,
-    report_error,
     rollout_of,
 )
+from anchor.cli.commands.running import GRACE_OPTION, StderrReporter, server_of
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
-from anchor.cli.terminal.errors import fail, print_error
-from anchor.cli.terminal.output import ERROR, describe_error
-from anchor.client import ClientError
-from anchor.client.core.backoff import OUTAGE_SECONDS, Delays
+from anchor.cli.terminal.errors import fail
+from anchor.cli.terminal.output import ERROR
+from anchor.client.core.backoff import retry
 from anchor.client.core.responses import is_transient
 from anchor.conventions.text import printable
-from anchor.delivery.process_target import ProcessTarget, _require_program, _start_error, _variables
+from anchor.delivery.process_target import ProcessTarget
 from anchor.delivery.reconciler import Reconciler
 from anchor.delivery.source import read_input
 from anchor.delivery.target import DeliveryError
-from anchor.runner import service
-from anchor.runner.run import environment_of
+from anchor.delivery.variables import variables_of
+from anchor.runner.command import CommandError, shell_exit_code
+from anchor.runner.signals import drop_signals
+from anchor.runner.supervisor import SERVER, Supervisor
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -48,54 +44,51 @@ if TYPE_CHECKING:
     from anchor.delivery.source import Input
 
 
+MIN_UPTIME_SECONDS = 10.0
+
+
 def run(client: Client, plan: RunSubcommand) -> int:
     """Run ``exec``, and return the command's exit code unless the command replaces this process."""
-    subject = printable(" ".join(("exec", *plan.operands)), 200)
+    reporter = StderrReporter(printable(" ".join(("exec", *plan.operands)), 200))
+    command, prefixes = server_of(plan), [*map(os.fsencode, plan.operands)]
     try:
         if "PATH" not in plan.options.get("allow", ()):
-            _require_program(plan, {})  # fail now rather than after waiting for the cluster
+            command.require_program()
         if "--restart" in plan.switches:
-            return _supervise(client, plan, subject)
-        variables = _variables(plan, _read_when_available(client, plan, subject))
+            return _supervise(client, plan, prefixes, reporter)
+        drop_signals()
+        report = partial(reporter.error, consequence="waiting for the cluster")
+        keys = retry(partial(read_input, client, prefixes), is_transient, report)
         client.close()
         sys.stdout.flush()
-        for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
-            signal.signal(number, signal.SIG_DFL)
-        try:
-            os.execvpe(plan.command[0], plan.command, environment_of(plan, variables))  # noqa: S606 - the user's command
-        except OSError as error:
-            raise _start_error(plan, error) from None
-    except DeliveryError as error:
-        return fail(subject, str(error), ERROR)
+        command.with_variables(_variables(plan, keys)).replace_process()
+    except (CommandError, DeliveryError) as error:
+        return fail(reporter.subject, str(error), ERROR)
 
 
-def _read_when_available(client: Client, plan: RunSubcommand, subject: str) -> Input:
-    has_reported, delays = False, Delays(*OUTAGE_SECONDS)
-    while True:
-        try:
-            return read_input(client, [*map(os.fsencode, plan.operands)])
-        except ClientError as error:
-            if not is_transient(error):
-                raise
-            if not has_reported:
-                print_error(f"{subject}: {describe_error(error)}; waiting for the cluster")
-            has_reported = True
-            time.sleep(delays.next())
+def _variables(plan: RunSubcommand, keys: Input) -> dict[str, bytes]:
+    """Return the variables, if the command can start with them. Raises DeliveryError."""
+    if not keys.keys and "--allow-empty" not in plan.switches:
+        raise DeliveryError("there are no keys; --allow-empty runs the command without any")
+    return variables_of(keys, plan.options.get("allow", ()), plan.command)
 
 
-def _supervise(client: Client, plan: RunSubcommand, subject: str) -> int:
-    target = ProcessTarget(plan, subject)
-    service.receive_signals(target.on_signal)
-    prefixes = [*map(os.fsencode, plan.operands)]
-    report = partial(report_error, subject)
-    reconciler = Reconciler(client, prefixes, target, report, rollout=rollout_of(client, plan))
-    reconciler.start(target.outcomes.put)
-    outcome = target.outcomes.get()
-    target.close()
-    reconciler.close()
-    if isinstance(outcome, BaseException):
-        raise outcome
-    return service.shell_exit_code(outcome)
+def _supervise(
+    client: Client, plan: RunSubcommand, prefixes: list[bytes], reporter: StderrReporter
+) -> int:
+    supervisor, rollout = Supervisor(SERVER, reporter), rollout_of(client, plan)
+    seconds = (plan.seconds("min-uptime") or MIN_UPTIME_SECONDS) if rollout else 0.0
+    target = ProcessTarget(
+        server_of(plan), partial(_variables, plan), supervisor, reporter, seconds
+    )
+    reconciler = Reconciler(client, prefixes, target, reporter.error, rollout=rollout)
+    with contextlib.closing(reconciler):
+        reconciler.start(supervisor.finish)
+        supervisor.wait()
+        if supervisor.run is None:
+            return shell_exit_code(-supervisor.stop_signal)
+        supervisor.run.wait()
+        return shell_exit_code(supervisor.run.exit_code)
 
 
 def _names(text: str) -> tuple[str, ...]:
@@ -119,7 +112,7 @@ _OPTIONS = (
     Option("allow", "NAME", _names, OWN,
            "let a key set this variable although it chooses which code runs; may be repeated",
            "list"),
-    service.GRACE_OPTION,
+    GRACE_OPTION,
     *ROLLOUT_OPTIONS,
     Option("min-uptime", "TIME", value_types.milliseconds(1, 86_400_000, default_unit_ms=1000), OWN,
            "in a rollout, a restart has succeeded once the command has run this long "

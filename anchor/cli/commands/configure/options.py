@@ -9,9 +9,6 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
-from anchor.cli.terminal.errors import print_error
-from anchor.cli.terminal.output import describe_error
-from anchor.client import ClientError
 from anchor.client.core.lock_queue import MAX_LIMIT
 from anchor.conventions.text import printable
 from anchor.delivery.rollout.fleet import ATTEMPTS, HOSTS, TURN, root_of
@@ -82,8 +79,3 @@ def rollout_of(client: Client, plan: RunSubcommand) -> Rollout | None:
         client, root_of(plan.options["rollout"]), f"{socket.gethostname()}:{place}",
         plan.options.get("parallel", 1), starts_without_turn=is_exec,
     )  # fmt: skip
-
-
-def report_error(subject: str, error: Exception) -> None:
-    """Print an error after which the reconciler tries again."""
-    print_error(f"{subject}: {describe_error(error) if isinstance(error, ClientError) else error}")

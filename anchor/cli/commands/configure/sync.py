@@ -5,9 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import signal
 import sys
-import threading
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -18,28 +16,34 @@ from anchor.cli.commands.configure.options import (
     TYPED_SWITCH,
     check_prefixes,
     check_rollout,
-    report_error,
     rollout_of,
 )
+from anchor.cli.commands.running import StderrReporter, command_of
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.serve.children import EventQueue, exit_by_signal
-from anchor.cli.terminal.errors import fail
+from anchor.cli.terminal.errors import fail, warn_of_skipped
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK
 from anchor.conventions.text import printable
-from anchor.delivery.file_target import Commands, FileReconciler, FileTarget, _subject
-from anchor.delivery.files import Destination, explained
+from anchor.delivery.file_target import FileReconciler, FileTarget
+from anchor.delivery.files import Destination, explained, render
 from anchor.delivery.journal import Journal
 from anchor.delivery.target import DeliveryError, NoKeysError
 from anchor.formats.writers import TYPED_FORMATS, format_of
+from anchor.runner.command import exit_by_signal
+from anchor.runner.supervisor import HOOK, Supervisor
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.cli.parse.subcommands import CommandLine
     from anchor.client import Client
+    from anchor.delivery.files import Content
+    from anchor.delivery.source import Input
+
+
+COMMAND_SECONDS = 120.0
 
 
 def sync(client: Client, plan: RunSubcommand) -> int:
@@ -49,46 +53,39 @@ def sync(client: Client, plan: RunSubcommand) -> int:
         options["format"] = _format_by_name(options["to"])
     plan = replace(plan, options=options)
     is_directory = options.get("format") == "dir"
+    reporter = StderrReporter(f"sync {printable(' '.join(plan.operands), 80)}")
+    supervisor = Supervisor(HOOK, reporter)
     try:
         path = value_types.directory(options["to"]).absolute()
         with explained(path):
             journal = Journal(Destination(path, options.get("mode"), is_directory=is_directory))
-        stop_signal = _reconcile(client, plan, journal)
-    except DeliveryError as error:
-        code = NOT_FOUND if isinstance(error, NoKeysError) else ERROR
-        return fail(_subject(plan), str(error), code)
-    return OK if stop_signal is None else exit_by_signal(stop_signal)
-
-
-def _reconcile(client: Client, plan: RunSubcommand, journal: Journal) -> signal.Signals | None:
-    """Return the signal that ended the work, if any. Raises DeliveryError and ClientError."""
-    commands = Commands(plan)
-    target = FileTarget(plan, journal, commands)
-    prefixes = [os.fsencode(prefix) for prefix in plan.operands]
-    with contextlib.closing(EventQueue()) as events:
-        events.on_termination_signal(events.put)
+        target = FileTarget(
+            journal=journal, render=_renderer(plan), check=options.get("check", ""),
+            command=command_of(plan), supervisor=supervisor, reporter=reporter,
+            timeout_seconds=plan.seconds("command-timeout") or COMMAND_SECONDS,
+            allows_empty="--allow-empty" in plan.switches, is_in_rollout="rollout" in options,
+        )  # fmt: skip
+        prefixes, rollout = [*map(os.fsencode, plan.operands)], rollout_of(client, plan)
         with journal.opened():
-            rollout = rollout_of(client, plan)
-            report = partial(report_error, _subject(plan))
-            reconciler = FileReconciler(client, prefixes, target, report, rollout=rollout)
+            reconciler = FileReconciler(client, prefixes, target, reporter.error, rollout=rollout)
+            start = reconciler.start_once if "--once" in plan.switches else reconciler.start
+            with contextlib.closing(reconciler):
+                start(supervisor.finish)
+                supervisor.wait()
+    except DeliveryError as error:
+        return fail(
+            reporter.subject, str(error), NOT_FOUND if isinstance(error, NoKeysError) else ERROR
+        )
+    return exit_by_signal(supervisor.stop_signal) if supervisor.stop_signal else OK
 
-            def step() -> None:
-                try:
-                    reconciler.step()
-                    events.put(OK)
-                except BaseException as error:  # noqa: BLE001 - the main thread raises it
-                    events.put(error)
 
-            if "--once" in plan.switches:
-                threading.Thread(target=step, daemon=True, name="reconciler").start()
-            else:
-                reconciler.start(events.put)
-            event = events.get(None)
-            commands.stop()
-            reconciler.close()
-    if isinstance(event, BaseException):
-        raise event
-    return event if isinstance(event, signal.Signals) else None
+def _renderer(plan: RunSubcommand) -> Callable[[Input], Content]:
+    if "template" in plan.options:
+        from anchor.delivery.templates.template import Template  # noqa: PLC0415 - it loads Jinja2
+
+        allows_empty = "--allow-empty" in plan.switches
+        return Template(plan.options["template"], warn_of_skipped, allows_empty=allows_empty).render
+    return partial(render, plan.options["format"], typed=TYPED_SWITCH.flag in plan.switches)
 
 
 def _format_by_name(text: str) -> str | None:

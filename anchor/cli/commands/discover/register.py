@@ -1,44 +1,68 @@
-"""The ``register`` subcommand, which keeps an instance's key while the instance is healthy.
-
-The main thread decides when the command stops, and only a signal makes it do so. The checks and the
-requests to the cluster have their own threads, so neither their delays nor their errors reach it.
-
-In the foreground of a terminal, the command stays in our process group so that it can read there.
-Ctrl-C then reaches it directly, and leaves no time to drain.
-"""
+"""The ``register`` subcommand, which keeps an instance's key while the instance is healthy."""
 
 from __future__ import annotations
 
 import os
+from functools import partial
 from typing import TYPE_CHECKING
 
+from anchor.cli.commands.dispatch import connect
+from anchor.cli.commands.running import GRACE_OPTION, StderrReporter, server_of
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
 from anchor.cli.parse.subcommands import CommandLine, Subcommand, WithoutClient
-from anchor.cli.terminal.errors import print_error
-from anchor.client.discovery.blocking import close_registrations
+from anchor.cli.terminal.errors import fail
+from anchor.cli.terminal.output import ERROR
+from anchor.client.core.credentials import VARIABLES
+from anchor.client.core.token_file import TokenFile
+from anchor.client.discovery.handles import TTL_SECONDS
 from anchor.conventions import instances
-from anchor.discovery.registrar import _Supervisor
-from anchor.runner import service
-from anchor.runner.checks import parse_check
+from anchor.discovery.registrar import DRAIN_SECONDS, Registrar
+from anchor.runner.checks import FALL, INTERVAL_SECONDS, RISE, TIMEOUT_SECONDS, Health, parse_check
+from anchor.runner.command import CommandError, shell_exit_code
 from anchor.system.line_writer import unblock_stderr
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from anchor.cli.parse.actions import RunSubcommand
+    from anchor.client import Registration
 
 
 def run(plan: RunSubcommand) -> int:
     """Run ``register``, and return the command's exit code, or 0 without a command."""
     os.environ.update(plan.variables)
     unblock_stderr()
-    supervisor = _Supervisor(plan)
-    exit_code = supervisor.run()
-    if supervisor.has_key():
-        print_error(f"register {plan.operands[0]}: could not remove the key; it will expire")
-    close_registrations(None, "register exited", 0)  # Do not wait for the cluster a second time.
-    return exit_code
+    reporter, drain_seconds = StderrReporter(f"register {plan.operands[0]}"), plan.seconds("drain")
+    health = Health(
+        plan.options.get("rise", RISE),
+        plan.options.get("fall", FALL),
+        plan.seconds("check-interval") or INTERVAL_SECONDS,
+        plan.seconds("check-timeout") or TIMEOUT_SECONDS,
+    )
+    registrar = Registrar(
+        open_registration=partial(_open_registration, plan), command=server_of(plan),
+        check=plan.options.get("check", ""), health=health, reporter=reporter,
+        drain_seconds=DRAIN_SECONDS if drain_seconds is None else drain_seconds,
+    )  # fmt: skip
+    try:
+        return shell_exit_code(registrar.run())
+    except CommandError as error:
+        return fail(reporter.subject, str(error), ERROR)
+
+
+def _open_registration(plan: RunSubcommand, on_error: Callable[[Exception], None]) -> Registration:
+    """Return a registration that is not healthy yet. It waits for no node."""
+    if (path := os.environ.get(VARIABLES["token_file"])) and not os.environ.get(VARIABLES["token"]):
+        TokenFile(path).current()  # The kind of token decides for good whether a client uses TLS.
+    return connect(plan, sessions=True).register(
+        *plan.operands,
+        meta=dict(plan.options.get("meta", ())),
+        ttl=plan.seconds("ttl") or TTL_SECONDS,
+        prefix=plan.options.get("prefix", instances.PREFIX),
+        healthy=False,
+        on_error=on_error,
+    )
 
 
 def _prefix(text: str) -> str:
@@ -89,7 +113,7 @@ _OPTIONS = (
     Option("rise", "N", value_types.integer(1, 1000), OWN,
            "successes in a row that bring it back (default 2)"),
     _time_option("drain", 0, "time from deregistering to stopping the command (default 3s)"),
-    service.GRACE_OPTION,
+    GRACE_OPTION,
 )  # fmt: skip
 
 SUBCOMMANDS = {

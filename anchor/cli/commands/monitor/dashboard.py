@@ -23,13 +23,14 @@ from anchor.cli.parse.client_commands import node_flag_errors
 from anchor.cli.parse.parser import dashboard_plan
 from anchor.cli.parse.sources import client_sources, credential_variables
 from anchor.cli.parse.subcommands import LOCAL_SUBCOMMANDS, CommandLine, LocalSubcommand, Syntax
-from anchor.cli.serve.children import Child, describe_exit
+from anchor.cli.serve.children import Child
 from anchor.cli.serve.local_cluster import self_command
 from anchor.cli.serve.preflight import StartError
 from anchor.cli.terminal.output import OK
 from anchor.cli.usage.help import WIDTH, format_options
 from anchor.client import Client, ClientError
 from anchor.conventions.text import printable
+from anchor.runner.command import describe_exit
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

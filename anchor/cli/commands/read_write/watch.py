@@ -7,10 +7,6 @@ With ``-- COMMAND``, the command runs at the start and after changes:
   run is fatal.
 - If changes were compacted during a long disconnection, any key may have changed, so the command
   runs again.
-- The command has no standard input. A termination signal is forwarded to it and its descendants;
-  after they exit, this process terminates with the same signal.
-- If this process is killed, the running command and its descendants are killed too.
-- Processes that are left by a run that ended by itself stay, because they may be daemons.
 """
 
 from __future__ import annotations
@@ -18,22 +14,22 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import signal
 import sys
 import threading
 from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.key_json import bytes_field, metadata_fields
 from anchor.cli.commands.read_write.keys import check_read, suggest_prefix
+from anchor.cli.commands.running import StderrReporter, command_of
 from anchor.cli.options.options import PREFIX_SWITCH, WATCH_CHANGED, WATCH_KEY, WATCH_REVISION
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.remote.history import point_option
-from anchor.cli.serve.children import EventQueue, describe_exit, exit_by_signal
 from anchor.cli.terminal.errors import fail, print_error
 from anchor.cli.terminal.output import ERROR, OK, write
 from anchor.client import Change, Client, ClientError, Compacted, Watch
 from anchor.conventions.text import printable
-from anchor.runner.run import Run
+from anchor.runner.command import CommandError, describe_exit, exit_by_signal
+from anchor.runner.supervisor import JOB, Stopped, Supervisor
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -46,18 +42,17 @@ SINCE_OPTION = point_option("since", "start after this point in history (default
 MAX_CHANGED_KEYS_BYTES = 64 << 10
 """The size limit of ANCHOR_WATCH_CHANGED; operating systems limit a variable's size."""
 
-CHANGED = "changed"
 
 _MAX_VALUE_CHARACTERS = 200
 
 
 def watch(client: Client, plan: RunSubcommand) -> int:
     """Watch for changes until interrupted."""
-    if "--prefix" not in plan.switches:
-        suggest_prefix(client, plan)
     if plan.command:
         # The command runs at the start, which covers all earlier changes, so --since is unused.
         return _run_on_changes(client, plan)
+    if "--prefix" not in plan.switches:
+        suggest_prefix(client, plan)
     is_terminal = sys.stdout.isatty()
     format_change = _format_text if is_terminal else _format_json
     on_quiet = None if is_terminal else _print_progress
@@ -131,37 +126,55 @@ def _format_json(change: Change) -> str:
 
 def _run_on_changes(client: Client, plan: RunSubcommand) -> int:
     """Run the plan's command on changes until a signal arrives. Raises ClientError."""
-    with contextlib.closing(EventQueue()) as events:
-        changes = PendingChanges(_open_watch(client, plan, None), events)
-        events.on_termination_signal(events.put)
+    reporter, command = StderrReporter(f"watch {printable(plan.operands[0], 80)}"), command_of(plan)
+    supervisor, key = Supervisor(JOB, reporter), os.fsencode(plan.operands[0])
+    with contextlib.suppress(Stopped):
+        with supervisor.interruptible():
+            if "--prefix" not in plan.switches:
+                suggest_prefix(client, plan)
+            changes = PendingChanges(_open_watch(client, plan, None))
         threading.Thread(target=changes.collect, daemon=True, name="changes").start()
-        stop_signal = CommandRunner(plan, changes, events).run()
-    if stop_signal is None:
-        return ERROR
-    sys.stdout.flush()
-    return exit_by_signal(stop_signal)
+        while True:
+            with supervisor.interruptible():
+                revision, names = changes.take()
+            variables = {WATCH_KEY: key, WATCH_REVISION: b"%d" % revision, WATCH_CHANGED: names}
+            try:
+                run = supervisor.start(command.with_variables(variables))
+            except CommandError as error:
+                reporter.error(f"{command.name} cannot be started: {error.reason}")
+                if supervisor.run is None:
+                    return ERROR
+                continue
+            run.wait()
+            if run.exit_code and not run.is_stopping:
+                failure = f"{command.name} {describe_exit(run.exit_code)}"
+                reporter.error(failure, "it will run again after the next change")
+    return exit_by_signal(supervisor.stop_signal)
 
 
 class PendingChanges:
     """The keys changed since the command last started. One thread collects, another takes them."""
 
-    def __init__(self, watch: Watch, events: EventQueue) -> None:
+    def __init__(self, watch: Watch) -> None:
         self._watch = watch
-        self._events = events
+        self._due = threading.Event()
+        self._due.set()
+        self._error: ClientError | None = None
         self._lock = threading.Lock()
         self._revision = watch.revision
         self._keys: dict[bytes, None] = {}
         self._size_bytes = MAX_CHANGED_KEYS_BYTES + 1  # at the start, any key may have changed
 
     def collect(self) -> None:
-        """Collect changes indefinitely. A fatal error is put in the event queue."""
+        """Collect changes indefinitely. ``take`` raises a fatal error."""
         try:
             while self._collect_until_compacted():
                 self._watch.begin_anew()
                 self._add(b"\n", self._watch.revision)
-                self._events.put(CHANGED)
+                self._due.set()
         except ClientError as error:
-            self._events.put(error)
+            self._error = error
+            self._due.set()
 
     def _collect_until_compacted(self) -> bool:
         """Collect changes; return True after a compaction, or False if the watch was closed."""
@@ -169,7 +182,7 @@ class PendingChanges:
             for change in self._watch:
                 self._add(change.key, change.revision)
                 if not change.more:
-                    self._events.put(CHANGED)
+                    self._due.set()
         except Compacted:
             return True
         return False
@@ -185,70 +198,15 @@ class PendingChanges:
                 self._keys[key] = None
 
     def take(self) -> tuple[int, bytes]:
-        """Return and reset the revision and the changed keys, one per line (empty: any key)."""
+        """Wait for changes. Return their revision, and their keys in lines (empty: any key)."""
+        self._due.wait()
         with self._lock:
+            self._due.clear()
+            if self._error is not None:
+                raise self._error
             names = b"\n".join(self._keys) if self._size_bytes <= MAX_CHANGED_KEYS_BYTES else b""
             self._keys, self._size_bytes = {}, 0
             return self._revision, names
-
-
-class CommandRunner:
-    """Runs the command, one run at a time."""
-
-    def __init__(self, plan: RunSubcommand, changes: PendingChanges, events: EventQueue) -> None:
-        self._plan = plan
-        self._changes = changes
-        self._events = events
-        self._command: Run | None = None
-
-    def run(self) -> signal.Signals | None:
-        """Run the command whenever it is due, and return the signal that ended the loop.
-
-        Returns None if the first run cannot start. Raises ClientError if the watch fails
-        permanently.
-        """
-        if not self._start():
-            return None
-        stop_cause: signal.Signals | ClientError | None = None
-        is_due = False
-        while self._command is not None or stop_cause is None:
-            event = self._events.get(None)
-            if isinstance(event, signal.Signals | ClientError):
-                stop_cause = event
-                if self._command is not None and isinstance(event, signal.Signals):
-                    self._command.signal(event)
-            elif event == CHANGED:
-                is_due = True
-            else:
-                self._on_exit(report_failure=stop_cause is None)
-            if is_due and self._command is None and stop_cause is None:
-                is_due = False
-                self._start()
-        if isinstance(stop_cause, ClientError):
-            raise stop_cause
-        return stop_cause
-
-    def _start(self) -> bool:
-        revision, names = self._changes.take()
-        key = os.fsencode(self._plan.operands[0])
-        variables = {WATCH_KEY: key, WATCH_REVISION: str(revision).encode(), WATCH_CHANGED: names}
-        try:
-            self._command = Run(self._plan, variables, self._events.put, keeps_daemons=True)
-        except OSError as error:
-            self._print_error(f"cannot be started: {error.strerror or error}")
-            return False
-        return True
-
-    def _on_exit(self, *, report_failure: bool) -> None:
-        assert self._command is not None  # noqa: S101 - it was started
-        self._command.close()
-        code, self._command = self._command.exit_code, None
-        if code and report_failure:
-            self._print_error(f"{describe_exit(code)}; it will run again after the next change")
-
-    def _print_error(self, message: str) -> None:
-        name = printable(self._plan.operands[0], 80)
-        print_error(f"watch {name}: {printable(self._plan.command[0], 80)} {message}")
 
 
 SUBCOMMANDS = {
