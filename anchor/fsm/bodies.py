@@ -32,7 +32,7 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
-from anchor.fsm.encoding.records import KEY_PREFIX, Stub, header_bytes, unpack_header
+from anchor.fsm.encoding.records import KEY_PREFIX, MOD_REVISION, Stub, header_bytes, unpack_header
 from anchor.fsm.errors import MalformedStateError
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ def header_of_stub(stored: bytes) -> bytes:
 
 def body_key(stored_key: bytes, record: bytes) -> bytes:
     """Return the name of the body of a key's record, of which only the header is read."""
-    return _BODY_HEAD.pack(_BODY_MARK, unpack_header(record)[4]) + stored_key
+    return _BODY_HEAD.pack(_BODY_MARK, unpack_header(record)[MOD_REVISION]) + stored_key
 
 
 def old_body_key(stored_key: bytes) -> bytes:

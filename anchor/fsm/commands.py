@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from enum import IntEnum
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 from zlib import crc32
 
 from anchor.fsm.transaction import Transaction
@@ -205,6 +205,9 @@ The flags are twice the status, plus EXISTED and REPLAYED. Sessions cache hundre
 results. The garbage collector stops tracking tuples of plain numbers; with a ``Status`` in each, a
 collection would pause the node for longer than an election takes.
 """
+RESULT_FLAGS: Final = 0
+RESULT_VERSION: Final = 3
+RESULT_REVISION: Final = 4
 
 EXISTED, REPLAYED = 1, 16
 _FLAGS = {

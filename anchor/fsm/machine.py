@@ -34,6 +34,7 @@ from anchor.fsm.mvcc.changed_keys import ChangedKeys, ChangedKeysCache
 from anchor.fsm.mvcc.key_counts import KeyCounts
 from anchor.fsm.mvcc.reader import HistoryReader
 from anchor.fsm.mvcc.recent_changes import RecentChanges
+from anchor.fsm.mvcc.records import CHANGE_REVISION
 from anchor.fsm.mvcc.revocations import (
     LiveKeys,
     PurgeNeededError,
@@ -42,6 +43,7 @@ from anchor.fsm.mvcc.revocations import (
     load_revocations,
 )
 from anchor.fsm.reads import KeyReader
+from anchor.fsm.store import ITEM_RECORD
 from anchor.fsm.write_buffer import WriteBuffer
 
 if TYPE_CHECKING:
@@ -347,7 +349,7 @@ class StateMachine(KeyReader):
         self._history.discard_through(revision)
         self.recent.read_values_through(revision)  # Watchers may not have received them yet.
         for changes, _ in staged.history.recent:
-            if changes[0][0] <= revision:
+            if changes[0][CHANGE_REVISION] <= revision:
                 self.recent.read_values(changes)
 
     def _apply_after_purge(self, entries: Sequence[AppliedEntry]) -> list[BatchOutcome | None]:
@@ -490,4 +492,4 @@ def _load_origins(store: StateStore) -> dict[int, Origin]:
         (int.from_bytes(key[start:], "big"), records.decode_origin(record))
         for key, record in store.iterate(records.ORIGIN_PREFIX)
     ]
-    return dict(sorted(loaded, key=lambda item: item[1].entry_index))
+    return dict(sorted(loaded, key=lambda item: item[ITEM_RECORD].entry_index))

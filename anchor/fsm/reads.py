@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING, TypeAlias
 from anchor.fsm.bodies import with_value
 from anchor.fsm.encoding import records
 from anchor.fsm.mvcc.key_counts import END_OF_KEYS
+from anchor.fsm.mvcc.records import CHANGE_KEY, CHANGE_REVISION
 from anchor.fsm.mvcc.revocations import LiveKeys, PurgeNeededError, SkipLimit, without_revoked
+from anchor.fsm.store import ITEM_KEY, ITEM_RECORD
 from anchor.fsm.write_buffer import iterate_with_overlay
 
 if TYPE_CHECKING:
@@ -62,7 +64,7 @@ class KeyReader:
         """Return the first key with ``prefix``, or None. Raises PurgeNeededError."""
         live = LiveKeys(self._store, self.revocations, SkipLimit())
         found = next(live.iterate(b"k" + prefix), None)
-        return None if found is None else found[0][1:]
+        return None if found is None else found[ITEM_KEY][1:]
 
     def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
         """Return the value of ``key`` at an uncompacted revision. Takes a few ms at worst."""
@@ -75,7 +77,8 @@ class KeyReader:
         if revision >= self.recent.since:
             # Undo the key's changes since that revision, if there are any.
             if changes := self.recent.within(revision, stored_key, stored_key + b"\0"):
-                return with_value(stored_key, changes[-1][3], self._store.get)
+                _, _, _, previous = changes[-1]
+                return with_value(stored_key, previous, self._store.get)
             return self._live.get(stored_key)
         return self._history.get(stored_key, revision)
 
@@ -98,8 +101,9 @@ class KeyReader:
         if revision < self.recent.since:
             return None
         prefix = records.KEY_PREFIX
-        start = prefix + key_range[0]
-        end = END_OF_KEYS if key_range[1] is None else prefix + key_range[1]
+        first_key, end_key = key_range
+        start = prefix + first_key
+        end = END_OF_KEYS if end_key is None else prefix + end_key
 
         def iterate(prefix: bytes, start: bytes) -> Items:
             is_long = keys_only or limit >= MIN_SCAN_KEYS
@@ -165,8 +169,12 @@ class KeyReader:
             yield from self._history.changes_after(revision, matches)
             return
         for changes in reversed(list(self.recent.after(revision))):
-            later = [each for each in changes if each[0] > revision and matches(each[1])]
-            yield changes[-1][0], later
+            later = [
+                each
+                for each in changes
+                if each[CHANGE_REVISION] > revision and matches(each[CHANGE_KEY])
+            ]
+            yield changes[-1][CHANGE_REVISION], later
 
 
 # --------------------------------------------------------------------- batches
@@ -242,7 +250,7 @@ def _group(records: Iterable[tuple[bytes, bytes]]) -> Iterator[Batch]:
     size_bytes = 0
     for each in records:
         batch.append(each)
-        size_bytes += len(each[0]) + len(each[1]) + _RECORD_COST_BYTES
+        size_bytes += len(each[ITEM_KEY]) + len(each[ITEM_RECORD]) + _RECORD_COST_BYTES
         if size_bytes >= BATCH_BYTES:
             yield batch
             batch, size_bytes = [], 0

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 Items: TypeAlias = Iterator[tuple[bytes, bytes]]  # keys in order, with their records
+ITEM_KEY: Final = 0
+ITEM_RECORD: Final = 1
 Iterate: TypeAlias = Callable[[bytes, bytes], Items]  # the signature of ``StateStore.iterate``
 Changes: TypeAlias = Mapping[bytes, bytes | None]  # None deletes a key
 

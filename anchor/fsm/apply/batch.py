@@ -22,6 +22,9 @@ from anchor.fsm.apply.txn import TransactionExecutor
 from anchor.fsm.attribution import has_several_authors
 from anchor.fsm.commands import (
     ANY_TOKEN,
+    RESULT_FLAGS,
+    RESULT_REVISION,
+    RESULT_VERSION,
     BumpRevision,
     CloseSession,
     Command,
@@ -117,8 +120,8 @@ class BatchOutcome(NamedTuple):
         """Return the position and reason of the first aborted command, or None."""
         aborted = Status.ABORTED << 1
         for position, result in enumerate(self.raw_results):
-            if len(result) > 4 and result[0] == aborted:
-                return position, result[3]
+            if len(result) > RESULT_REVISION and result[RESULT_FLAGS] == aborted:
+                return position, result[RESULT_VERSION]
         return None
 
     @property
@@ -320,12 +323,12 @@ class StagedEntries:
     def _execute_writes(
         self, writes: Sequence[WriteFields], context: EntryContext
     ) -> list[ResultFields | SessionResult]:
-        if len(writes) >= MIN_BULK_WRITES and not any(write[3] for write in writes):
+        if len(writes) >= MIN_BULK_WRITES and not any(dedup for _, _, _, dedup in writes):
             return [*self._kv.write_many(writes, context)]
         results: list[ResultFields | SessionResult] = []
         kv, write_in_session = self._kv, self.sessions.write
         for write in writes:
-            dedup = write[3]
+            _, _, _, dedup = write
             if dedup is None:
                 results.append(kv.write(write, context))
             elif isinstance(dedup, SessionSequence):
@@ -360,7 +363,7 @@ class StagedEntries:
         if not isinstance(command, SetAccess):
             return self.history.execute(command, context)
         result = set_access(command, self._kv, context)
-        self.access_version = result[3]
+        self.access_version = result[RESULT_VERSION]
         return result
 
     def _use_session(
@@ -424,8 +427,8 @@ def _idle_writes(results: Sequence[ResultFields | SessionResult], revision: int)
     idle: list[int] = []
     for position, result in enumerate(results):
         # The result of a duplicate has the revision of its first copy.
-        if not isinstance(result, SessionResult) and result[4] > revision:
-            revision = result[4]
+        if not isinstance(result, SessionResult) and result[RESULT_REVISION] > revision:
+            revision = result[RESULT_REVISION]
         else:
             idle.append(position)
     return idle

@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm.apply.context import NEVER_MS
 from anchor.fsm.apply.expiry_index import due_time_of, stored_key_of, ttl_queue_key
-from anchor.fsm.commands import AbortReason, Status, session_id
+from anchor.fsm.commands import SESSION_ID_BYTES, AbortReason, Status, session_id
 from anchor.fsm.encoding.records import (
     ATTACHED_PREFIX,
     HEADER_WITH_REVISIONS_BYTES,
@@ -164,7 +164,7 @@ class ExpiringKeys:
         if not totals:
             return
         kv = self._kv
-        iterate = kv.iterate_parts(ATTACHED_PREFIX, len(ATTACHED_PREFIX) + len(totals[0][0]))
+        iterate = kv.iterate_parts(ATTACHED_PREFIX, len(ATTACHED_PREFIX) + SESSION_ID_BYTES)
         limit = MAX_DELETED_AT_ONCE if context.keeps_history else MAX_DELETED_WITHOUT_HISTORY
         for full_id, attached in totals:
             if _allows_large_sessions(context) and _exceeds(attached, limit):

@@ -16,6 +16,7 @@ from anchor.fsm.encoding.records import (
     expiry_of,
     session_of,
 )
+from anchor.fsm.store import ITEM_KEY
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -39,7 +40,7 @@ class TtlQueueHead(NamedTuple):
     def load(cls, store: StateStore) -> TtlQueueHead:
         """Read the head of the queue from the store."""
         first = next(iter(store.iterate(TTL_QUEUE_PREFIX)), None)
-        return cls(NEVER_MS if first is None else due_time_of(first[0]))
+        return cls(NEVER_MS if first is None else due_time_of(first[ITEM_KEY]))
 
 
 class ExpiryIndex:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from itertools import islice
 from operator import itemgetter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from anchor.fsm import bodies
 from anchor.fsm.attribution import has_several_authors
@@ -33,6 +33,7 @@ from anchor.fsm.encoding.records import (
     encode_applied,
 )
 from anchor.fsm.mvcc.records import (
+    CHANGE_REVISION,
     decode_changes,
     decode_history_header,
     encode_changes,
@@ -69,6 +70,8 @@ MAX_TRIMMED_RECORDS, MAX_TRIMMED_BYTES = 1000, 4 << 20
 # Since protocol 5, the changes of one author's large entry, such as an import, are split into
 # records of about this many. The log of a key reads a whole record for each of its changes.
 RECORD_CHANGES = 250
+
+_LAST_REVISION: Final = 0  # in the result of ``_oldest_record``
 
 # Entries are large if one of them deletes this many keys, or if they process this many bytes.
 LARGE_DELETION_KEYS, LARGE_WORK_BYTES = 2000, 8 << 20
@@ -178,7 +181,7 @@ class StagedHistory:
             return
         kv.events = []
         if not keep_history:
-            self._stamp(events[0][0], kv.revision, context)
+            self._stamp(events[0][CHANGE_REVISION], kv.revision, context)
             self._release_bodies(events, keep_stubs=False)
             self.released_revision = kv.revision
             replaced_bytes = sum([len(before or b"") for _, _, _, before in events])
@@ -205,8 +208,8 @@ class StagedHistory:
 
     def _add_record(self, events: list[Change], context: EntryContext) -> int:
         """Stage the history record of some whole revisions, and return its size."""
-        last = events[-1][0]
-        trailer = self._stamp(events[0][0], last, context)
+        last = events[-1][CHANGE_REVISION]
+        trailer = self._stamp(events[0][CHANGE_REVISION], last, context)
         has_stubs = self._release_bodies(events, keep_stubs=True)
         record = encode_changes(
             context.clock_ms, self.written_bytes, events, trailer, has_stubs=has_stubs
@@ -290,8 +293,8 @@ def _split(events: list[Change]) -> Iterator[list[Change]]:
     """Yield the changes in parts of ``RECORD_CHANGES``, each extended to the end of a revision."""
     start = 0
     while start < len(events):
-        last = events[min(start + RECORD_CHANGES, len(events)) - 1][0]
-        end = bisect_right(events, last, start, key=itemgetter(0))
+        last = events[min(start + RECORD_CHANGES, len(events)) - 1][CHANGE_REVISION]
+        end = bisect_right(events, last, start, key=itemgetter(CHANGE_REVISION))
         yield events[start:end]
         start = end
 
@@ -327,9 +330,9 @@ class Retention:
 
     def _oldest_record(self, applied: AppliedState) -> tuple[int, bytes] | None:
         """Return the last revision and the head of the oldest record, if there is one."""
-        if self._oldest is None or self._oldest[0] <= applied.trimmed:
-            found = next(self._records(applied), None)
-            self._oldest = found and (last_revision_of(found[0]), head_of(found[1]))
+        if self._oldest is None or self._oldest[_LAST_REVISION] <= applied.trimmed:
+            heads = ((last_revision_of(key), head_of(each)) for key, each in self._records(applied))
+            self._oldest = next(heads, None)
         return self._oldest
 
     def compactions(self, applied: AppliedState, limits: Compact) -> Iterator[Compact]:
@@ -356,7 +359,8 @@ class Retention:
         """Return the uncompressed size of the history records."""
         if (oldest := self._oldest_record(applied)) is None:
             return 0
-        return applied.written_bytes - decode_history_header(oldest[1]).bytes_before
+        _, head = oldest
+        return applied.written_bytes - decode_history_header(head).bytes_before
 
 
 def trimmed_key_range(applied: AppliedState) -> tuple[bytes, bytes]:

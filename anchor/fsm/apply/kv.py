@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm.apply.expiry_index import ExpiryIndex, compute_expiry
 from anchor.fsm.bodies import body_key, body_keys, is_large, old_body_key, with_value
-from anchor.fsm.commands import EXISTED, Status
+from anchor.fsm.commands import EXISTED, RESULT_FLAGS, RESULT_REVISION, Status
 from anchor.fsm.encoding.records import (
     ATTACHED_PREFIX,
     FORMAT,
@@ -31,7 +31,7 @@ from anchor.fsm.encoding.records import (
 )
 from anchor.fsm.mvcc.records import tombstone_key
 from anchor.fsm.mvcc.revocations import SkipLimit, attached_keys, purged_key, without_revoked
-from anchor.fsm.store import ChangesWithGaps
+from anchor.fsm.store import ITEM_KEY, ChangesWithGaps
 from anchor.fsm.write_buffer import iterate_with_overlay
 
 if TYPE_CHECKING:
@@ -119,7 +119,7 @@ class StagedKv:
         items = iterate_with_overlay(self._store.iterate, self.changes, prefix, start)
         if self.revocations:
             return without_revoked(items, self.revocations, self._on_skip, end)
-        return items if end is None else takewhile(lambda item: item[0] < end, items)
+        return items if end is None else takewhile(lambda item: item[ITEM_KEY] < end, items)
 
     def iterate_parts(self, prefix: bytes, part_bytes: int) -> Callable[[bytes], Items]:
         """Return a function that iterates over one sub-prefix of ``prefix`` of ``part_bytes``.
@@ -150,12 +150,13 @@ class StagedKv:
         if self.revocations:
             return [self.write(write, context) for write in writes]
         changes = self.changes
-        stored_keys = [KEY_PREFIX + write[0] for write in writes]
+        stored_keys = [KEY_PREFIX + key for key, _, _, _ in writes]
         stored = self._store.peek_many(stored_keys)
         results: list[ResultFields] = []
         for write, stored_key, record in zip(writes, stored_keys, stored, strict=True):
             previous = changes.get(stored_key, record)
-            results.append(self._write(stored_key, previous, write[1], write[2], context))
+            _, value, condition, _ = write
+            results.append(self._write(stored_key, previous, value, condition, context))
         return results
 
     def write(self, write: WriteFields, context: EntryContext) -> ResultFields:
@@ -305,19 +306,20 @@ class StagedKv:
         self, write: WriteFields, lifetime: Lifetime, context: EntryContext
     ) -> ResultFields:
         """Put a key with a TTL or a session, if its condition holds."""
-        stored_key = KEY_PREFIX + write[0]
+        key, value, condition, _ = write
+        stored_key = KEY_PREFIX + key
         previous = self.record(stored_key)
         # The key may keep its index entry, so hide its expiry from ``_write``, which would remove
         # it.
         visible = permanent_header(previous) if previous and expires(previous) else previous
-        result = self._write(stored_key, visible, write[1], write[2], context)
-        if result[0] > EXISTED:  # the condition failed
+        result = self._write(stored_key, visible, value, condition, context)
+        if result[RESULT_FLAGS] > EXISTED:  # the condition failed
             return result
         written = self.changes[stored_key] or b""
         record = with_expiry(written, compute_expiry(lifetime, previous, context.clock_ms))
         self.changes[stored_key] = record
         context.trace[-1] = record[: header_bytes(record)]
-        self.events[-1] = result[4], stored_key, record, previous
+        self.events[-1] = result[RESULT_REVISION], stored_key, record, previous
         self.expiry_index.replace(stored_key, previous, record)
         return result
 
@@ -335,7 +337,7 @@ class StagedKv:
     def delete_expired(self, stored_key: bytes, record: bytes, context: EntryContext) -> None:
         """Delete an expired key whose index entry the caller has removed."""
         result = self._write(stored_key, permanent_header(record), None, None, context)
-        self.events[-1] = result[4], stored_key, None, as_expired(record)
+        self.events[-1] = result[RESULT_REVISION], stored_key, None, as_expired(record)
 
     def delete_expired_many(self, stored_keys: list[bytes], context: EntryContext) -> None:
         """Like ``delete_expired`` for each key. Requires a shared revision."""
@@ -404,4 +406,4 @@ def next_purge_step(store: ReadableStore, session: bytes, revocation: Revocation
 def _are_adjacent(store: ReadableStore, stored_keys: list[bytes]) -> bool:
     """Return whether no other key lies between these sorted keys, which exist."""
     found = store.iterate(KEY_PREFIX, stored_keys[0])
-    return all(key == next(found)[0] for key in stored_keys)
+    return all(key == next(found)[ITEM_KEY] for key in stored_keys)

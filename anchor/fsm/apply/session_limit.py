@@ -20,6 +20,7 @@ from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING
 
 from anchor.conventions.client_limits import Holdings
+from anchor.fsm.encoding.session_records import USED_INDEX
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -61,9 +62,9 @@ class EvictionQueue:
 
     def push(self, full_id: bytes) -> None:
         """Add a session, and rebuild the heap if most of its entries are stale."""
-        heappush(self._heap, (self._sessions[full_id][2], full_id))
+        heappush(self._heap, (self._sessions[full_id][USED_INDEX], full_id))
         if len(self._heap) > 2 * len(self._sessions) + 100:
-            self._heap = [(session[2], each) for each, session in self._sessions.items()]
+            self._heap = [(session[USED_INDEX], each) for each, session in self._sessions.items()]
             heapify(self._heap)
 
     def pop(self) -> bytes:
@@ -72,7 +73,7 @@ class EvictionQueue:
             queued_index, full_id = heappop(self._heap)
             if full_id not in self._sessions or self._is_exempt(full_id):
                 continue
-            used_index = self._sessions[full_id][2]
+            used_index = self._sessions[full_id][USED_INDEX]
             if used_index == queued_index:
                 return full_id
             heappush(self._heap, (used_index, full_id))

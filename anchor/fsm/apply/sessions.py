@@ -26,7 +26,7 @@ contain.
 from __future__ import annotations
 
 from heapq import heapify, heappop, heappush
-from typing import TYPE_CHECKING, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 
 from anchor.conventions.client_limits import admits, client_name
 from anchor.fsm.apply.context import NEVER_MS, NO_GRACE, Grace
@@ -49,6 +49,11 @@ from anchor.fsm.encoding.session_records import (
     CACHED_RESULT_FIELDS,
     MAX_CACHED_RESULTS,
     NO_KEYS,
+    OWNER,
+    SEQUENCE,
+    TTL_MS,
+    USED_INDEX,
+    USED_MS,
     AttachedKeys,
     Holder,
     Session,
@@ -70,6 +75,8 @@ if TYPE_CHECKING:
     from anchor.fsm.commands import ResultFields
     from anchor.fsm.write_options import SessionSequence
 
+_DUE_MS: Final = 0  # the fields of an entry of the expiry heap
+_FULL_ID: Final = 1
 _DONE = Status.DONE
 _ANY_TOKEN = ANY_TOKEN.to_bytes(SESSION_ID_BYTES - NUMBER_BYTES, "big")
 
@@ -132,18 +139,18 @@ class Sessions:
         session = by_id.get(full_id)
         if session is None:
             return rejection(Status.NO_SESSION)
-        if sequence != session[4] + 1:
+        if sequence != session[SEQUENCE] + 1:
             return _out_of_order(session, sequence, fingerprint)
         result = execute(write, context)
         earlier = () if kept == 1 else _earlier_results(session, kept)
         self._undo_log.append((full_id, session))
-        if session[2] <= self._stored_index:
+        if session[USED_INDEX] <= self._stored_index:
             self._dirty.append(full_id)
         by_id[full_id] = (
-            session[0],
+            session[TTL_MS],
             context.clock_ms,
             context.index,
-            session[3],
+            session[OWNER],
             sequence,
             fingerprint,
             result,
@@ -183,8 +190,8 @@ class Sessions:
         session = self._by_id.get(full_id)
         if session is None:
             return SessionResult(command.session, 0, Status.NO_SESSION)
-        ttl_ms = session[0]
-        self._use(full_id, (ttl_ms, context.clock_ms, context.index, *session[3:]), context)
+        ttl_ms = session[TTL_MS]
+        self._use(full_id, (ttl_ms, context.clock_ms, context.index, *session[OWNER:]), context)
         self._mark_as_lease(full_id)
         result: SessionResult = make_tuple(SessionResult, (command.session, ttl_ms, _DONE))
         return result
@@ -206,7 +213,7 @@ class Sessions:
         which the last one may exceed. Each session also counts as one key.
         """
         heap, due, keys, size_bytes = self._expiry_heap, set[bytes](), 0, 0
-        while heap and heap[0][0] <= due_ms:
+        while heap and heap[0][_DUE_MS] <= due_ms:
             if limit is not None and (keys >= limit.keys or size_bytes >= limit.size_bytes):
                 break
             heap_entry = queued_ms, full_id = heappop(heap)
@@ -263,8 +270,8 @@ class Sessions:
     def _classify(self, full_id: bytes) -> None:
         """Record whether an existing session is now protected or evictable."""
         session, holder = self._by_id[full_id], self._holders.get(full_id)
-        client, is_lease = holder or (_client_of_owner(session[3]), False)
-        if is_lease or not session[4] or full_id in self._attached:
+        client, is_lease = holder or (_client_of_owner(session[OWNER]), False)
+        if is_lease or not session[SEQUENCE] or full_id in self._attached:
             self._protected.update(full_id, client)
         else:
             self._protected.update(full_id, None)
@@ -326,9 +333,9 @@ class Sessions:
     @property
     def earliest_expiry_ms(self) -> int:
         """A lower bound on the next expiry time."""
-        while self._expiry_heap and self._expiry_heap[0][1] not in self._by_id:
+        while self._expiry_heap and self._expiry_heap[0][_FULL_ID] not in self._by_id:
             heappop(self._expiry_heap)
-        return self._expiry_heap[0][0] if self._expiry_heap else NEVER_MS
+        return self._expiry_heap[0][_DUE_MS] if self._expiry_heap else NEVER_MS
 
     def _use(self, full_id: bytes, session: SessionFields, context: EntryContext) -> None:
         self._log_change(full_id, self._by_id.get(full_id))
@@ -349,7 +356,7 @@ class Sessions:
     def describe(self, full_id: bytes, grace: Grace) -> SessionInfo:
         """Return the public description of an existing session."""
         session = self._by_id[full_id]
-        return SessionInfo(full_id, session[0], _expires_at_ms(session, grace), session[3])
+        return SessionInfo(full_id, session[TTL_MS], _expires_at_ms(session, grace), session[OWNER])
 
     def ids(self) -> list[bytes]:
         """Return the IDs of all sessions."""
@@ -377,7 +384,7 @@ class Sessions:
         if not self._undo_log:
             return False
         full_id = self.id_of(number)
-        return full_id is None or self._by_id[full_id][2] > applied_index
+        return full_id is None or self._by_id[full_id][USED_INDEX] > applied_index
 
     def undo(self) -> None:
         """Revert the staged changes."""
@@ -427,7 +434,7 @@ def _roll_back(before: list[tuple[bytes, Fields | None]], by_id: dict[bytes, Fie
 
 
 def _expires_at_ms(session: SessionFields, grace: Grace) -> int:
-    return grace.expiry_ms(session[1], session[0])
+    return grace.expiry_ms(session[USED_MS], session[TTL_MS])
 
 
 def _earlier_results(session: SessionFields, kept: int) -> tuple[int | bytes, ...]:

@@ -10,7 +10,12 @@ import operator
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.fsm.apply.expiry import ExpiringKeys
-from anchor.fsm.commands import EXISTED, AbortReason, Status
+from anchor.fsm.commands import (
+    EXISTED,
+    RESULT_VERSION,
+    AbortReason,
+    Status,
+)
 from anchor.fsm.encoding.records import (
     KEY_PREFIX,
     Expiry,
@@ -19,6 +24,7 @@ from anchor.fsm.encoding.records import (
     unpack_header,
     value_of,
 )
+from anchor.fsm.store import ITEM_RECORD
 from anchor.fsm.transaction import (
     MAX_SCANNED_KEYS,
     Comparison,
@@ -135,7 +141,7 @@ class TransactionExecutor:
                 return None
             version = self._execute(put, context)
         else:
-            version = self._kv.replace(KEY_PREFIX + key, record, value, context)[3]
+            version = self._kv.replace(KEY_PREFIX + key, record, value, context)[RESULT_VERSION]
         return EXISTED, 0, context.mod_index, 0, self._kv.revision, encode_counts([version])
 
     def _execute(self, step: Step, context: EntryContext) -> int:
@@ -145,8 +151,9 @@ class TransactionExecutor:
             if value is None:
                 value = value_of(kv.whole_record(KEY_PREFIX + key) or b"")
             if (lifetime or keeps_lifetime) and (lifetime := self._lifetime_of(step)):
-                return kv.write_expiring((key, value, None, None), lifetime, context)[3]
-            return kv.write((key, value, None, None), context)[3]
+                result = kv.write_expiring((key, value, None, None), lifetime, context)
+                return result[RESULT_VERSION]
+            return kv.write((key, value, None, None), context)[RESULT_VERSION]
         if type(step) is dict:
             kv.delete_many(step, context)
             return len(step)
@@ -265,7 +272,7 @@ class _Plan:
         stored_end = None if end is None else KEY_PREFIX + end
         for item in self._kv.iterate(KEY_PREFIX, KEY_PREFIX + start, stored_end):
             self._scanned_keys += 1
-            self._scanned_bytes += len(item[1])
+            self._scanned_bytes += len(item[ITEM_RECORD])
             if self._scanned_keys > MAX_SCANNED_KEYS or self._scanned_bytes > MAX_SCANNED_BYTES:
                 raise AbortError(AbortReason.TOO_LARGE)
             yield item

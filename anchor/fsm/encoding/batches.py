@@ -76,7 +76,7 @@ class Batch(NamedTuple):
 def keys_written(commands: Sequence[bytes]) -> list[bytes]:
     """Return the keys of encoded writes. Raises MalformedPayloadError for other commands."""
     batch = decode_batch(encode_batch(0, 0, commands))
-    keys = [write[0] for write in batch.writes]
+    keys = [key for key, _, _, _ in batch.writes]
     for command in batch.others:
         if not isinstance(command, Write):
             raise MalformedPayloadError("the command is not a put or delete")
@@ -102,7 +102,7 @@ def may_delay(payloads: Sequence[bytes]) -> bool:
 
 
 def _has_values(batch: Batch) -> bool:
-    has_puts = any(write[1] is not None for write in batch.writes)
+    has_puts = any(value is not None for _, value, _, _ in batch.writes)
     return has_puts or any(map(stores_value, batch.others))
 
 
@@ -158,7 +158,8 @@ def decode_batch(payload: bytes) -> Batch:
     Unknown fields and operations are errors too. If they were ignored, members of different
     versions would derive different states from the same log.
     """
-    return _decode(payload)[0]
+    batch, _, _ = _decode(payload)
+    return batch
 
 
 def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:

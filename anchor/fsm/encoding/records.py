@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from anchor.fsm.commands import NUMBER_BYTES, SESSION_ID_BYTES
 from anchor.fsm.errors import MalformedStateError
@@ -73,6 +73,7 @@ HEADER_BYTES_BY_FORMAT: Mapping[int, int] = _HEADER_BYTES
 
 Header: TypeAlias = tuple[int, int, int, int, int]
 """A key's metadata: create_index, mod_index, version, create_revision and mod_revision."""
+MOD_REVISION: Final = 4
 
 
 class Stub(bytes):

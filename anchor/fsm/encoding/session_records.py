@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-from anchor.fsm.commands import EXISTED, REPLAYED, ResultFields, Status
+from anchor.fsm.commands import EXISTED, REPLAYED, RESULT_REVISION, ResultFields, Status
 from anchor.fsm.errors import MalformedStateError
 
 if TYPE_CHECKING:
@@ -19,6 +19,10 @@ CachedResult: TypeAlias = tuple[int, int, int, int, int, int, bytes]
 """The request's fingerprint, followed by the ResultFields."""
 
 CACHED_RESULT_FIELDS = 7
+_FINGERPRINT: Final = 0
+_FLAGS: Final = 1
+_REVISION: Final = 5
+_COUNTS: Final = 6
 
 _SHORT = struct.Struct(">QBQQQ")  # no revision and no transaction counts
 _LONG = struct.Struct(">QBQQQQH")  # the last field is the length of the counts
@@ -34,7 +38,7 @@ class Layout(NamedTuple):
 
 
 def _encode_short(cached: CachedResult) -> bytes:
-    return _SHORT.pack(*cached[:5])
+    return _SHORT.pack(*cached[:_REVISION])
 
 
 def _decode_short(record: bytes, offset: int) -> tuple[CachedResult, int]:
@@ -43,7 +47,7 @@ def _decode_short(record: bytes, offset: int) -> tuple[CachedResult, int]:
 
 
 def _encode_long(cached: CachedResult) -> bytes:
-    return _LONG.pack(*cached[:6], len(cached[6])) + cached[6]
+    return _LONG.pack(*cached[:_COUNTS], len(cached[_COUNTS])) + cached[_COUNTS]
 
 
 def _decode_long(record: bytes, offset: int) -> tuple[CachedResult, int]:
@@ -59,8 +63,8 @@ def _unpack(layout: struct.Struct, record: bytes, offset: int) -> tuple[int, ...
     if len(record) < offset + layout.size:
         raise MalformedStateError(f"a cached result is truncated at {len(record)} bytes")
     numbers = layout.unpack_from(record, offset)
-    if numbers[1] not in _CACHEABLE_FLAGS:
-        raise MalformedStateError(f"a cached result has invalid flags {numbers[1]}")
+    if numbers[_FLAGS] not in _CACHEABLE_FLAGS:
+        raise MalformedStateError(f"a cached result has invalid flags {numbers[_FLAGS]}")
     return numbers
 
 
@@ -69,7 +73,7 @@ LAYOUTS = {1: Layout(1, _encode_short, _decode_short), 2: Layout(2, _encode_long
 
 def layout_for(cached: CachedResult) -> Layout:
     """Return the oldest layout that can represent the result."""
-    return LAYOUTS[2 if cached[5] else 1]
+    return LAYOUTS[2 if cached[_REVISION] else 1]
 
 
 def replay(fingerprint: int, cached: CachedResult) -> ResultFields:
@@ -157,6 +161,11 @@ SessionFields: TypeAlias = tuple[
     int, int, int, bytes, int, int, ResultFields, tuple[int | bytes, ...]
 ]
 """A Session as a plain tuple. Every write in a session creates one, and a NamedTuple is slow."""
+TTL_MS: Final = 0
+USED_MS: Final = 1
+USED_INDEX: Final = 2
+OWNER: Final = 3
+SEQUENCE: Final = 4
 
 
 def encode(
@@ -164,7 +173,7 @@ def encode(
 ) -> bytes:
     """Encode a session in the oldest format that can represent it."""
     ttl_ms, used_ms, used_index, owner, sequence, fingerprint, result, earlier = session
-    number, extra = 3 if result[4] else 2, b""
+    number, extra = 3 if result[RESULT_REVISION] else 2, b""
     if owner or holder:
         number = _FORMAT_WITH_OWNER
         extra = _ATTACHED.pack(*attached) + _OWNER_SIZE.pack(len(owner)) + owner
@@ -234,5 +243,6 @@ def decode(record: bytes) -> Session:
     if not results:
         return Session(ttl_ms, used_ms, used_index, owner, sequence)
     last = results.pop()
+    fingerprint, result = last[_FINGERPRINT], last[_FLAGS:]
     earlier = tuple(field for cached in results for field in cached)
-    return Session(ttl_ms, used_ms, used_index, owner, sequence, last[0], last[1:], earlier)
+    return Session(ttl_ms, used_ms, used_index, owner, sequence, fingerprint, result, earlier)

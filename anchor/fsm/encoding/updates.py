@@ -21,7 +21,7 @@ import re
 import struct
 from functools import cache, lru_cache
 from itertools import cycle
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from anchor.fsm.commands import SESSION_ID_BYTES, make_tuple
 from anchor.fsm.encoding.fast_path import varint
@@ -37,6 +37,8 @@ MAX_UPDATE_KEY_BYTES = 113
 UpdateParts: TypeAlias = "tuple[bytes, bytes, int, int, bytes, bool]"
 """The key, the revision's varint (empty for 0), the start and end of the value, the put's other
 fields, and whether a failed comparison reads the key."""
+_KEY: Final = 0
+_OTHER_FIELDS: Final = 4
 
 _LENGTH = rb"([\x80-\xff]{0,2}[\x01-\x7f])"  # a varint without padding
 _REVISION = rb"([\x80-\xff]{0,8}[\x01-\x7f])"  # likewise, and positive
@@ -51,6 +53,7 @@ _is_revision_field = re.compile(rb"(?:\x30%b)?" % _REVISION).fullmatch
 # Updates whose parts have the same lengths share a layout, which one call unpacks. It holds the
 # command's size, that function, and the tags and lengths that it must find.
 _Layout: TypeAlias = "tuple[int, Callable[[bytes, int], tuple[bytes, ...]], tuple[bytes, ...]]"
+_SIZE: Final = 0  # of a command with that layout
 _layouts: dict[bytes, _Layout] = {}  # by the first bytes of the command in a batch
 _LAYOUT_KEY_BYTES = 12
 _MAX_LAYOUTS = 1024
@@ -134,7 +137,7 @@ def plain_update_key(command: bytes) -> bytes | None:
     if found is None or found.end() + _length_of(found[1]) != len(command):
         return None
     parts = split_update(command, found.end(), len(command), _STORE_TAG, _RANGE_TAG)
-    return None if parts is None or parts[4] else parts[0]
+    return None if parts is None or parts[_OTHER_FIELDS] else parts[_KEY]
 
 
 def read_updates(batch: bytes, begin: int) -> tuple[list[Transaction | None], bytes]:
@@ -147,10 +150,11 @@ def read_updates(batch: bytes, begin: int) -> tuple[list[Transaction | None], by
     left: list[bytes] = []
     while True:
         layout = _layouts.get(batch[begin : begin + _LAYOUT_KEY_BYTES])
-        if layout is not None and (end := begin + layout[0]) <= len(batch):
-            head, key, revision, put, put_key, size, value, read, read_key = layout[1](batch, begin)
+        if layout is not None and (end := begin + layout[_SIZE]) <= len(batch):
+            _, unpack, fixed_fields = layout
+            head, key, revision, put, put_key, size, value, read, read_key = unpack(batch, begin)
             if (
-                (head, put, size, read) == layout[2]
+                (head, put, size, read) == fixed_fields
                 and key == put_key
                 and (key == read_key or not read)
                 and _is_revision_field(revision)

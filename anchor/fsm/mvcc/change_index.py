@@ -49,7 +49,8 @@ class ChangeIndex:
             places = self._places[key]
             changed_at, position, changes = places[-1]
             if changed_at > revision:
-                after = changes[position][2]
+                _, _, after, _ = changes[position]
                 _, position, changes = places[bisect_left(places, (revision + 1,))]
-                found.append((changed_at, key, after, changes[position][3]))
+                _, _, _, before = changes[position]
+                found.append((changed_at, key, after, before))
         return found

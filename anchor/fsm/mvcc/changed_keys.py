@@ -88,7 +88,7 @@ class ChangedKeys:
                 if not stored_key.startswith(prefix):
                     return
                 yield stored_key
-            start = following[-1][0] + b"\0"
+            start = stored_key + b"\0"
 
 
 class ChangedKeysCache:

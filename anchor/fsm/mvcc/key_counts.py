@@ -88,7 +88,8 @@ class KeyCounts:
 
     def forget(self, start: bytes, end: bytes) -> None:
         """Make the buckets of a range unknown, because its keys changed without an ``update``."""
-        self._buckets.fill(self._buckets.floor(start)[0], end, _UNKNOWN)
+        bucket_start, _ = self._buckets.floor(start)
+        self._buckets.fill(bucket_start, end, _UNKNOWN)
         self._has_overgrown = True
 
     def count(self, start: bytes, end: bytes, scan: ScanKeys) -> int | None:

@@ -16,10 +16,16 @@ from collections import deque
 from heapq import merge
 from itertools import groupby, islice, repeat
 from operator import attrgetter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from anchor.fsm.bodies import with_value
-from anchor.fsm.encoding.records import APPLIED_KEY, HISTORY_PREFIX, decode_applied, unpack_header
+from anchor.fsm.encoding.records import (
+    APPLIED_KEY,
+    HISTORY_PREFIX,
+    MOD_REVISION,
+    decode_applied,
+    unpack_header,
+)
 from anchor.fsm.errors import MalformedStateError
 from anchor.fsm.mvcc.cache_limit import CacheLimit
 from anchor.fsm.mvcc.records import (
@@ -34,6 +40,7 @@ from anchor.fsm.mvcc.records import (
     tombstone_revision,
 )
 from anchor.fsm.mvcc.revocations import attached_keys, purged_key
+from anchor.fsm.store import ITEM_KEY, ITEM_RECORD
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -48,6 +55,7 @@ MAX_CACHE_BYTES = 8 << 20
 
 # The memory overhead per entry and per change, which usually far exceeds the record itself.
 _ENTRY_BYTES, _CHANGE_BYTES = 400, 320
+_LAST_REVISION: Final = 0  # of an entry in a read-ahead buffer
 
 MAX_READ_AHEADS = 4
 """The number of sequential readers at different revisions that get a read-ahead buffer."""
@@ -55,7 +63,7 @@ MAX_READ_AHEADS = 4
 
 def mod_revision_of(record: bytes) -> int:
     """Return the revision of the change that wrote a value record."""
-    return unpack_header(record)[4]
+    return unpack_header(record)[MOD_REVISION]
 
 
 class HistoryEntry:
@@ -112,11 +120,11 @@ class HistoryReader:
         found = next(self._store.iterate(HISTORY_PREFIX, history_key(revision + 1)), None)
         if found is None:
             return None
-        last = last_revision_of(found[0])
+        last = last_revision_of(found[ITEM_KEY])
         if last in self._entries:
             self._entries[last].since = revision + 1
         else:
-            self._cache(HistoryEntry(revision + 1, last, found[1], self._store))
+            self._cache(HistoryEntry(revision + 1, last, found[ITEM_RECORD], self._store))
         return self._entries[last]
 
     def _cache(self, entry: HistoryEntry) -> None:
@@ -221,7 +229,7 @@ class HistoryReader:
         """Return the key's last deletion before ``revision``, or None if none is retained."""
         start = tombstone_key(stored_key, revision - 1)
         found = next(self._store.iterate(tombstone_prefix(stored_key), start), None)
-        return None if found is None else tombstone_revision(found[0])
+        return None if found is None else tombstone_revision(found[ITEM_KEY])
 
     def change(self, stored_key: bytes, revision: int) -> StoredChange:
         """Return the key's change at exactly ``revision``. Raises MalformedStateError."""
@@ -277,10 +285,10 @@ class KeysAtRevision:
         changed = self._changed_keys(prefix, start)
         pending = next(changed, None)
         for key, record in self._store.iterate(prefix, start):
-            while pending is not None and pending[0] < key:
+            while pending is not None and pending[ITEM_KEY] < key:
                 yield from self._old_item(*pending)
                 pending = next(changed, None)
-            if pending is not None and pending[0] == key:
+            if pending is not None and pending[ITEM_KEY] == key:
                 yield from self._old_item(*pending)
                 pending = next(changed, None)
             else:
@@ -370,7 +378,7 @@ class ReadAhead:
 
     def _evict_through(self, revision: int) -> None:
         """Evict the entries whose last revision is at most ``revision``."""
-        while self._entries and self._entries[0][0] <= revision:
+        while self._entries and self._entries[0][_LAST_REVISION] <= revision:
             self.since, changes, size_bytes = self._entries.popleft()
             self._size_bytes -= size_bytes
             for change in changes:

@@ -12,12 +12,13 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import deque
 from operator import itemgetter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from anchor.fsm import bodies
 from anchor.fsm.encoding.records import Stub
 from anchor.fsm.mvcc.change_index import ChangeIndex
 from anchor.fsm.mvcc.key_counts import END_OF_KEYS
+from anchor.fsm.mvcc.records import CHANGE_KEY, CHANGE_REVISION
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -43,7 +44,8 @@ MAX_INDEX_GAP_REVISIONS = 1024
 """An index that ends this long before the revision of a read is discarded instead of extended."""
 _CHANGES_PER_LOOKUP = 4  # that a scan visits in the time that the index takes for one key
 
-_revision_of = itemgetter(0)
+_CHANGES: Final = 0  # of a cached entry, whose other field is their size
+_revision_of = itemgetter(CHANGE_REVISION)
 
 
 class RecentChanges:
@@ -89,10 +91,10 @@ class RecentChanges:
             if len(self._entries) == 1:
                 return
             changes, size_bytes = self._entries[0]
-            is_undelivered = delivered is not None and changes[-1][0] > delivered
+            is_undelivered = delivered is not None and changes[-1][CHANGE_REVISION] > delivered
             if is_undelivered and self._size_bytes <= MAX_UNDELIVERED_BYTES:
                 return
-            is_awaited = awaited is not None and changes[-1][0] > awaited
+            is_awaited = awaited is not None and changes[-1][CHANGE_REVISION] > awaited
             if is_awaited and self._size_bytes <= MAX_BYTES and self._count <= self._max_changes:
                 return
             self._entries.popleft()
@@ -100,7 +102,7 @@ class RecentChanges:
                 self._unread.popleft()
             self._count -= len(changes)
             self._size_bytes -= size_bytes
-            self.since = changes[-1][0]
+            self.since = changes[-1][CHANGE_REVISION]
             if index.through >= self.since > index.since:
                 index.remove_oldest(changes)
 
@@ -121,12 +123,12 @@ class RecentChanges:
 
     def read_values_through(self, revision: int) -> None:
         """Read the previous records of the changes up to ``revision``."""
-        while self._unread and self._unread[0][0][0] <= revision:
+        while self._unread and self._unread[0][0][CHANGE_REVISION] <= revision:
             self.read_values(self._unread[0])
             self._unread.popleft()
 
     def _read_values_after(self, revision: int) -> None:
-        while self._unread and self._unread[-1][-1][0] > revision:
+        while self._unread and self._unread[-1][-1][CHANGE_REVISION] > revision:
             self.read_values(self._unread[-1])
             self._unread.pop()
 
@@ -138,7 +140,7 @@ class RecentChanges:
         if with_values:
             self._read_values_after(revision)
         for changes, _ in reversed(self._entries):
-            if changes[-1][0] <= revision:
+            if changes[-1][CHANGE_REVISION] <= revision:
                 return
             yield changes
 
@@ -170,7 +172,7 @@ class RecentChanges:
 
         The changes of a key may be merged into one, and a previous record may be a Stub.
         """
-        newest = self._entries[-1][0][-1][0] if self._entries else revision
+        newest = self._entries[-1][_CHANGES][-1][CHANGE_REVISION] if self._entries else revision
         if newest - revision > MAX_SCANNED_REVISIONS and start:  # no index narrows down all keys
             self._extend_index(revision, newest)
             max_keys = (newest - revision) // _CHANGES_PER_LOOKUP
@@ -179,9 +181,9 @@ class RecentChanges:
         found = []
         for changes in self.after(revision, with_values=False):
             for change in reversed(changes):
-                if change[0] <= revision:
+                if change[CHANGE_REVISION] <= revision:
                     break
-                if start <= change[1] < end:
+                if start <= change[CHANGE_KEY] < end:
                     found.append(change)
         return found
 
@@ -192,9 +194,11 @@ class RecentChanges:
         for first, last in (since, index.since), (index.through, through):
             if first < last:
                 for position in range(self._position_after(first), self._position_after(last)):
-                    index.add(self._entries[position][0])
+                    index.add(self._entries[position][_CHANGES])
         index.since, index.through = min(since, index.since), through
 
     def _position_after(self, revision: int) -> int:
         """Return the position of the first entry that has a change after ``revision``."""
-        return bisect_right(self._entries, revision, key=lambda entry: entry[0][-1][0])
+        return bisect_right(
+            self._entries, revision, key=lambda entry: entry[_CHANGES][-1][CHANGE_REVISION]
+        )

@@ -21,7 +21,7 @@ import struct
 from array import array
 from bisect import bisect_right
 from itertools import accumulate, pairwise
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from anchor.fsm.attribution import Stamp, decode_author, decode_authors
 from anchor.fsm.bodies import STUB_FORMAT, body_key, decode_stub, encode_stub
@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 
 Change: TypeAlias = "tuple[int, bytes, bytes | None, bytes | None]"
 """A revision, a stored key, and the key's records after and before the change."""
+CHANGE_REVISION: Final = 0
+CHANGE_KEY: Final = 1
 
 _HEADER = struct.Struct(">BQQQI")  # format, the fields of HistoryHeader, change count
 _HEADER_OF_ONE = struct.Struct(">BQQQIIII")  # the header and the three numbers of a single change
@@ -195,7 +197,7 @@ def head_of(record: bytes) -> bytes:
 
 def has_deletions(record: bytes) -> bool:
     """Return whether a history record lists a deletion, without decoding its changes."""
-    count = _read_header(record)[3]
+    _, _, _, count = _read_header(record)
     lowest_bytes = record[_HEADER.size + 8 * count + 3 : _HEADER.size + 12 * count : 4]
     return 1 in lowest_bytes.translate(_LOWEST_BIT)
 
@@ -220,7 +222,8 @@ def decode_changes(record: bytes, *, with_previous: bool = True) -> list[StoredC
         keys_at += key_bytes
         changes.append(StoredChange(first + revision // 2, key, revision % 2 == 1, previous))
     end = previous_at + (SESSION_ID_BYTES if record[0] in _REVOCATIONS else 0)
-    if end != _locate_references(record)[0]:
+    references_at, _, _ = _locate_references(record)
+    if end != references_at:
         raise MalformedStateError(f"a record of {len(changes)} changes has {len(record)} bytes")
     return changes
 

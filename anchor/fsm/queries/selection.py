@@ -19,6 +19,7 @@ from anchor.fsm.mvcc.records import (
     tombstoned_key,
 )
 from anchor.fsm.mvcc.revocations import attached_keys, purged_key
+from anchor.fsm.store import ITEM_KEY
 from anchor.fsm.transaction import prefix_end
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ class Selection:
             for session, revision in source.unpurged_sessions:
                 keys = _attached_keys(source, session, first, end)
                 streams.append(zip(keys, repeat(revision)))
-            for stored_key, changes in groupby(merge(*streams), itemgetter(0)):
+            for stored_key, changes in groupby(merge(*streams), itemgetter(ITEM_KEY)):
                 yield stored_key, max(changes)[1]
 
     def attached_to(self, source: HistorySource, session: bytes, start: bytes) -> Iterator[bytes]:

@@ -81,8 +81,8 @@ WRITES = (
         "session-retry-applied",
         "a retried write in a session is applied again (thesis §6.3)",
         "fsm/apply/sessions.py",
-        "if sequence != session[4] + 1:",
-        "if sequence > session[4] + 1:",
+        "if sequence != session[SEQUENCE] + 1:",
+        "if sequence > session[SEQUENCE] + 1:",
         Simulated(plans.RETRIES, "not linearizable"),
     ),
     Mutant(
