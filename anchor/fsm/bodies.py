@@ -97,21 +97,16 @@ def body_keys(stored_key: bytes, record: bytes) -> tuple[bytes, ...]:
     return body_key(stored_key, record), old_body_key(stored_key)
 
 
-def with_header(body: bytes, header: bytes) -> bytes:
-    """Return the whole record of a stub, whose header is newer if the key expired or requeued."""
-    return body if body.startswith(header) else header + body[header_bytes(body) :]
-
-
 def with_value(stored_key: bytes, record: _Record, get: Get) -> _Record:
     """Return the record, or read the whole one if it is a Stub. Raises MalformedStateError."""
     if not isinstance(record, Stub):
         return record
-    body = get(body_key(stored_key, record))
+    return read_body(stored_key, body_key(stored_key, record), record, get)
+
+
+def read_body(stored_key: bytes, name: bytes, header: bytes, get: Get) -> bytes:
+    """Return a body with the header of its stub, which is newer if the key expired or requeued."""
+    body = get(name)
     if body is None:
-        raise MalformedStateError(describe_missing(stored_key))
-    return with_header(body, record)
-
-
-def describe_missing(stored_key: bytes) -> str:
-    """Return the message for a stub without a body."""
-    return f"the value of the key {stored_key[1:][:100]!r} is missing"
+        raise MalformedStateError(f"the value of the key {stored_key[1:][:100]!r} is missing")
+    return body if body.startswith(header) else header + body[header_bytes(body) :]

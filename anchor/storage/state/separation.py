@@ -17,11 +17,10 @@ from anchor.fsm.bodies import (
     STUB_FORMAT,
     body_key,
     decode_stub,
-    describe_missing,
     header_of_stub,
     is_old_body_key,
     old_body_key,
-    with_header,
+    read_body,
 )
 from anchor.fsm.encoding.records import KEY_PREFIX, decode_configuration
 from anchor.fsm.errors import MalformedStateError
@@ -63,12 +62,13 @@ def is_stub(key: bytes, record: bytes) -> bool:
 
 def whole_record(key: bytes, stub: bytes, get: Get, path: Path) -> bytes:
     """Return the record of an encoded stub. Raises CorruptionError if its body is missing."""
-    header = header_of_stub(stub)
     is_old = stub[0] == OLD_STUB_FORMAT
-    body = get(old_body_key(key) if is_old else body_key(key, header))
-    if body is None:
-        raise CorruptionError(path, describe_missing(key))
-    return body if is_old else with_header(body, header)
+    header = b"" if is_old else header_of_stub(stub)  # An old body has the current header.
+    name = old_body_key(key) if is_old else body_key(key, header)
+    try:
+        return read_body(key, name, header, get)
+    except MalformedStateError as error:
+        raise CorruptionError(path, str(error)) from None
 
 
 def with_headers(items: Items) -> Items:
