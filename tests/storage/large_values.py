@@ -10,6 +10,7 @@ from anchor.fsm import Compact, StateMachine, Write
 from anchor.fsm.bodies import BODY_PREFIX, MIN_SEPARATED_BYTES
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import rocks
+from anchor.storage.state import blobs
 from anchor.storage.state.blobs import GarbagePolicy
 from tests.fsm.entries import entry_of
 from tests.fsm.separation import misplaced_bodies
@@ -63,7 +64,7 @@ def relocate(directory: DataDirectory) -> None:
     state.compact_references()
     files = GarbagePolicy().choose(state.blob_files())
     assert files
-    state.relocate(files)
+    blobs.relocate(state, files)
 
 
 def check_values(directory: DataDirectory) -> None:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.storage import DataDirectory, StorageError
+from anchor.storage.state import blobs
 from anchor.system.fsync import sync_file
 from tests.cluster.harness import loop_disk
 from tests.storage import large_values
@@ -74,7 +75,7 @@ def test_synced_entries_survive_when_only_later_unsynced_pages_reach_the_disk(
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("step", ["_write_again", "compact", "relocate"])
+@pytest.mark.parametrize("step", ["write_again", "compact", "relocate"])
 def test_large_values_survive_a_power_cut_during_a_relocation(
     disk: loop_disk.Disk, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
@@ -88,17 +89,18 @@ def test_large_values_survive_a_power_cut_during_a_relocation(
         directory.state.flush()
         directory.state.compact_references()
         large_values.overwrite(directory, 32)
-        original = getattr(directory.state, step)
+        owner = blobs if step == "relocate" else directory.state
+        original = getattr(owner, step)
 
         def cut_power_after(*arguments: object) -> None:
             original(*arguments)
             disk.cut_power()
             raise InterruptedError
 
-        monkeypatch.setattr(directory.state, step, cut_power_after)
+        monkeypatch.setattr(owner, step, cut_power_after)
         assert directory.state.garbage_bytes()
         with pytest.raises(InterruptedError):
-            directory.state.relocate(directory.state.blob_files())
+            blobs.relocate(directory.state, directory.state.blob_files())
     finally:
         with suppress(StorageError):
             directory.close()

@@ -31,7 +31,7 @@ import gevent
 from anchor.fsm import Compact
 from anchor.node.snapshots.snapshots import MAX_REST_SECONDS, pause_seconds
 from anchor.storage import DiskFullError
-from anchor.storage.state.blobs import GarbagePolicy, files_within
+from anchor.storage.state.blobs import GarbagePolicy, files_within, relocate
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -421,7 +421,7 @@ class StateCompactor:
             attempts.update(file.path for file in files)
             if not files or max(attempts.values()) > MAX_RELOCATION_ATTEMPTS:
                 return False
-            if not self._run_unless_replaced(state, partial(state.relocate, files)):
+            if not self._run_unless_replaced(state, partial(relocate, state, files)):
                 return False
             remaining = {file.path: file for file in state.blob_files()}
             pending = [remaining[file.path] for file in pending if file.path in remaining]

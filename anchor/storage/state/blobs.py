@@ -21,8 +21,8 @@ import os
 import re
 import struct
 from contextlib import suppress
-from itertools import islice
-from typing import TYPE_CHECKING, NamedTuple
+from itertools import chain, islice
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from anchor.fsm.bodies import MIN_SEPARATED_BYTES
 from anchor.fsm.encoding.fast_path import read_varint
@@ -38,6 +38,7 @@ from anchor.storage.rocksdb_files import BLOB_SUFFIX
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
+    from contextlib import AbstractContextManager
     from pathlib import Path
 
     from rocksdict import Rdict
@@ -155,6 +156,38 @@ def read_records(file: BlobFile) -> Iterator[BlobRecord]:
         raise translate_os(error, file.path) from None
     except (struct.error, IndexError, ValueError):
         raise CorruptionError(file.path, f"has a damaged record at byte {offset}") from None
+
+
+class Database(Protocol):
+    """What a relocation needs of a ``RocksState``."""
+
+    buffer_bytes: int
+
+    def limiting_live_bytes(self) -> AbstractContextManager[None]: ...
+    def write_again(self, record: BlobRecord) -> int: ...
+    def flush(self) -> None: ...
+    def compact(self, start: bytes, end: bytes) -> bool: ...
+
+
+def relocate(state: Database, files: list[BlobFile]) -> bool:
+    """Write the live records of these blob files again, so that RocksDB deletes the files.
+
+    Blocking, for a native thread. Reads and writes may continue meanwhile. Returns False if the
+    disk is too full to compact the old references.
+    """
+    ranges: dict[bytes, tuple[bytes, bytes]] = {}  # by the first byte, to keep them narrow
+    unflushed_bytes = 0
+    with state.limiting_live_bytes():
+        for record in chain.from_iterable(map(read_records, files)):
+            key = record.key
+            first, last = ranges.get(key[:1], (key, key))
+            ranges[key[:1]] = min(first, key), max(last, key)
+            unflushed_bytes += state.write_again(record)
+            if unflushed_bytes >= state.buffer_bytes:  # Nothing else bounds the memtables.
+                state.flush()
+                unflushed_bytes = 0
+        state.flush()
+        return all(state.compact(first, last) for first, last in ranges.values())
 
 
 class BlobCompression:

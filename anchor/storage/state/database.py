@@ -9,9 +9,8 @@ from __future__ import annotations
 
 import shutil
 from _thread import RLock  # a native lock, which gevent does not replace
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import chain
 from typing import TYPE_CHECKING
 from weakref import WeakSet
 
@@ -61,11 +60,11 @@ class RocksState:
         self._open_blob_files(read_only=read_only)
         self._cache.resize(self.key_count())
         self._write_options = rocks.without_wal()
-        self._write_lock = RLock()  # orders ``write`` and ``relocate``
+        self._write_lock = RLock()  # orders ``write`` and ``write_again``
         self._live_limit: tuple[int, int] | None = None  # live and written bytes before relocating
-        self._buffer_bytes = rocks.sizes_on(path.parent).state_buffer_bytes
-        self._written_bytes = self._flushed_bytes = 0  # since it was opened
-        self.merge_policy = blobs.MergePolicy(self._buffer_bytes)
+        self.buffer_bytes = rocks.sizes_on(path.parent).state_buffer_bytes
+        self.written_bytes = self._flushed_bytes = 0  # since it was opened
+        self.merge_policy = blobs.MergePolicy(self.buffer_bytes)
         self.large_records = LargeRecords()
         self.record_cache = RecordCache(self._cache.bytes_for_large_records)
         self.on_write: Callable[[Mapping[bytes, bytes | None]], None] = lambda _changes: None
@@ -171,7 +170,7 @@ class RocksState:
             # Without these, one step of an iterator reads all deleted values, and holds the GIL.
             for start, end in changes.gaps:
                 batch.delete_range(start, end)
-        self._written_bytes += batch.size_in_bytes()
+        self.written_bytes += batch.size_in_bytes()
         point("apply.before")
         try:
             with self._write_lock:
@@ -224,7 +223,7 @@ class RocksState:
     def flush(self) -> None:
         """Make all writes so far durable."""
         point("flush.before")
-        written_bytes = self._written_bytes
+        written_bytes = self.written_bytes
         rocks.flush(self._rocks, self.path)
         self._flushed_bytes = written_bytes
         point("flush.after")
@@ -236,15 +235,10 @@ class RocksState:
 
     def backlog(self) -> float:
         """Return :func:`rocks.state_backlog`. Raises the error of a failed flush. Non-blocking."""
-        backlog = rocks.state_backlog(self._rocks, self._buffer_bytes)
+        backlog = rocks.state_backlog(self._rocks, self.buffer_bytes)
         if backlog >= 1:
             rocks.check_writable(self._rocks, self.path)
         return backlog
-
-    @property
-    def written_bytes(self) -> int:
-        """The size of all writes since the database was opened."""
-        return self._written_bytes
 
     def table_bytes(self) -> int:
         """Return the disk space used by the tables and blob files. Non-blocking."""
@@ -273,7 +267,7 @@ class RocksState:
         """
         live_bytes = rocks.measure(self._rocks, "estimate-live-data-size") + self.memtable_bytes()
         if limit := self._live_limit:  # RocksDB counts relocated records twice for a while.
-            return min(live_bytes, limit[0] + self._written_bytes - limit[1])
+            return min(live_bytes, limit[0] + self.written_bytes - limit[1])
         return live_bytes
 
     def memtable_bytes(self) -> int:
@@ -281,7 +275,7 @@ class RocksState:
         # RocksDB reports the memory of its memtables, which grows by 1 MiB for the first few bytes.
         return min(
             rocks.measure(self._rocks, "cur-size-all-mem-tables"),
-            self._written_bytes - self._flushed_bytes,
+            self.written_bytes - self._flushed_bytes,
         )
 
     def compression_ratio(self) -> float:
@@ -325,31 +319,17 @@ class RocksState:
         """
         return not self.blob_bytes() or self.compact(BODY_PREFIX, AFTER_BODIES)
 
-    def relocate(self, files: list[blobs.BlobFile]) -> bool:
-        """Write the live records of these blob files again, so that RocksDB deletes the files.
-
-        Blocking, for a native thread. Reads and writes may continue meanwhile. Returns False if
-        the disk is too full to compact the old references.
-        """
-        written_bytes = self._written_bytes
+    @contextmanager
+    def limiting_live_bytes(self) -> Iterator[None]:
+        """Keep ``write_again`` from raising ``live_bytes`` within the block."""
+        written_bytes = self.written_bytes
         self._live_limit = self.live_bytes(), written_bytes
         try:
-            ranges: dict[bytes, tuple[bytes, bytes]] = {}  # by the first byte, to keep them narrow
-            unflushed_bytes = 0
-            for record in chain.from_iterable(map(blobs.read_records, files)):
-                key = record.key
-                first, last = ranges.get(key[:1], (key, key))
-                ranges[key[:1]] = min(first, key), max(last, key)
-                unflushed_bytes += self._write_again(record)
-                if unflushed_bytes >= self._buffer_bytes:  # Nothing else bounds the memtables.
-                    self.flush()
-                    unflushed_bytes = 0
-            self.flush()
-            return all(self.compact(first, last) for first, last in ranges.values())
+            yield
         finally:
             self._live_limit = None
 
-    def _write_again(self, record: blobs.BlobRecord) -> int:
+    def write_again(self, record: blobs.BlobRecord) -> int:
         """Write the key's current record unless it is evidently another; return its size."""
         with self._write_lock:
             current = self._get_stored(record.key)
@@ -379,9 +359,7 @@ class RocksState:
         Blocks for a few ms, or for a second if compactions have just stopped.
         """
         self.flush()  # there is no WAL
-        handles = [self._rocks]
-        del self._rocks
-        rocks.close(self.path, handles)
+        self.close()
         self._rocks = rocks.open_state(self.path, self._cache.cache)
         self._open_blob_files(read_only=False)
 

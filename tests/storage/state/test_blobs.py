@@ -158,7 +158,7 @@ def test_a_damaged_record_header_stops_a_relocation(state):
         opened.seek(30)
         opened.write(b"damage")
     with pytest.raises(CorruptionError, match="damaged record at byte 30"):
-        state.relocate([file])
+        blobs.relocate(state, [file])
 
 
 def test_a_relocation_frees_the_garbage_and_is_no_growth(state, monkeypatch):
@@ -174,7 +174,7 @@ def test_a_relocation_frees_the_garbage_and_is_no_growth(state, monkeypatch):
     monkeypatch.setattr(state, "compact", measure_and_compact)
     kept = list(records.items())[1::2]
     with closing(StateView(state)) as view:
-        state.relocate([file])
+        blobs.relocate(state, [file])
         assert list(view.iterate(b"h")) == list(state.iterate(b"h")) == kept
     assert [(each.live_bytes, each.garbage_bytes) for each in state.blob_files()] == [
         (file.live_bytes, 0)
@@ -195,7 +195,7 @@ def test_a_relocation_never_undoes_a_concurrent_write(state, monkeypatch):
         return record
 
     monkeypatch.setattr(state, "_get_stored", get_and_race)
-    state.relocate(state.blob_files())
+    blobs.relocate(state, state.blob_files())
     writer.join()
     assert state.get(b"h000") is None
 
@@ -226,7 +226,7 @@ def test_merges_write_each_value_only_a_few_times(state, monkeypatch):
         records |= store(state, large_records([number]))
         if files := state.merge_policy.choose(state.blob_files()):
             moved_bytes += sum(file.live_bytes for file in files)
-            assert state.relocate(files)
+            assert blobs.relocate(state, files)
         assert len(state.blob_files()) <= 5
     assert moved_bytes < 4 * state.blob_bytes()
     assert dict(state.iterate(b"h")) == records
