@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from pathlib import Path
 from time import monotonic, thread_time
 from typing import TYPE_CHECKING, Any
@@ -12,6 +11,7 @@ from gevent import get_hub
 from anchor.admission.policy import TICK_SECONDS, AdmissionPolicy
 from anchor.admission.priorities import Priority
 from anchor.admission.refusals import Refusals
+from anchor.event_loop.permanent import notify
 from anchor.event_loop.yielding import MIN_SLEEP_SECONDS
 
 if TYPE_CHECKING:
@@ -19,8 +19,6 @@ if TYPE_CHECKING:
 
     from anchor.admission.fair_queue import Ticket
     from anchor.event_loop.request_trace import Requester
-
-_log = logging.getLogger("anchor.limits")
 
 SATURATED_SHARE = 0.7  # of the time, in which the event loop runs or waits for a core
 _SLICE_SECONDS = 0.01  # of starting and refusing; then the event loop polls its sockets
@@ -94,13 +92,13 @@ class AdmissionControl:
             ends_at = monotonic() + _SLICE_SECONDS
             while policy.can_start and (now := monotonic()) < ends_at:
                 if (ticket := policy.start_next(now)) is not None:
-                    _notify(ticket, is_admitted=True)
+                    notify(ticket.on_decided, outcome=True)
             ends_at = monotonic() + _SLICE_SECONDS
             while policy.refused and (now := monotonic()) < ends_at:
                 ticket = policy.refused.popleft()
                 if policy.is_overloaded or not ticket.requester.has_cancelled(others_wait=True):
                     self._refusals.add(ticket.client, now)
-                _notify(ticket, is_admitted=False)
+                notify(ticket.on_decided, outcome=False)
         self._is_scheduled = False
         self._schedule()
 
@@ -117,10 +115,3 @@ class AdmissionControl:
             self._ticker.stop()
         if not self._is_scheduled:
             self._schedule()
-
-
-def _notify(ticket: Ticket, *, is_admitted: bool) -> None:
-    try:
-        ticket.on_decided(is_admitted)
-    except Exception as error:  # noqa: BLE001 - one request must not affect others
-        _log.error("a request failed unexpectedly: %r", error, exc_info=error)

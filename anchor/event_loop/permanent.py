@@ -2,7 +2,8 @@
 
 gevent only prints the exception of a greenlet, and Python that of a thread. The node would stay
 ready without, for example, its connection deadlines. A task that is started here stops it instead.
-The node's own tasks use ``WorkLoop.guard``, which has the same effect.
+The node's own tasks use ``WorkLoop.guard``, which has the same effect. The callback of a request,
+in contrast, must not stop the node, and is called with ``notify``.
 """
 
 from __future__ import annotations
@@ -38,6 +39,14 @@ def guard(task: Callable[[], object]) -> None:
             raise
         _log.exception("the background task %s has failed", getattr(task, "__qualname__", task))
         _stop(error)
+
+
+def notify(callback: Callable[[Any], object], outcome: object) -> None:
+    """Call a request's callback. Its failure is logged and affects no other request."""
+    try:
+        callback(outcome)
+    except Exception as error:  # noqa: BLE001 - see above
+        _log.error("a request failed unexpectedly: %r", error, exc_info=error)
 
 
 def spawn(task: Callable[[], object]) -> None:

@@ -6,7 +6,6 @@ not run. So it is queued here first.
 
 from __future__ import annotations
 
-import logging
 from collections import deque
 from time import monotonic
 from typing import TYPE_CHECKING, Any, TypeAlias
@@ -21,8 +20,6 @@ if TYPE_CHECKING:
 
     from anchor.event_loop.request_trace import WaitStages
     from anchor.node.requests.request import OnDone, Request
-
-_log = logging.getLogger("anchor.node")
 
 CHUNK_SIZE = 16  # completions; the reads among them share one storage lookup
 MAX_PER_ITERATION = 64  # completions; then the event loop polls its sockets
@@ -89,7 +86,7 @@ def mark_sent(waiters: Sequence[object]) -> None:
 class CompletionQueue:
     """Passes completions to ``deliver`` in chunks, in order.
 
-    ``deliver`` calls their callbacks with :func:`notify`, and returns the bytes that it has read.
+    ``deliver`` calls their callbacks with ``notify``, and returns the bytes that it has read.
     ``split`` takes the times at which a request was started, sent and decided.
     """
 
@@ -142,11 +139,3 @@ class CompletionQueue:
                 self._next_iteration.start(self._run)
             else:
                 self._is_scheduled = False
-
-
-def notify(on_done: OnDone, outcome: object) -> None:
-    """Call a request's callback. Its failure is logged and affects no other request."""
-    try:
-        on_done(outcome)
-    except Exception as error:  # noqa: BLE001 - see above
-        _log.error("a request failed unexpectedly: %r", error, exc_info=error)

@@ -15,12 +15,13 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.event_loop.permanent import notify
 from anchor.event_loop.request_trace import delivery
 from anchor.fsm import BatchOutcome, Result, decode_value
 from anchor.fsm.encoding.commands import decode_renewal
 from anchor.node.consistency import Consistency
 from anchor.node.requests import cancellation
-from anchor.node.requests.completions import CompletionQueue, PendingRequest, mark_sent, notify
+from anchor.node.requests.completions import CompletionQueue, PendingRequest, mark_sent
 from anchor.node.requests.request import Read, Txn, Write, WriteAll
 from anchor.raft import Role
 from anchor.replica.errors import (

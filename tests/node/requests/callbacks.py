@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.node.requests.completions import CompletionQueue, notify
+from anchor.event_loop.permanent import notify
+from anchor.node.requests.completions import CompletionQueue
 
 if TYPE_CHECKING:
     from collections.abc import Callable
