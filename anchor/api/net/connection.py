@@ -38,7 +38,7 @@ DISCONNECTED = -1  # the status of a request whose response could not be sent in
 NEVER = math.inf
 SMALL_BYTES = 64 << 10  # Bodies and responses up to this size need no reservation.
 _READ = 1  # the event loop's flag for "readable"
-_PEER_CLOSED = getattr(select, "POLLRDHUP", 0)  # Only Linux has it.
+_PEER_CLOSED = getattr(select, "POLLRDHUP", select.POLLHUP)  # Only Linux has it.
 _LINGER = struct.Struct("ii")  # struct linger: enabled, seconds
 
 
@@ -499,8 +499,4 @@ def has_hung_up(sock: socket.socket | None) -> bool:
 
     This only polls. A TLS stream cannot peek, so any read could consume a pipelined request.
     """
-    if sock is None:
-        return False
-    poll = _unpatched_poll()()
-    poll.register(sock.fileno(), select.POLLIN | _PEER_CLOSED)
-    return any(events != select.POLLIN for _, events in poll.poll(0))
+    return sock is not None and is_closed_by_peer(sock.fileno(), or_half=True)
