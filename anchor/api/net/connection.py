@@ -7,6 +7,8 @@ import math
 import select
 import socket
 import struct
+from dataclasses import dataclass, field
+from enum import Enum, auto
 from functools import cache
 from typing import TYPE_CHECKING, Any, cast
 
@@ -55,84 +57,70 @@ class RequestTimeout(Problem):
         super().__init__(408, "request_timeout", f"{awaited} did not arrive in time")
 
 
+class State(Enum):
+    """Who serves a connection's request, from its first bytes to its response."""
+
+    IDLE = auto()  # there is no request
+    IN_CALLBACK = auto()  # the event loop, which may still hand it to the sleeping greenlet
+    ON_GREENLET = auto()
+
+
+IDLE, IN_CALLBACK, ON_GREENLET = State  # Looking up a member is slow in Python 3.11.
+
+
+@dataclass(slots=True, eq=False, repr=False)
 class Connection:
-    """One client connection. ``serving`` is True from the start of a request to its response."""
+    """One client connection. It may be ``sending`` a response while its ``state`` is idle."""
 
-    __slots__ = (
-        "_background_send",
-        "_handler",
-        "_readable",
-        "_reader",
-        "_reset_on_close",
-        "_sleeper",
-        "_unsent",
-        "_woken",
-        "address",
-        "awaited",
-        "body_bytes",
-        "client",
-        "connections",
-        "deadline",
-        "discarded_input",
-        "expired",
-        "host",
-        "in_callback",
-        "is_admitted",
-        "is_identified",
-        "is_on_probation",
-        "is_tls",
-        "large_response",
-        "last_sent_at",
-        "raw",
-        "request_count",
-        "reserved_bytes",
-        "sending",
-        "serving",
-        "sock",
-        "status",
-        "submitted_at",
-        "trace",
-        "user",
-    )
+    sock: socket.socket
+    address: object
+    connections: ConnectionContext
+    raw: socket.socket = field(init=False)
+    is_tls: bool = False
 
-    def __init__(
-        self, sock: socket.socket, address: object, connections: ConnectionContext
-    ) -> None:
-        self.sock = sock
-        self.address = address
-        self.host = _host_of(address)
-        self.user = ""  # the user named in the client certificate
-        self.client = client_name(None, self.host)  # for which it counts in the limits
-        self.is_identified = False  # whether that is a user
-        self.is_on_probation = False  # see ``probation.py``
-        self.connections = connections
-        self.awaited = "the request"
-        self.deadline = NEVER
-        self.expired = False
-        self.discarded_input = False  # by ``sleep``, so no further request can be parsed
-        self.serving = False
-        self.sending = False
-        self.body_bytes = 0  # reserved for a large request body
-        self.reserved_bytes = 0  # reserved for a large response
-        self.last_sent_at = NEVER  # when the client last accepted part of a large response
-        self.request_count = 0
-        self.is_tls = False
-        self.in_callback = False  # a callback is serving the request while the greenlet sleeps
-        self.is_admitted = False  # the event loop has passed that request through admission control
-        self.submitted_at = 0.0  # when that request arrived, on the monotonic clock
-        self.large_response: Response | None = None  # that a callback left to the greenlet
-        self.trace: Trace | None = None  # of that response's request so far
-        self.status = 0  # of the greenlet's current request; 0 until it has a response
-        self._handler: Callable[[Connection, bytes], bool] | None = None
-        self._reader: greenlet | None = None
-        self._readable: Any = None
+    # The client
+    host: str = field(init=False)
+    user: str = ""  # the user named in the client certificate
+    client: str = field(init=False)  # for which it counts in the limits
+    is_identified: bool = False  # whether that is a user
+    is_on_probation: bool = False  # see ``probation.py``
+
+    # The current request
+    state: State = IDLE
+    request_count: int = 0
+    is_admitted: bool = False  # the event loop has passed it through admission control
+    submitted_at: float = 0.0  # when it arrived there, on the monotonic clock
+    body_bytes: int = 0  # reserved for a large body
+    discarded_input: bool = False  # by ``sleep``, so no further request can be parsed
+
+    # Its response
+    sending: bool = False
+    status: int = 0  # of the greenlet's current request; 0 until it has a response
+    reserved_bytes: int = 0  # reserved for a large response
+    large_response: Response | None = None  # that a callback left to the greenlet
+    trace: Trace | None = None  # of that response's request so far
+    _unsent: bytes = b""  # a response waiting for the next flush
+    _background_send: gevent.Greenlet[[bytes], bool] | None = None  # sends the rest of it
+    _reset_on_close: bool = False  # whether closing sends a TCP reset
+
+    # The deadlines, which ``Connections.sweep`` enforces
+    deadline: float = NEVER
+    awaited: str = "the request"
+    last_sent_at: float = NEVER  # when the client last accepted part of a large response
+    expired: bool = False
+
+    # The greenlet's wait in ``recv_next`` or ``sleep``
+    _readable: Any = None
+    _handler: Callable[[Connection, bytes], bool] | None = None
+    _reader: greenlet | None = None
+    _sleeper: Waiter[bool] | None = None
+    _woken: bool = False
+
+    def __post_init__(self) -> None:
+        self.host = _host_of(self.address)
+        self.client = client_name(None, self.host)
         # gevent's socket blocks, which the event loop must not; the underlying one does not.
-        self.raw: socket.socket = getattr(sock, "_sock", sock)
-        self._unsent = b""  # a response waiting for the next flush
-        self._background_send: gevent.Greenlet[[bytes], bool] | None = None  # sends the rest of it
-        self._reset_on_close = False  # whether closing sends a TCP reset
-        self._sleeper: Waiter[bool] | None = None
-        self._woken = False
+        self.raw = getattr(self.sock, "_sock", self.sock)
 
     @property
     def connection_id(self) -> int:
@@ -203,10 +191,11 @@ class Connection:
         finally:
             self._readable.stop()
             self._handler = self._reader = None
-            self.in_callback = False
+            if self.state is IN_CALLBACK:
+                self.state = ON_GREENLET
 
     def _on_readable(self) -> None:
-        if self.in_callback:  # respond to the current request first
+        if self.state is IN_CALLBACK:  # respond to the current request first
             self._readable.stop()
             return
         if self._unsent:
@@ -221,7 +210,7 @@ class Connection:
         except OSError:
             received = b""  # the client is gone
         if received:
-            self.in_callback = self.serving = True
+            self.state = IN_CALLBACK
             self.connections.handle_soon(self, received)
         else:
             self.resume(received)
@@ -234,7 +223,7 @@ class Connection:
             is_accepted = False
         if is_accepted:
             self.request_count += 1
-            if self.in_callback:  # otherwise it has been refused already
+            if self.state is IN_CALLBACK:  # otherwise it has been refused already
                 self.deadline = NEVER
         else:
             self.resume(received)
@@ -251,9 +240,9 @@ class Connection:
 
     def finish_request(self, payload: bytes, *, close: bool) -> None:
         """From the event loop, respond to an accepted request, then listen again or close."""
-        if self._reader is None or not self.in_callback:
+        if self._reader is None or self.state is not IN_CALLBACK:
             return  # the connection has closed, or its greenlet has taken over
-        self.in_callback = self.serving = False
+        self.state = IDLE
         self.deadline = self.connections.now + self.connections.limits.idle_timeout
         self.send_soon(payload)
         if close:
@@ -450,7 +439,8 @@ class Connection:
         """Return whether there has been no request or response for this many seconds."""
         idle_timeout = self.connections.limits.idle_timeout
         return (
-            not (self.serving or self.sending)
+            self.state is IDLE
+            and not self.sending
             and self.deadline - self.connections.now <= idle_timeout - seconds
         )
 
@@ -459,7 +449,7 @@ class Connection:
 
         RFC 9112 §9.6: close the sending half, read for a while, then close.
         """
-        self.serving = self.sending = False
+        self.state, self.sending = IDLE, False
         if self.is_on_probation:  # its file descriptor is needed now
             return
         until = self.connections.now + LINGER_SECONDS

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.api.net.connection import IDLE
 from anchor.api.net.connection_context import SWEEP_SECONDS, ConnectionContext
 from anchor.conventions.client_limits import Holdings, admits, reserve, small_share
 from anchor.event_loop import aligned_timers
@@ -76,7 +77,7 @@ class Connections(ConnectionContext):
         self._probation[connection] = ends_at
         if len(self._probation) <= self.limits.max_on_probation:
             return True
-        oldest = next((each for each in self._probation if not each.serving), connection)
+        oldest = next((each for each in self._probation if each.state is IDLE), connection)
         if oldest is not connection:
             self._end_probation(oldest)
         return oldest is not connection
@@ -122,14 +123,16 @@ class Connections(ConnectionContext):
 
     def any_serving(self) -> bool:
         """Return whether any connection has a request or response in progress."""
-        return any(connection.serving or connection.has_unsent for connection in self._open)
+        return any(
+            connection.state is not IDLE or connection.has_unsent for connection in self._open
+        )
 
     def sweep(self, elapsed_seconds: float) -> None:
         """Advance the clock, and expire overdue connections."""
         self._advance_clock(elapsed_seconds)
         self._expire([connection for connection in self._open if connection.deadline <= self.now])
         for connection, ends_at in list(self._probation.items()):
-            if ends_at <= self.now and not connection.serving:
+            if ends_at <= self.now and connection.state is IDLE:
                 self._end_probation(connection)
         self._expire(self._crowding())
         if self.response_budget.waiting:
@@ -182,4 +185,4 @@ class Connections(ConnectionContext):
 
 def _awaits_handshake(connection: Connection) -> bool:
     """Return whether a connection has sent nothing yet. On a TLS port, it does not look idle."""
-    return not (connection.serving or connection.is_tls or connection.request_count)
+    return connection.state is IDLE and not (connection.is_tls or connection.request_count)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.api.net.connection import NEVER, Connection
+from anchor.api.net.connection import IDLE, NEVER, ON_GREENLET, Connection
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -67,13 +67,13 @@ class GrpcSocket:
     def mark_idle(self) -> None:
         """Start the idle timeout, which is shorter when connections are scarce."""
         connection = self.connection
-        connection.serving = False
+        connection.state = IDLE
         connection.deadline = self._connections.now + self._connections.limits.idle_timeout
 
     def mark_busy(self) -> None:
         """Clear the idle timeout; each call has its own deadline."""
         connection = self.connection
-        connection.serving = True
+        connection.state = ON_GREENLET
         if not connection.sending:
             connection.deadline = NEVER
 
@@ -89,7 +89,7 @@ class GrpcSocket:
             connection.set_reset_on_close(True)  # or the kernel would keep the data and retry
             raise
         connection.sending = False
-        if connection.serving:
+        if connection.state is not IDLE:
             connection.deadline = NEVER
         else:
             self.mark_idle()

@@ -42,7 +42,15 @@ from anchor.api.http.responses import (
 )
 from anchor.api.http.target import KEY_PREFIX
 from anchor.api.net.body_limits import try_reserve
-from anchor.api.net.connection import DISCONNECTED, NEVER, RECEIVE_BYTES, SMALL_BYTES, Connection
+from anchor.api.net.connection import (
+    DISCONNECTED,
+    IDLE,
+    NEVER,
+    ON_GREENLET,
+    RECEIVE_BYTES,
+    SMALL_BYTES,
+    Connection,
+)
 from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
 from anchor.api.net.probation import ClientIdentifier, as_last_request
 from anchor.api.net.streaming import ChunkedBody
@@ -208,12 +216,12 @@ class Dispatcher:
         self, listener: socket.socket, connection: Connection, received: bytes
     ) -> None:
         buffer: bytes | None = received
-        connection.serving = bool(received)
+        connection.state = ON_GREENLET if received else IDLE
         while buffer is not None:
             try:
                 buffer = self._serve_one(listener, connection, buffer)
             except Problem as problem:
-                if connection.serving:
+                if connection.state is not IDLE:
                     self._reject(connection, problem)
                 buffer = None
             if connection.is_on_probation:
@@ -227,12 +235,12 @@ class Dispatcher:
         """Serve one request. Return the bytes that follow it, or None to close the connection."""
         connection.sending = False
         if not buffer:
-            connection.serving = False
+            connection.state = IDLE
             connection.deadline = self.connections.now + self._limits.idle_timeout
             buffer = connection.recv_next(self._admission.offer)
             if not buffer:
                 return None
-            connection.serving = True
+            connection.state = ON_GREENLET
         connection.request_count += 1
         trace = connection.trace or Trace(monotonic())
         connection.trace, connection.status = None, 0

@@ -13,7 +13,7 @@ from gevent import socket as green
 
 from anchor.api.http.responses import Problem
 from anchor.api.limits import Limits
-from anchor.api.net.connection import LINGER_SECONDS, Connection, RequestTimeout
+from anchor.api.net.connection import LINGER_SECONDS, ON_GREENLET, Connection, RequestTimeout
 from anchor.api.net.connection_context import SWEEP_SECONDS
 from anchor.api.net.connections import EXPIRY_BATCH_SIZE, Connections
 
@@ -301,7 +301,7 @@ def test_unread_large_responses_are_limited(connections: Connections) -> None:
 def test_any_serving_reports_requests_in_progress(connections: Connections) -> None:
     connection, client = connect(connections)
     seen = [connections.any_serving()]
-    connection.serving = True
+    connection.state = ON_GREENLET
     seen.append(connections.any_serving())
     connections.discard(connection)
     seen.append(connections.any_serving())
