@@ -72,6 +72,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     _check_fast_path(routes)
     for route in routes:
         accounting.track(route.path, route.tracking)
+    accounting.probe_paths = {route.path.encode() for route in routes if route.is_probe}
     app: App = falcon.App(
         # Falcon calls only ``find``, but its annotations say CompiledRouter.
         router=cast("CompiledRouter", RawRouter(routes)),

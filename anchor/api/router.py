@@ -30,7 +30,8 @@ class Route(NamedTuple):
 
     In the path, ``{name}`` matches a segment, which is percent-decoded, and ``{name:path}`` matches
     the rest. Only a caller that meets the requirement reaches the handler. ``tracking`` says what
-    ``top`` and ``slow`` record of the path's requests.
+    ``top`` and ``slow`` record of the path's requests. A probe, and any path below it, is served
+    even beyond the connection limit, for health checks and to find the client that leaks.
     """
 
     methods: str
@@ -38,6 +39,7 @@ class Route(NamedTuple):
     requirement: Requirement
     handler: Handler
     tracking: Tracking = Tracking.NONE
+    is_probe: bool = False
 
 
 class Endpoint(dict[str, Handler]):

@@ -24,10 +24,7 @@ if TYPE_CHECKING:
     from anchor.api.net.grpc_socket import GrpcSocket
     from anchor.security.access_policy import AccessPolicy
 
-# What a health check needs, and what an operator needs to find the client that leaks.
-_PROBE = re.compile(
-    rb"(?:GET|HEAD) /(?:livez|readyz|health|metrics|version|status|cluster|doctor|top)[ /?]"
-)
+_FIRST_SEGMENT = re.compile(rb"(?:GET|HEAD) (/\w+)[ /?]")
 _GRPC_PROBES = frozenset(("health_check", "authenticate"))  # a login precedes the first token
 _AUTHORIZATION = re.compile(rb"\r\nauthorization:[ \t]*([^\r\n]*?)[ \t]*\r\n", re.IGNORECASE)
 _HEAD_END = b"\r\n\r\n"
@@ -77,9 +74,10 @@ class ClientIdentifier:
             self._connections.admit(connection, connection.client)
 
 
-def as_last_request(received: bytes) -> bytes | None:
+def as_last_request(received: bytes, probe_paths: set[bytes]) -> bytes | None:
     """Return a probe's request with ``Connection: close``, or None for any other request."""
-    if _PROBE.match(received) and _HEAD_END in received:
+    path = _FIRST_SEGMENT.match(received)
+    if path and path[1] in probe_paths and _HEAD_END in received:
         return received.replace(b"\r\n", b"\r\nConnection: close\r\n", 1)
     return None
 

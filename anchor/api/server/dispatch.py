@@ -199,7 +199,7 @@ class Dispatcher:
                 return
             if not connection.is_on_probation or received.startswith(HTTP2_PREFIX):
                 self._serve_requests(listener, connection, received)
-            elif probe := as_last_request(received):
+            elif probe := as_last_request(received, self._accounting.probe_paths):
                 self._serve_requests(listener, connection, probe)
             else:
                 self._reject(connection, _too_many_connections(connection))

@@ -56,8 +56,8 @@ AUTHORIZATION = (
         "route-without-a-rule",
         "a new route has no access rule",
         "api/routes.py",
-        'Route("GET", "/version", _ANYONE, get_version),',
-        'Route("GET", "/version", _ANYONE, get_version), Route("GET", "/new", None, get_version),',
+        'Route("GET", "/version",',
+        'Route("GET", "/new", None, get_version), Route("GET", "/version",',
         Tested("tests/api/auth/test_routes.py::test_every_route_has_a_requirement"),
     ),
     Mutant(
