@@ -39,7 +39,7 @@ from anchor.node import erasure
 from anchor.node.black_holes import BlackHoleGuard
 from anchor.node.diskspace.alarms import alarms_in
 from anchor.node.diskspace.manager import DiskSpaceManager
-from anchor.node.diskspace.monitor import DirectoryLoad
+from anchor.node.diskspace.monitor import DirectoryLoad, DiskSpaceMonitor
 from anchor.node.failure_detection import FollowerProbe, LeaderProbe
 from anchor.node.inspection import Inspection
 from anchor.node.log_sync import LogSyncer
@@ -120,20 +120,32 @@ class Fatal(Protocol):
 class Node:
     """One running member of a cluster. The APIs use it through its ``store``."""
 
-    def __init__(self, deps: NodeDependencies, fatal: Fatal) -> None:  # noqa: PLR0915 - wiring
+    def __init__(self, deps: NodeDependencies, fatal: Fatal) -> None:
         self._deps, self._fatal = deps, fatal
-        self._transport = deps.transport
-        self.raft = deps.raft
+        self._transport, self._machine = deps.transport, deps.machine
+        self.raft, self.events = deps.raft, deps.events
+        self._witness: WitnessService | None = None
+        self._access_version = deps.machine.access_version
+        self._next_sweep = 0.0
+        self._greenlets: list[gevent.Greenlet[..., None]] = []
+        self._wire_replication(deps)
+        self._wire_membership(deps, self.loop)
+        self._wire_storage(deps, self.loop)
+        self._wire_monitoring(deps)
+        self._wire_backups(deps)
+        self.store: Store = self._create_store(deps, self.loop)
+        self._register_topics(deps)
+        self._view = self._create_view(deps)
+
+    def _wire_replication(self, deps: NodeDependencies) -> None:
         signal = deps.work_signal
         timer = Timer(QUIET_SECONDS, signal.set)
-        policies = (
-            IntervalPolicy(GroupCommitPolicy(timer.set), timer.set),
-            IntervalPolicy(GroupCommitPolicy(timer.set), timer.set),
-            IntervalPolicy(ImmediatePolicy(), timer.set),
-        )
+        writes = IntervalPolicy(GroupCommitPolicy(timer.set), timer.set)
+        reads = IntervalPolicy(GroupCommitPolicy(timer.set), timer.set)
+        lease_reads = IntervalPolicy(ImmediatePolicy(), timer.set)
         shared_rounds: SharedRounds = SharedRounds(
-            IdleFlushPolicy(policies[0], signal.set),
-            lambda: deps.raft.leader_id == deps.raft.id and not policies[0].interval_seconds,
+            IdleFlushPolicy(writes, signal.set),
+            lambda: deps.raft.leader_id == deps.raft.id and not writes.interval_seconds,
             Timer(QUIET_SECONDS, lambda: shared_rounds.poll()).set,  # noqa: PLW0108 - not bound yet
             signal.set,
         )
@@ -145,17 +157,15 @@ class Node:
             origin=deps.origin,
             tick_ms=deps.tick_seconds * 1000,
             wall_clock=time.time,
-            policies=(
-                shared_rounds,
-                IdleFlushPolicy(policies[1], signal.set),
-                policies[2],
-            ),
+            policies=(shared_rounds, IdleFlushPolicy(reads, signal.set), lease_reads),
             history=deps.history,
             load=DirectoryLoad(deps.directory),
         )
         loop = WorkLoop(self.replica, signal, deps.tick_seconds, self._after_work, self._on_fatal)
-        self.loop, self._machine = loop, deps.machine
-        self._wan_pipelining = WanPipelining(self.replica, deps.transport, policies)
+        self.loop = loop
+        self._wan_pipelining = WanPipelining(
+            self.replica, deps.transport, (writes, reads, lease_reads)
+        )
         self.forwarding = Forwarding(
             self.replica,
             deps.transport,
@@ -163,6 +173,8 @@ class Node:
             shared_rounds.add,
             loop.wake,
         )
+
+    def _wire_membership(self, deps: NodeDependencies, loop: WorkLoop) -> None:
         self._leader_probe = LeaderProbe(deps.raft, deps.transport)
         self._follower_probe = FollowerProbe(
             deps.raft, deps.transport, deps.election_timeout_seconds, loop.wake
@@ -173,7 +185,8 @@ class Node:
         self._black_holes = BlackHoleGuard(
             deps.raft, deps.transport, deps.events, partial(gevent.spawn, self._request_probes)
         )
-        self._witness: WitnessService | None = None
+
+    def _wire_storage(self, deps: NodeDependencies, loop: WorkLoop) -> None:
         self._log_syncer = LogSyncer(deps.directory.log.sync, deps.directory.log)
         self.snapshots = SnapshotManager(
             deps.directory,
@@ -183,16 +196,12 @@ class Node:
             die=loop.stop_on_error,
             before_taking=deps.machine.flush,
             apply_seconds=lambda: deps.machine.durations.sum_seconds,
+            archived_index=lambda: self._archiver.held_index(),  # noqa: PLW0108 - not created yet
         )
-        self.watches = WatchHub(deps.machine)
-        self.limits = LimitMonitor()
-        load_meter = create_meter(self.inspection, self.watches)
-        self._access_version = deps.machine.access_version
-        self._leader_loss = LeaderLossGuard(self.watches, deps.raft, deps.election_timeout_seconds)
-        self.apply_stall = ApplyStall(
-            self.replica, deps.election_timeout_seconds, self._stall_changed
+        deps.receptions.run_exclusive = self.snapshots.run_exclusive
+        self._snapshot_sender = SnapshotSender(
+            deps.transport, self.snapshots, self, deps.snapshot_rate
         )
-        self.state = NodeState(loop, deps, self.membership, self.apply_stall)
         self._disk_space = DiskSpaceManager(
             deps,
             self.replica.writes,
@@ -200,22 +209,33 @@ class Node:
             self.membership.leader_transfer,
             partial(gevent.spawn, loop.guard),
         )
-        self.space = self._disk_space.space
+        self.space: DiskSpaceMonitor = self._disk_space.space
         self._load_alarms()
+
+    def _wire_monitoring(self, deps: NodeDependencies) -> None:
+        election_seconds = deps.election_timeout_seconds
+        self.limits = LimitMonitor()
+        self.apply_stall = ApplyStall(self.replica, election_seconds, self._stall_changed)
+        self.stats = NodeStats(self.replica, deps.transport, deps.events, election_seconds)
+        self.timeout_advisor = TimeoutAdvisor(
+            deps.raft, deps.transport, deps.events, round(election_seconds * 1000)
+        )
+
+    def _wire_backups(self, deps: NodeDependencies) -> None:
+        self.backup_scheduler = BackupScheduler(
+            deps.backup_host, self.snapshots.take, lambda: is_up_to_date(self.health())
+        )
+        peers = Peers(
+            self.raft.id, lambda: is_caught_up(self.health()), self._catch_up_now, self._archive_of
+        )
+        self._archiver: Archiver = Archiver(deps.backup_host, self.backup_scheduler, peers)
+        self.backup_scheduler.archive = self._archiver if self._archiver.is_enabled else None
+
+    def _create_store(self, deps: NodeDependencies, loop: WorkLoop) -> Store:
+        self.watches = WatchHub(deps.machine)
+        self._leader_loss = LeaderLossGuard(self.watches, deps.raft, deps.election_timeout_seconds)
+        self.state = NodeState(loop, deps, self.membership, self.apply_stall)
         self.state.access_change_callbacks.append(self._load_alarms)
-        deps.receptions.run_exclusive = self.snapshots.run_exclusive
-        self._snapshot_sender = SnapshotSender(
-            deps.transport, self.snapshots, self, deps.snapshot_rate
-        )
-        self._next_sweep = 0.0
-        self._greenlets: list[gevent.Greenlet[..., None]] = []
-        self.events = deps.events
-        self.stats = NodeStats(
-            self.replica,
-            deps.transport,
-            deps.events,
-            deps.election_timeout_seconds,
-        )
         pipeline = RequestPipeline(
             loop,
             deps,
@@ -226,9 +246,8 @@ class Node:
             metrics=self.stats.requests,
         )
         calls = BlockingCalls(pipeline.submit)
-        read = calls.read
         self.scanner = Scanner(loop, deps.machine, deps.directory)
-        self.reads = Reads(loop, deps, self.scanner, self.watches, read)
+        self.reads = Reads(loop, deps, self.scanner, self.watches, calls.read)
         admin = Admin(
             membership=self.membership,
             change_witness=self.change_witness,
@@ -242,59 +261,45 @@ class Node:
             metrics=self.metrics,
             events=self.events,
             inspection=self.inspection,
-            load_meter=load_meter,
+            load_meter=create_meter(self.inspection, self.watches),
             limits=self.limits,
-            measure_usage=UsageMeter(loop, deps, self.space, read).measure,
+            measure_usage=UsageMeter(loop, deps, self.space, calls.read).measure,
         )
-        self.store: Store = Store(pipeline.submit, self.reads, self.watches, admin, self.state)
-        self.timeout_advisor = TimeoutAdvisor(
-            deps.raft,
-            deps.transport,
-            deps.events,
-            round(deps.election_timeout_seconds * 1000),
+        return Store(pipeline.submit, self.reads, self.watches, admin, self.state)
+
+    def _create_view(self, deps: NodeDependencies) -> NodeView:
+        return NodeView(
+            raft=self.raft,
+            replica=self.replica,
+            machine=deps.machine,
+            log=deps.directory.log,
+            transport=deps.transport,
+            events=self.events,
+            membership=self.membership,
+            stats=self.stats,
+            space=self.space,
+            snapshots=self.snapshots,
+            watches=self.watches,
+            backups=self.backup_scheduler,
+            archiver=self._archiver,
+            apply_stall=self.apply_stall,
+            timeouts=self.timeout_advisor,
+            black_holes=self._black_holes,
+            witness_status=self.witness_status,
         )
-        self.backup_scheduler = BackupScheduler(
-            deps.backup_host, self.snapshots.take, lambda: is_up_to_date(self.health())
-        )
-        peers = Peers(
-            self.raft.id, lambda: is_caught_up(self.health()), self._catch_up_now, self._archive_of
-        )
-        self._archiver = Archiver(deps.backup_host, self.backup_scheduler, peers)
-        self.snapshots.archived_index = self._archiver.held_index
-        self.backup_scheduler.archive = self._archiver if self._archiver.is_enabled else None
+
+    def _register_topics(self, deps: NodeDependencies) -> None:
+        """Serve the reports that other members collect."""
         eraser = erasure.MemberEraser(
             deps,
-            calls,
+            BlockingCalls(self.store.submit),
             self.snapshots,
             self._disk_space.reclaimer,
             self._archiver,
-            partial(gevent.spawn, loop.guard),
+            partial(gevent.spawn, self.loop.guard),
         )
-        self.inspection.register(erasure.TOPIC, eraser.report)
-        self._register_topics()
-        self._view = NodeView(
-            self.raft,
-            self.replica,
-            deps.machine,
-            deps.directory.log,
-            deps.transport,
-            self.events,
-            self.membership,
-            self.stats,
-            self.space,
-            self.snapshots,
-            self.watches,
-            self.backup_scheduler,
-            self._archiver,
-            self.apply_stall,
-            self.timeout_advisor,
-            self._black_holes,
-            self.witness_status,
-        )
-
-    def _register_topics(self) -> None:
-        """Serve the reports that other members collect."""
         register, scheduler = self.inspection.register, self.backup_scheduler
+        register(erasure.TOPIC, eraser.report)
         register("status", lambda _: self.status())
         register("witness", self._vet_witness)
         register("check witness", lambda _: self.check_witness())

@@ -88,6 +88,7 @@ class SnapshotManager:
         die: Callable[[StorageError], None],
         before_taking: Callable[[], None] = lambda: None,
         apply_seconds: Callable[[], float] = lambda: 0.0,
+        archived_index: Callable[[], int] = lambda: sys.maxsize,
     ) -> None:
         """``die`` is called with a storage error from which the node cannot recover.
 
@@ -112,7 +113,7 @@ class SnapshotManager:
         self._before_taking = before_taking
         self._apply_seconds = apply_seconds
         self._flushed_apply_seconds = 0.0
-        self.archived_index: Callable[[], int] = lambda: sys.maxsize  # later entries are retained
+        self.archived_index = archived_index  # later entries are retained
         self._demand_until = 0.0
         self._installed_by: int | None = None  # number of the Ready that installed a snapshot
         self.taken_at: float | None = self._read_time()
