@@ -318,11 +318,7 @@ class Node:
         barrier = Waiter(time.monotonic() + 2 * self.state.election_timeout_seconds)
         self.replica.read(barrier, lease=False)
         self.loop.wake()
-        try:
-            barrier.wait()
-        except NodeError:
-            return False
-        return True
+        return not isinstance(barrier.wait(), NodeError)
 
     def _archive_of(self, member_id: str) -> dict[str, Any]:
         reports = self.inspection.collect("archive", None, ARCHIVE_REPORT_SECONDS, only=member_id)

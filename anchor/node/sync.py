@@ -6,16 +6,16 @@ here runs on the event loop's thread, so nothing needs a lock.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from gevent import get_hub, getcurrent
-
-from anchor.replica.errors import NodeError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from greenlet import greenlet
+
+_T = TypeVar("_T")
 
 
 class Signal:
@@ -80,40 +80,23 @@ class Waiter:
     waiter periodically fails the expired ones, which costs nothing for those that complete in time.
     """
 
-    __slots__ = ("_decided", "_outcome", "_parked", "deadline")
-
     def __init__(self, deadline: float) -> None:
         self.deadline = deadline
-        self._decided = False
-        self._outcome: Any = None
-        self._parked: greenlet | None = None
+        self._decided = Signal()
+        self._outcomes: list[object] = []
 
     def resolve(self, outcome: object) -> None:
-        """Set the outcome, unless there is one. A NodeError is raised in the waiting greenlet."""
-        if self._decided:
-            return
-        self._decided = True
-        self._outcome = outcome
-        if self._parked is not None:
-            get_hub().loop.run_callback(self._resume)
+        """Provide an outcome. Only the first one counts."""
+        self._outcomes.append(outcome)
+        self._decided.set()
 
-    def wait(self) -> Any:  # noqa: ANN401 - the type depends on the request
-        """Block until ``resolve``; return the outcome, or raise it if it is an error."""
-        while not self._decided:
-            self._parked = getcurrent()
-            try:
-                get_hub().switch()
-            finally:
-                # If the greenlet was killed, a late resume must not switch to it.
-                self._parked = None
-        outcome, self._outcome = self._outcome, None
-        if not isinstance(outcome, NodeError):
-            return outcome
-        try:
-            raise outcome
-        finally:
-            del outcome  # avoids a reference cycle through this frame
+    def wait(self) -> object:
+        """Block until ``resolve``, and return the outcome, which may be an error."""
+        self._decided.wait()
+        return self._outcomes[0]
 
-    def _resume(self) -> None:
-        if self._parked is not None:
-            self._parked.switch()
+
+def in_thread(call: Callable[[], _T]) -> _T:
+    """Run a blocking call in a native thread. Blocks this greenlet."""
+    result: _T = get_hub().threadpool.apply(call)
+    return result

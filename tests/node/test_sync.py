@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import gc
 import time
-import weakref
 
 import gevent
-import pytest
 
 from anchor.node.sync import Signal, Timer, Waiter
-from anchor.replica.errors import NoLeader, Stopping
+from anchor.replica.errors import NoLeader
 
 
 def test_a_signal_set_before_the_wait_is_not_lost() -> None:
@@ -70,15 +67,6 @@ def test_only_the_first_outcome_counts() -> None:
     assert waiter.wait() == "answer"
 
 
-def test_wait_raises_an_error_outcome() -> None:
-    waiter = Waiter(1.0)
-    sleeper = gevent.spawn(waiter.wait)
-    gevent.idle()
-    waiter.resolve(NoLeader("nobody leads"))
-    sleeper.join(timeout=1)
-    assert isinstance(sleeper.exception, NoLeader)
-
-
 def test_a_killed_waiter_is_not_woken_later() -> None:
     """Its greenlet may be blocked on something else by then."""
     waiter = Waiter(1.0)
@@ -101,25 +89,3 @@ def test_a_killed_waiter_is_not_woken_later() -> None:
     sleeper.join()
     assert steps == ["killed", "slept"]
     assert loop.now() - started_at >= 0.04
-
-
-def test_an_error_does_not_keep_the_request_alive() -> None:
-    """A request may hold a megabyte, and the garbage collector may run much later."""
-
-    class Request:
-        """Stands for a large request."""
-
-    def run() -> weakref.ref[Request]:
-        request = Request()
-        waiter = Waiter(0.0)
-        waiter.resolve(Stopping("it stops"))
-        reference = weakref.ref(request)
-        with pytest.raises(Stopping):
-            waiter.wait()
-        return reference
-
-    gc.disable()
-    try:
-        assert run()() is None
-    finally:
-        gc.enable()

@@ -30,6 +30,7 @@ import gevent
 
 from anchor.fsm import Compact
 from anchor.node.snapshots.snapshots import MAX_REST_SECONDS, pause_seconds
+from anchor.node.sync import in_thread
 from anchor.storage import DiskFullError
 from anchor.storage.state.blobs import GarbagePolicy, files_within, relocate
 
@@ -140,7 +141,7 @@ class SpaceReclaimer:
         min_bytes = max(
             MIN_GAIN_BYTES, MIN_DEAD_SHARE * state.table_bytes() / state.compression_ratio()
         )
-        if self._removed_bytes - _in_thread(partial(_read_count, state.path)) < min_bytes:
+        if self._removed_bytes - in_thread(partial(_read_count, state.path)) < min_bytes:
             self._dead_since = None
             return False
         now = self._clock()
@@ -178,17 +179,12 @@ class SpaceReclaimer:
         """Return whether snapshots have long kept replaced tables, and no new one was taken."""
         directory, newest = self._directory, self._snapshots.newest
         own_bytes = partial(directory.snapshots.pinned_bytes, directory.state.path)
-        if newest is None or _in_thread(own_bytes) < MIN_GAIN_BYTES:
+        if newest is None or in_thread(own_bytes) < MIN_GAIN_BYTES:
             self._pinned_since = None
             return False
         if self._pinned_since is None or self._pinned_since[0] != newest:
             self._pinned_since = newest, self._clock()
         return self._clock() >= self._pinned_since[1] + MAX_WAIT_SECONDS
-
-
-def _in_thread(call: Callable[[], _T]) -> _T:
-    result: _T = gevent.get_hub().threadpool.apply(call)
-    return result
 
 
 def _read_count(state: Path) -> int:
@@ -355,7 +351,7 @@ class StateCompactor:
         sizes = state.table_bytes(), state.garbage_bytes()
         if sizes == self._merged_sizes or not self._directory.slice_bytes():
             return False
-        files = _in_thread(partial(state.merge_policy.choose, state.blob_files()))
+        files = in_thread(partial(state.merge_policy.choose, state.blob_files()))
         if self.is_running or self._directory.state is not state:
             return False
         self.is_running = True

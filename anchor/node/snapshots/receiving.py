@@ -8,11 +8,10 @@ write (``Node.install``).
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, TypeVar
-
-import gevent
+from typing import TYPE_CHECKING
 
 from anchor.node.snapshots.verification import verify_checksums
+from anchor.node.sync import in_thread
 from anchor.replica.errors import Stopping
 from anchor.storage import (
     SNAPSHOT_FORMAT,
@@ -33,7 +32,6 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger("anchor.snapshot")
 
-_T = TypeVar("_T")
 
 SPACE_CHECK_BYTES = 1 << 20  # free space is checked after this many bytes were written
 
@@ -45,7 +43,7 @@ class SnapshotInbox:
         self._directory = directory
         self._sink: IncomingSnapshot | None = None
         # The node sets this to ``Snapshots.run_exclusive``, which serializes file operations.
-        self.run_exclusive: Callable[[Callable[[], None]], None] = _in_thread
+        self.run_exclusive: Callable[[Callable[[], None]], None] = in_thread
 
     def receive(
         self, message: InstallSnapshot, manifest: transport.SnapshotManifest
@@ -152,8 +150,8 @@ class IncomingSnapshot:
         self._unchecked_bytes = 0  # written since free space was last checked
         self._published: SnapshotMetadata | None = None  # the snapshot that this transfer created
         if directory.raise_format(manifest.metadata.configuration.protocol_version):
-            _in_thread(directory.sync_format)
-        self._staging = _in_thread(lambda: SnapshotStaging(directory.snapshots, manifest))
+            in_thread(directory.sync_format)
+        self._staging = in_thread(lambda: SnapshotStaging(directory.snapshots, manifest))
 
     @property
     def position(self) -> SnapshotPosition:
@@ -175,7 +173,7 @@ class IncomingSnapshot:
             self._unchecked_bytes = 0
             self._check_reserve()
         try:
-            _in_thread(lambda: self._staging.write(content))
+            in_thread(lambda: self._staging.write(content))
         except CorruptionError as error:  # the leader sends that file again
             raise SnapshotRejected(f"{error.path.name} {error.detail}") from None
         except StorageError as error:
@@ -195,7 +193,7 @@ class IncomingSnapshot:
             try:
                 self._verify()
                 with self._directory.snapshots.holding(self.manifest.metadata):
-                    self.installation = _in_thread(self._prepare)
+                    self.installation = in_thread(self._prepare)
             except StorageError as error:
                 self.discard()
                 raise SnapshotRejected(str(error)) from None
@@ -220,9 +218,9 @@ class IncomingSnapshot:
         self.is_usable = False
         installation = self.installation
         if installation is not None:
-            _in_thread(lambda: self._directory.abandon(installation))
-        _in_thread(self._unpublish)
-        _in_thread(self._staging.discard)
+            in_thread(lambda: self._directory.abandon(installation))
+        in_thread(self._unpublish)
+        in_thread(self._staging.discard)
 
     def _prepare(self) -> Installation:
         snapshots = self._directory.snapshots
@@ -244,8 +242,3 @@ class IncomingSnapshot:
         published, self._published = self._published, None
         if published is not None and published != self._directory.log.snapshot():
             self._directory.snapshots.discard(published)
-
-
-def _in_thread(call: Callable[[], _T]) -> _T:
-    result: _T = gevent.get_hub().threadpool.apply(call)
-    return result
