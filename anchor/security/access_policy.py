@@ -12,6 +12,7 @@ of each etcd call. Anything without a requirement is denied.
 from __future__ import annotations
 
 from contextvars import ContextVar
+from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 from weakref import WeakSet
@@ -140,6 +141,7 @@ def meets_requirement(permissions: Permissions | None, requirement: Requirement,
     return requirement is Requirement.AUTHENTICATED or permissions.administers
 
 
+@dataclass(slots=True, weakref_slot=True, eq=False, repr=False)  # A repr would show the token.
 class Caller:
     """A client's identity, and its permissions as of one ``version`` of the access records.
 
@@ -152,35 +154,18 @@ class Caller:
     So does a caller whose credentials were revoked, and ``revocation`` tells those requests why.
     """
 
-    __slots__ = (
-        "__weakref__",
-        "cert_user",
-        "has_expired",
-        "identity",
-        "login",
-        "name",
-        "permissions",
-        "reads",
-        "revocation",
-        "token",
-        "token_hash",
-        "version",
-        "writes",
-    )
-
-    def __init__(
-        self, token: bytes | None = None, token_hash: bytes = b"", cert_user: str = ""
-    ) -> None:
-        self.token = token
-        self.token_hash = token_hash
-        self.cert_user = cert_user  # the user named in its certificate
-        self.name = ""
-        self.login: tuple[str, tuple[str, bytes] | None] | None = None
-        self.revocation = ""
-        self.has_expired = False
-        self.identity = b""  # see ``Accounts.identity_of``
-        self.version = -1
-        self.set_permissions(None)
+    token: bytes | None = None
+    token_hash: bytes = b""
+    cert_user: str = ""  # the user named in its certificate
+    name: str = ""
+    login: tuple[str, tuple[str, bytes] | None] | None = None
+    revocation: str = ""
+    has_expired: bool = False
+    identity: bytes = b""  # see ``Accounts.identity_of``
+    version: int = -1
+    permissions: Permissions | None = None
+    reads: tuple[bytes, ...] = ()
+    writes: tuple[bytes, ...] = ()
 
     def set_permissions(self, permissions: Permissions | None) -> None:
         """Set the permissions and the prefixes derived from them."""

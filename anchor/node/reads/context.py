@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import time
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.event_loop.budget import ReclaimingBudget
-from anchor.event_loop.request_trace import current_requester
+from anchor.event_loop.request_trace import Requester, current_requester
 from anchor.event_loop.yielding import Yielder
 from anchor.replica.errors import RequestTimeout
 from anchor.system.cgroup_limits import memory_bytes
@@ -48,6 +49,7 @@ def check_cancelled(requester: Requester | None, *, others_wait: bool) -> None:
         raise RequestTimeout("the client cancelled the request or closed its connection")
 
 
+@dataclass(slots=True, weakref_slot=True, eq=False, repr=False)
 class ReadContext:
     """The resources of one request. Close it, or pass it to a ``ResponseStream``.
 
@@ -55,41 +57,21 @@ class ReadContext:
     write that has been applied: it takes its snapshot before it waits, and it waits ahead of reads.
     """
 
-    __slots__ = (
-        "__weakref__",
-        "_budget",
-        "_has_resumed",
-        "_has_spare_bytes",
-        "_idle_since",
-        "_share",
-        "_waited_seconds",
-        "after_write",
-        "cache",
-        "cached_bytes",
-        "inline_bytes",
-        "read_bytes",
-        "requester",
-        "snapshot",
-        "waits",
-        "yielder",
-    )
-
-    def __init__(self, *, after_write: bool = False) -> None:
-        self.after_write = after_write
-        self.snapshot: ReadSnapshot | None = None
-        self.cache: dict[object, Any] = {}  # Entries may vanish whenever the request waits.
-        self.cached_bytes = 0
-        self.inline_bytes = 0  # of the records that were put into the response itself
-        self.read_bytes = 0  # of the records that were read without a snapshot
-        self.yielder = Yielder()
-        self.waits = 0  # how often it has waited for a budget, and lost its cache
-        self.requester = current_requester.get()
-        self._budget: ReclaimingBudget | None = None
-        # what it holds, or held until suspended
-        self._share: tuple[ReclaimingBudget, int] | None = None
-        self._has_resumed = self._has_spare_bytes = False
-        self._idle_since: float | None = None
-        self._waited_seconds = 0.0
+    after_write: bool = False
+    snapshot: ReadSnapshot | None = None
+    cache: dict[object, Any] = field(default_factory=dict)  # Entries may vanish during any wait.
+    cached_bytes: int = 0
+    inline_bytes: int = 0  # of the records that were put into the response itself
+    read_bytes: int = 0  # of the records that were read without a snapshot
+    yielder: Yielder = field(default_factory=Yielder)
+    waits: int = 0  # how often it has waited for a budget, and lost its cache
+    requester: Requester | None = field(default_factory=current_requester.get)
+    _budget: ReclaimingBudget | None = None
+    _share: tuple[ReclaimingBudget, int] | None = None  # what it holds, or held until suspended
+    _has_resumed: bool = False
+    _has_spare_bytes: bool = False
+    _idle_since: float | None = None
+    _waited_seconds: float = 0.0
 
     def __enter__(self) -> ReadContext:  # noqa: PYI034 - there are no subclasses
         return self
