@@ -91,14 +91,13 @@ from anchor.storage.errors import (
     translate_os,
 )
 from anchor.storage.log.rocks_log import RocksLog
-from anchor.storage.log.stable import Identity
 from anchor.storage.rocksdb_files import DATA_SUFFIXES
 from anchor.storage.snapshot_manifest import (
     SNAPSHOT_FORMAT,
     SnapshotManifest,
     checked_file,
 )
-from anchor.storage.snapshots import Snapshot, SnapshotStaging, SnapshotStore
+from anchor.storage.snapshots import Snapshot, SnapshotStaging
 from anchor.storage.state.database import RocksState
 
 __all__ = [
@@ -109,7 +108,6 @@ __all__ = [
     "DiskFullError",
     "DiskSpace",
     "ForeignDirectoryError",
-    "Identity",
     "Installation",
     "LockedError",
     "RocksLog",
@@ -117,7 +115,6 @@ __all__ = [
     "Snapshot",
     "SnapshotManifest",
     "SnapshotStaging",
-    "SnapshotStore",
     "StorageError",
     "UnsupportedFormatError",
     "checked_file",

@@ -116,12 +116,9 @@ from __future__ import annotations
 
 from anchor.transport.dependencies import TransportHandler
 from anchor.transport.errors import (
-    BindFailed,
     CallRejected,
     CallTimeout,
     ClientPort,
-    ForwardClosed,
-    PortInUse,
     SnapshotRejected,
     TransportError,
     Unreachable,
@@ -151,7 +148,6 @@ from anchor.transport.snapshots import (
     SnapshotManifest,
     SnapshotPosition,
     SnapshotReceiver,
-    SnapshotSink,
     SnapshotSource,
 )
 from anchor.transport.transport import Transport
@@ -159,13 +155,11 @@ from anchor.transport.transport import Transport
 __all__ = [
     "AdminRequest",
     "AdminResponse",
-    "BindFailed",
     "CallRejected",
     "CallTimeout",
     "Claim",
     "ClientPort",
     "CompareDigest",
-    "ForwardClosed",
     "ForwardRequest",
     "ForwardResponse",
     "ForwardStream",
@@ -176,7 +170,6 @@ __all__ = [
     "JoinRequest",
     "JoinResponse",
     "LocalMember",
-    "PortInUse",
     "ProbeResult",
     "RemoveRequest",
     "RemoveResponse",
@@ -185,7 +178,6 @@ __all__ = [
     "SnapshotPosition",
     "SnapshotReceiver",
     "SnapshotRejected",
-    "SnapshotSink",
     "SnapshotSource",
     "TargetMember",
     "Transport",

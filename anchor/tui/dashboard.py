@@ -70,7 +70,7 @@ class Dashboard(ViewContext):
             "node": NodeView(self),
             "events": EventsView(self),
             "keys": self._keys_view,
-            "help": HelpView(self),
+            "help": HelpView(),
             "locks": self._locks_view,
             "diagnostics": self._diagnostics_view,
         }

@@ -15,10 +15,10 @@ from anchor.fsm import (
     StateMachine,
     Status,
     Write,
-    encode_write,
     fingerprint_of,
     session_id,
 )
+from anchor.fsm.encoding.commands import encode_write
 from tests.fsm.entries import entry_of
 from tests.fsm.stores import DictStore
 

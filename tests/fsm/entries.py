@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 from anchor.fsm import (
     Command,
     Comparison,
-    EntryKind,
     KeyValue,
     Lifetime,
     Put,
@@ -27,6 +26,8 @@ from anchor.raft.entry import EntryKind as LogEntryKind
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+    from anchor.fsm.apply.batch import EntryKind
 
 BY_CLOCK = 2000
 """The first revision of a store that is not new."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from anchor.fsm import EntryKind, StateMachine, encode_batch, revisions_suffix
+from anchor.fsm import StateMachine, encode_batch, revisions_suffix
+from anchor.fsm.apply.batch import EntryKind
 from tests.fsm.entries import command, delete, entry, put
 from tests.fsm.stores import DictStore
 

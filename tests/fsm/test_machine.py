@@ -11,12 +11,10 @@ from xxhash import xxh3_128_digest
 from anchor.fsm import (
     FAST_DIGEST_SUFFIX,
     Condition,
-    EntryKind,
     FsmError,
     MalformedPayloadError,
     MalformedStateError,
     OpenSession,
-    OutOfOrderError,
     Result,
     StateMachine,
     Write,
@@ -27,8 +25,9 @@ from anchor.fsm import (
     read_position,
 )
 from anchor.fsm.apply import batch as batch_module
-from anchor.fsm.apply.batch import MAX_ORIGINS
+from anchor.fsm.apply.batch import MAX_ORIGINS, EntryKind
 from anchor.fsm.encoding.batches import LIMITS_GRACE_SUFFIX
+from anchor.fsm.errors import OutOfOrderError
 from anchor.fsm.machine import MAX_DIGESTS
 from anchor.raft.entry import EntryKind as LogEntryKind
 from tests.fsm.entries import Operation, command, delete, entry, entry_of, legacy_value, put

@@ -9,7 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.fsm import EntryKind, OutOfOrderError, StateMachine
+from anchor.fsm import StateMachine
+from anchor.fsm.apply.batch import EntryKind
+from anchor.fsm.errors import OutOfOrderError
 from tests.fsm.entries import Operation, command, entry, legacy_value
 from tests.fsm.separation import check_separated_member
 from tests.fsm.stores import DictStore

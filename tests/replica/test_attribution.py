@@ -4,15 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from anchor.fsm import (
-    Stamp,
-    Timeline,
-    decode_author,
-    decode_batch,
-    encode_author,
-    encode_put,
-)
-from anchor.fsm.attribution import decode_authors
+from anchor.fsm import Timeline, decode_batch, encode_author, encode_put
+from anchor.fsm.attribution import Stamp, decode_author, decode_authors
 from anchor.replica.errors import Overloaded
 from anchor.replica.leader_clock import WallClock
 from anchor.replica.writes import WriteQueue

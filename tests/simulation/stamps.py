@@ -6,8 +6,8 @@ Each write's message is its key, which shows whether authors stay with their com
 import random
 from itertools import takewhile
 
-from anchor.fsm import Stamp, Timeline, Write, decode_author, encode_author
-from anchor.fsm.attribution import decode_authors
+from anchor.fsm import Timeline, Write, encode_author
+from anchor.fsm.attribution import Stamp, decode_author, decode_authors
 from anchor.fsm.encoding.records import APPLIED_KEY, encode_applied
 from tests.fsm.stores import stamp_of
 from tests.raft.invariants import require

@@ -17,7 +17,6 @@ from anchor.transport import (
     AdminResponse,
     CallRejected,
     CompareDigest,
-    ForwardClosed,
     JoinRequest,
     JoinResponse,
     RemoveRequest,
@@ -25,6 +24,7 @@ from anchor.transport import (
     Unreachable,
     requests,
 )
+from anchor.transport.errors import ForwardClosed
 from anchor.transport.outgoing import channel as channels
 from tests.transport.harness import CLUSTER, FakeNode, append, incarnation_of, running_network
 

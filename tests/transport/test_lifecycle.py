@@ -12,16 +12,14 @@ import pytest
 
 from anchor.raft.messages import RequestVote
 from anchor.transport import (
-    BindFailed,
     CallTimeout,
-    ForwardClosed,
     JoinRequest,
     LocalMember,
-    PortInUse,
     Transport,
     TransportError,
     Unreachable,
 )
+from anchor.transport.errors import BindFailed, ForwardClosed, PortInUse
 from tests.stopwatch import Stopwatch
 from tests.transport.harness import CLUSTER, FakeNode, append, incarnation_of, running_network
 

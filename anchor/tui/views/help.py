@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.tui.canvas import Canvas
-    from anchor.tui.views.context import Hint, ViewContext
+    from anchor.tui.views.context import Hint
 
 KEYS = (
     ("Everywhere", ""),
@@ -48,8 +48,7 @@ TWO_COLUMN_WIDTH = 96
 class HelpView:
     """Lists all key bindings and commands."""
 
-    def __init__(self, context: ViewContext) -> None:
-        self._context = context
+    def __init__(self) -> None:
         self._top = 0
 
     def draw(self, canvas: Canvas) -> None:

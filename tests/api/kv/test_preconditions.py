@@ -10,8 +10,9 @@ from falcon.testing import TestClient
 from anchor.api.app import create_app
 from anchor.api.kv.preconditions import MAX_TAGS
 from anchor.api.limits import Limits
-from anchor.fsm import IDEMPOTENCY_TTL_MS, MAX_CACHED_RESULTS
+from anchor.fsm import MAX_CACHED_RESULTS
 from anchor.fsm.apply import idempotency
+from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS
 from anchor.replica import errors
 from tests.api.problems import problem
 from tests.api.users import as_plain_node

@@ -10,7 +10,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.fsm import (
-    IDEMPOTENCY_TTL_MS,
     MAX_CACHED_RESULTS,
     CloseSession,
     Command,
@@ -26,6 +25,7 @@ from anchor.fsm import (
     Write,
     session_id,
 )
+from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS
 from tests.fsm.entries import entry_of
 from tests.fsm.stores import DictStore
 

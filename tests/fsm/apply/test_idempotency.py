@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.fsm import (
-    IDEMPOTENCY_TTL_MS,
     IdempotencyKey,
     MalformedStateError,
     Result,
@@ -17,6 +16,7 @@ from anchor.fsm import (
     idempotency_digest,
 )
 from anchor.fsm.apply import idempotency as module
+from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS
 from tests.fsm.driver import Driver
 from tests.fsm.entries import entry_of
 

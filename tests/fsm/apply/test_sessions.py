@@ -20,10 +20,10 @@ from anchor.fsm import (
     StateMachine,
     Status,
     Write,
-    encode_write,
     fingerprint_of,
     session_id,
 )
+from anchor.fsm.encoding.commands import encode_write
 from anchor.fsm.encoding.session_records import CACHED_RESULT_FIELDS
 from tests.fsm.driver import TOKEN, TTL_MS, Driver
 from tests.fsm.entries import entry_of

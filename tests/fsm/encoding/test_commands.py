@@ -35,7 +35,6 @@ from anchor.fsm import (
     encode_command,
     encode_delete,
     encode_put,
-    encode_write,
     encode_write_options,
     keys_written,
     may_delay,
@@ -47,7 +46,7 @@ from anchor.fsm import Command as AnyCommand
 from anchor.fsm.commands import ANY_TOKEN, MAX_SESSIONS, write_from_fields
 from anchor.fsm.encoding import batches, fast_path
 from anchor.fsm.encoding.batches import MAX_CLOCK_MS, decode_batch
-from anchor.fsm.encoding.commands import decode_renewal, encode_renewal
+from anchor.fsm.encoding.commands import decode_renewal, encode_renewal, encode_write
 from anchor.fsm.encoding.fast_path import read_varint, read_writes
 from anchor.fsm.fsm_pb2 import Batch, Command
 from tests.fsm.encoding.support import decode_and_check, read

@@ -8,7 +8,6 @@ from anchor.fsm import (
     CloseSession,
     Compact,
     Condition,
-    EntryKind,
     IdempotencyKey,
     KeepAlive,
     Lifetime,
@@ -16,14 +15,12 @@ from anchor.fsm import (
     MalformedStateError,
     OpenSession,
     Put,
-    Stamp,
     StateMachine,
     Timeline,
     Transaction,
     Write,
     check_batch,
     clock_suffix,
-    decode_author,
     decode_batch,
     encode_author,
     encode_authors,
@@ -35,6 +32,8 @@ from anchor.fsm import (
     session_id,
     wall_suffix,
 )
+from anchor.fsm.apply.batch import EntryKind
+from anchor.fsm.attribution import Stamp, decode_author
 from anchor.fsm.encoding.batches import MAX_WALL_US
 from anchor.fsm.mvcc.records import Stamps, decode_changes, history_key
 from tests.fsm.entries import entry

@@ -23,13 +23,13 @@ from anchor.fsm import (
     Transaction,
     Write,
     encode_command,
-    encode_write,
     fingerprint_of,
     idempotency_digest,
     prefix_end,
     session_id,
     written_keys,
 )
+from anchor.fsm.encoding.commands import encode_write
 from anchor.node.consistency import Consistency
 from tests.linearizability import Kind, Operation, Outcome
 from tests.raft.invariants import require

@@ -19,9 +19,9 @@ from anchor.fsm import (
     Transaction,
     Write,
     encode_command,
-    encode_write,
     session_id,
 )
+from anchor.fsm.encoding.commands import encode_write
 from tests.linearizability import Kind, Operation, Outcome
 from tests.raft.invariants import require
 from tests.simulation.world.network import LOCAL_LATENCY_MS
