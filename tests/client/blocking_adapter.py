@@ -235,11 +235,11 @@ class BlockingWatch:
 
     def __init__(self, loop: BackgroundLoop, watch: Any) -> None:
         self._loop = loop
-        self._source = watch
+        self._watch = watch
         loop.run(watch.__aenter__())
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._source, name)
+        return getattr(self._watch, name)
 
     def __enter__(self) -> Self:
         return self
@@ -252,18 +252,18 @@ class BlockingWatch:
 
     def __next__(self) -> Any:
         try:
-            change = self._loop.run(self._source.__anext__())
+            change = self._loop.run(self._watch.__anext__())
         except StopAsyncIteration:
             raise StopIteration from None
         return change
 
     def close(self) -> None:
         """Close the iterator."""
-        self._loop.run(self._source.close())
+        self._loop.run(self._watch.close())
 
     def begin_anew(self) -> None:
         """Restart after Compacted."""
-        self._loop.run(self._source.begin_anew())
+        self._loop.run(self._watch.begin_anew())
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
