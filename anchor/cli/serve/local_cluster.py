@@ -10,8 +10,10 @@ handles.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
+import queue
 import shlex
 import signal
 import sys
@@ -22,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.cli.options.options import SUPERVISED_VARIABLE
 from anchor.cli.serve import preflight
-from anchor.cli.serve.children import Child, EventQueue
+from anchor.cli.serve.children import Child
 from anchor.cli.serve.logs import color_enabled
 from anchor.cli.serve.preflight import StartError
 from anchor.cli.terminal.output import ERROR, OK
@@ -155,7 +157,7 @@ class Supervisor:
 
     plan: RunCluster
     command: Sequence[str]
-    _events: EventQueue = field(default_factory=EventQueue)
+    _events: queue.SimpleQueue[object] = field(default_factory=queue.SimpleQueue)  # reentrant
     _children: list[Child] = field(default_factory=list)
     _running: set[str] = field(default_factory=set)  # children whose exit has not been handled
     _output: LineWriter = field(init=False)
@@ -176,7 +178,6 @@ class Supervisor:
             if number == signal.SIGHUP and signal.getsignal(number) == signal.SIG_IGN:
                 continue  # started with nohup
             signal.signal(number, lambda number, _: self._events.put(signal.Signals(number)))
-        self._events.wake_on_signals()
         try:
             self._start()
             while self._running:
@@ -186,7 +187,6 @@ class Supervisor:
                 child.kill()
             for number in STOP_SIGNALS:
                 signal.signal(number, signal.SIG_IGN)  # only cleanup remains
-            self._events.close()
             for child in self._children:
                 child.finish_output(1.0)
             self._output.drain(2.0)
@@ -212,8 +212,12 @@ class Supervisor:
         threading.Thread(target=self._await_readiness, daemon=True, name="readiness").start()
 
     def _next_event(self) -> object:
-        deadline = self._stop_deadline
-        return self._events.get(None if deadline is None else max(0.0, deadline - time.monotonic()))
+        """Return the next event, or None at the deadline for stopping."""
+        while self._stop_deadline is None or time.monotonic() < self._stop_deadline:
+            # The handler of a signal that arrives just before the wait runs only after it.
+            with contextlib.suppress(queue.Empty):
+                return self._events.get(timeout=0.5)
+        return None if self._events.empty() else self._events.get()
 
     def _handle(self, event: object) -> None:
         match event:
