@@ -139,8 +139,9 @@ class Run:
 
     def stop(self, seconds: float | None = None) -> None:
         """Send SIGTERM to every process of the run, and SIGKILL as ``expect_exit`` does."""
+        self.is_stopping = True
+        self.signal(signal.SIGTERM)  # first, because no time may be left
         self.expect_exit(seconds)
-        self.signal(signal.SIGTERM)
 
     def wait(self, seconds: float | None = None) -> bool:
         """Wait until the run has ended, including all that had to be stopped; False on timeout."""
