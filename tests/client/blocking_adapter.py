@@ -271,7 +271,6 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     uses_client = getattr(metafunc.module, "Client", None) is Client
     creates_client = uses_client and "Client" in _names_in(metafunc.function.__code__)
     if creates_client and metafunc.definition.get_closest_marker("blocking") is None:
-        metafunc.fixturenames.append("client_kind")
         metafunc.parametrize("client_kind", ["blocking", "asyncio"], indirect=True)
 
 
@@ -281,10 +280,10 @@ def _names_in(code: CodeType) -> set[str]:
     return set(code.co_names).union(*map(_names_in, inside))
 
 
-@pytest.fixture
+@pytest.fixture(autouse=True)
 def client_kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Make the test module's ``Client`` the blocking or the wrapped asyncio client."""
-    if request.param == "blocking":
+    if getattr(request, "param", "blocking") == "blocking":
         yield
         return
     loop = BackgroundLoop()

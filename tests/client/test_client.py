@@ -252,6 +252,7 @@ def test_trickled_response_does_not_extend_the_deadline(dripping: Act) -> None:
             assert watch.seconds < 2
 
 
+@pytest.mark.blocking
 def test_download_timeout_applies_to_the_head_and_to_each_chunk(
     machine: SuspendableMachine,
 ) -> None:

@@ -60,9 +60,6 @@ def not_joined(seen: ReceivedRequest) -> Reply:
     return problem(503, "no_leader", retryable=True)
 
 
-CALLS["export"] = downloaded
-
-
 @pytest.fixture(params=["switched off", "unresolvable", "mute", "not joined"])
 def broken_endpoints(
     request: pytest.FixtureRequest,
@@ -113,8 +110,20 @@ def test_call_succeeds_after_two_broken_endpoints(broken_endpoints: list[str], c
             result = CALLS[call](client)
         if call in {"members", "status"}:
             assert "n1" in str(result)
-        elif call in {"get", "export"}:
+        elif call == "get":
             assert result == b"value"
+
+
+@pytest.mark.blocking
+@pytest.mark.usefixtures("short_timeouts")
+def test_download_succeeds_after_two_broken_endpoints(broken_endpoints: list[str]) -> None:
+    cluster = FakeCluster()
+    cluster.entries["/kv/k"] = FakeEntry(b"value", 1, 1, 1)
+    with (
+        FakeNode(cluster=cluster) as node,
+        Client([*broken_endpoints, node.endpoint], timeout=5, patience=0.3) as client,
+    ):
+        assert downloaded(client) == b"value"
 
 
 def test_status_of_an_unjoined_node_is_the_last_resort(closed_endpoint: str) -> None:

@@ -35,8 +35,8 @@ def test_older_node_without_the_feature_reports_upgrade_in_progress(
     """``not_found`` would suggest a mistake in the request."""
     unknown, method = problem(404, "not_found"), problem(405, "method_not_allowed")
     for reply, call in (
-        (unknown, Client.watch),
-        (unknown, Client.txn),
+        (unknown, lambda client: client.watch()),
+        (unknown, lambda client: client.txn()),
         (method, lambda client: client.delete_prefix("a")),
     ):
         with (

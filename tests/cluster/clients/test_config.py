@@ -275,6 +275,7 @@ def test_callbacks_may_block_raise_wait_and_close(address, writer, prefix, caplo
     assert caplog.text.count("SystemExit: a bug") == 2
 
 
+@pytest.mark.blocking
 def test_coroutine_callbacks_may_block_and_raise(address, writer, prefix, caplog):
     async def main():
         updates, proceed = asyncio.Queue(), asyncio.Semaphore(0)
