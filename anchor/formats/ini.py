@@ -29,9 +29,9 @@ _EQUALS_IN_VALUE = r"[^:]++:(\s[^=]*+(?<!\s)=|[^=/]*+/)"  # "options: a=b", "url
 _ENTRY_OR_HEADING = r"[\w.: -]++=(?!=)|\[.*\]|[\w.-]++:\s"  # "a = b", "[a]", "a: b"
 # As in "'quoted'", "on # note", "on; note", "64M# note"
 _DISPUTED_VALUE = r"""\s*+(["']).*\1\s*+(;|$)|.*\s[;#]|[^;]*+;\s++[^=]++$|\s*+\d++\w?[;#]\s"""
-# As in "flag", "a[] = b", "a = b ; note", ";; note"
+# A bare flag, an array's element, or a comment after a semicolon
 _NOT_ENV = r"""^[\w.-]++(\r?$|\[\]| *+=[^;"'\n]*+;[ \t]++[^=\n]++$)|^;.*;"""
-# As in "; note", "a: b", "a = word"
+# A comment after a semicolon, a colon as the separator, or an unquoted word
 _NOT_TOML = r"^[ \t]*+(;|[\w .-]++(:|=[ \t]*+(?!true|false|inf\b|nan\b)[a-zA-Z/\r\n]))"
 _TOML = r""""{3}|'{3}|^\[\[|= *[\[{]"""  # triple quotes, "[[a]]", "a = [1]"
 _NOT_PHP = r"""[^"';]*+(?<=\w)('\w|;\w++=)"""  # "O'Brien", "host=a;port=1"

@@ -244,16 +244,13 @@ def accessed_ranges(transaction: Transaction) -> tuple[list[KeyRange], list[KeyR
 
 def is_read_only(transaction: Transaction) -> bool:
     """Return whether no branch of a transaction contains a put or a delete."""
-    return all(
-        isinstance(each, Range) or (isinstance(each, Transaction) and is_read_only(each))
-        for each in (*transaction.success, *transaction.failure)
-    )
+    return not contains(transaction, Put, DeleteRange)
 
 
-def stores_values(transaction: Transaction) -> bool:
-    """Return whether a transaction contains a put, and so may need disk space."""
+def contains(transaction: Transaction, *kinds: type) -> bool:
+    """Return whether any branch of a transaction has an operation of these kinds."""
     return any(
-        isinstance(each, Put) or (isinstance(each, Transaction) and stores_values(each))
+        isinstance(each, kinds) or (isinstance(each, Transaction) and contains(each, *kinds))
         for each in (*transaction.success, *transaction.failure)
     )
 

@@ -80,14 +80,10 @@ the start, read or scrub that finds it:
 from __future__ import annotations
 
 from anchor.storage.directory import DataDirectory, Installation
-from anchor.storage.disk_space import DiskSpace
 from anchor.storage.errors import (
     CorruptionError,
     DiskFullError,
-    ForeignDirectoryError,
-    LockedError,
     StorageError,
-    UnsupportedFormatError,
     translate_os,
 )
 from anchor.storage.log.rocks_log import RocksLog
@@ -106,17 +102,13 @@ __all__ = [
     "CorruptionError",
     "DataDirectory",
     "DiskFullError",
-    "DiskSpace",
-    "ForeignDirectoryError",
     "Installation",
-    "LockedError",
     "RocksLog",
     "RocksState",
     "Snapshot",
     "SnapshotManifest",
     "SnapshotStaging",
     "StorageError",
-    "UnsupportedFormatError",
     "checked_file",
     "translate_os",
 ]

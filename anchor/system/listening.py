@@ -1,4 +1,4 @@
-"""Opens listening sockets, for clients and for peers."""
+"""Opens and configures sockets, for clients and for peers."""
 
 from __future__ import annotations
 
@@ -23,6 +23,14 @@ def listen(host: str, port: int, backlog: int) -> socket.socket:
         listener.close()
         raise
     return listener
+
+
+def enable_keepalive(sock: socket.socket, tcp_options: dict[str, int]) -> None:
+    """Make a connection detect a dead host, with those options that the platform has."""
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in tcp_options.items():
+        if hasattr(socket, name):
+            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 # --------------------------------------------------------------------- loopback

@@ -15,14 +15,8 @@ from anchor.backup.recovery import examine, recover, validate_members
 from anchor.fsm import SetAccess, StateMachine
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.storage import (
-    CorruptionError,
-    DataDirectory,
-    ForeignDirectoryError,
-    LockedError,
-    RocksLog,
-    StorageError,
-)
+from anchor.storage import CorruptionError, DataDirectory, RocksLog, StorageError
+from anchor.storage.errors import ForeignDirectoryError, LockedError
 from tests.backup.samples import ADDRESSES, follower, three_members
 from tests.fsm.entries import command, entry_of, put
 from tests.storage.builders import copy_at_rest, opened

@@ -14,7 +14,8 @@ from anchor.fsm import SetAccess, StateMachine
 from anchor.fsm.encoding.records import CONFIGURATION_KEY, encode_configuration
 from anchor.raft import Configuration, EntryKind, HardState, Member
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.storage import DataDirectory, ForeignDirectoryError, StorageError
+from anchor.storage import DataDirectory, StorageError
+from anchor.storage.errors import ForeignDirectoryError
 from anchor.storage.hard_links import TableLinker
 from tests.backup.samples import INITIAL, backup_of, drained, reader
 from tests.fsm.entries import entry_of

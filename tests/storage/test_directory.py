@@ -15,16 +15,9 @@ from rocksdict import Options, Rdict, WriteBatch
 
 from anchor.fsm import StateMachine
 from anchor.raft import Entry, EntryKind, HardState
-from anchor.storage import (
-    CorruptionError,
-    DataDirectory,
-    DiskFullError,
-    ForeignDirectoryError,
-    LockedError,
-    StorageError,
-    UnsupportedFormatError,
-)
+from anchor.storage import CorruptionError, DataDirectory, DiskFullError, StorageError
 from anchor.storage import directory as module
+from anchor.storage.errors import ForeignDirectoryError, LockedError, UnsupportedFormatError
 from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, WriteCounts
 from anchor.storage.log.sync_mark import SyncMark
 from tests.storage.builders import (

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.storage import DiskSpace, disk_space, rocks
+from anchor.storage import disk_space, rocks
 from anchor.storage.disk_space import (
     BALLAST_BYTES,
     BALLAST_FILE,
@@ -17,6 +17,7 @@ from anchor.storage.disk_space import (
     COMPACTIONS_BYTES,
     LARGE_RESERVE_BYTES,
     RESERVE_BYTES,
+    DiskSpace,
 )
 from anchor.storage.state.database import RocksState
 from tests.cluster.harness.small_disk import small_disk

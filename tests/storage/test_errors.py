@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from anchor.storage import CorruptionError, DiskFullError, LockedError, StorageError
-from anchor.storage.errors import NoLocksError, translate
+from anchor.storage import CorruptionError, DiskFullError, StorageError
+from anchor.storage.errors import LockedError, NoLocksError, translate
 
 DATABASE = Path("/d/raft.db")
 

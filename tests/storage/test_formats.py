@@ -11,7 +11,8 @@ from anchor.backup.restore import restore
 from anchor.fsm.encoding.records import APPLIED_KEY
 from anchor.raft import HardState
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.storage import CorruptionError, DataDirectory, UnsupportedFormatError
+from anchor.storage import CorruptionError, DataDirectory
+from anchor.storage.errors import UnsupportedFormatError
 from anchor.storage.formats import FORMAT_OF_PROTOCOL
 from anchor.storage.log.stable import DIRECTORY_FORMAT
 from tests.backup.samples import INITIAL, backup_of, drained, reader

@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.storage import DataDirectory, LockedError, directory_lock
+from anchor.storage import DataDirectory, directory_lock
 from anchor.storage.directory_lock import (
     HOLDER_FILE,
     VolumeHeartbeat,
     file_systems_of,
     is_on_network,
 )
+from anchor.storage.errors import LockedError
 
 if TYPE_CHECKING:
     from pathlib import Path

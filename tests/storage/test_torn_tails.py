@@ -16,7 +16,8 @@ import pytest
 from anchor.backup.recovery import examine, recover
 from anchor.backup.restore import check_empty
 from anchor.fsm import StateMachine
-from anchor.storage import CorruptionError, DataDirectory, ForeignDirectoryError
+from anchor.storage import CorruptionError, DataDirectory
+from anchor.storage.errors import ForeignDirectoryError
 from anchor.storage.log.raft_database import RaftDatabase, WriteCounts, encode_receipt
 from anchor.storage.log.sync_mark import SyncMark
 from anchor.storage.rocksdb_files import (

@@ -11,8 +11,9 @@ import pytest
 from anchor.fsm import StateMachine
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import VERSION
-from anchor.storage import DataDirectory, UnsupportedFormatError
+from anchor.storage import DataDirectory
 from anchor.storage.directory import MARK_FILE
+from anchor.storage.errors import UnsupportedFormatError
 from anchor.storage.log import stable
 from anchor.storage.log.stable import DIRECTORY_FORMAT
 from tests.storage import old_formats

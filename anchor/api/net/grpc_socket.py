@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.api.net.connection import IDLE, NEVER, ON_GREENLET, Connection
+from anchor.system.listening import enable_keepalive
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -19,13 +20,6 @@ HTTP2_PREFIX = b"PRI *"  # RFC 9113 §3.4 and §11.6: no HTTP/1.1 request starts
 
 # A watching client may be silent for days. These options detect a dead one within 90 s.
 _OPTIONS = {"TCP_NODELAY": 1, "TCP_KEEPIDLE": 60, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
-
-
-def _enable_tcp_keepalive(sock: socket.socket) -> None:
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in _OPTIONS.items():
-        if hasattr(socket, name):  # not every platform has all of them
-            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 class GrpcSocket:
@@ -56,7 +50,7 @@ class GrpcSocket:
         self.socket = connection.raw
         self.user, self.host = connection.user, connection.host
         self.flush_soon = self._connections.flush_soon
-        _enable_tcp_keepalive(connection.sock)
+        enable_keepalive(connection.sock, _OPTIONS)
         self.mark_idle()
 
     @property

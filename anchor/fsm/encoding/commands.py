@@ -44,7 +44,7 @@ from anchor.fsm.transaction import (
     Relation,
     Target,
     Transaction,
-    stores_values,
+    contains,
 )
 from anchor.fsm.write_options import Condition, Dedup, IdempotencyKey, Lifetime
 
@@ -154,7 +154,7 @@ def takes_space(command: bytes) -> bool:
 def stores_value(command: Command) -> bool:
     """Return whether a command may store a value."""
     if isinstance(command, Transaction):
-        return stores_values(command)
+        return contains(command, Put)
     return isinstance(command, Write) and command.value is not None
 
 

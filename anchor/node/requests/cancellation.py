@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.fsm import DeleteRange, OpenSession, Transaction, Write, decode_command
+from anchor.fsm.transaction import contains
 
 if TYPE_CHECKING:
     from anchor.event_loop.request_trace import Requester
@@ -35,12 +36,5 @@ def may_drop(encoded: bytes) -> bool:
     if isinstance(command, Write):
         return command.value is not None
     if isinstance(command, Transaction):
-        return not _deletes(command)
+        return not contains(command, DeleteRange)
     return isinstance(command, OpenSession)
-
-
-def _deletes(transaction: Transaction) -> bool:
-    return any(
-        isinstance(each, DeleteRange) or (isinstance(each, Transaction) and _deletes(each))
-        for each in (*transaction.success, *transaction.failure)
-    )

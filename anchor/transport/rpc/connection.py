@@ -23,6 +23,7 @@ from anchor.http2 import frames
 from anchor.http2.connection import Http2Connection, Limits
 from anchor.http2.frames import INADEQUATE_SECURITY, NO_ERROR, ProtocolError
 from anchor.http2.grpc_framing import STOPPING, TIMED_OUT, CallFailed, Status
+from anchor.system.listening import enable_keepalive
 from anchor.transport.rpc.backlog import Backlog, NativeSocket
 from anchor.transport.rpc.call import INITIAL_WINDOW_BYTES
 
@@ -136,7 +137,7 @@ class RpcConnection:
         )
         self.http.start()
         self._socket.settimeout(0)
-        _set_socket_options(self._socket)
+        enable_keepalive(self._socket, _TCP_OPTIONS)
         self._early_data = handshake.received
         self._has_tls = handshake.tls_session is not None
         if handshake.tls_session is not None:
@@ -381,14 +382,6 @@ def _unacknowledged_bytes(sock: socket.socket) -> int:
         result = ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4))
         return int.from_bytes(result, sys.byteorder)
     return 0
-
-
-def _set_socket_options(sock: socket.socket) -> None:
-    """Set the socket options for low latency and for detecting a dead host."""
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in _TCP_OPTIONS.items():
-        if hasattr(socket, name):  # not every platform has all options
-            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 # --------------------------------------------------------------------- socket errors

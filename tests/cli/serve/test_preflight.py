@@ -17,7 +17,7 @@ import pytest
 from anchor.cli.serve import preflight, run_node
 from anchor.cli.serve.preflight import StartError
 from anchor.settings import LOCK_FILE
-from anchor.storage import DiskSpace
+from anchor.storage.disk_space import DiskSpace
 from anchor.system.sd_notify import ServiceManager
 
 if TYPE_CHECKING:

@@ -15,16 +15,9 @@ import pytest
 from anchor.fsm import KeyValue, StateMachine
 from anchor.fsm.encoding.records import CONFIGURATION_KEY, encode_configuration
 from anchor.raft import Entry, EntryKind, SnapshotMetadata
-from anchor.storage import (
-    CorruptionError,
-    DiskFullError,
-    ForeignDirectoryError,
-    RocksState,
-    Snapshot,
-    UnsupportedFormatError,
-    snapshot_manifest,
-)
+from anchor.storage import CorruptionError, DiskFullError, RocksState, Snapshot, snapshot_manifest
 from anchor.storage import snapshots as snapshots_module
+from anchor.storage.errors import ForeignDirectoryError, UnsupportedFormatError
 from tests.storage.builders import configuration, opened
 from tests.storage.snapshots.support import CrashRecorder, copy_snapshot, grow, join
 
