@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import re
 import shlex
-import threading
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
@@ -148,18 +147,6 @@ class FileReconciler(Reconciler):
     """Also runs an owed reload while no newer content can be had. A rollout reverts instead."""
 
     _target: FileTarget
-
-    def start_once(self, on_end: Callable[[BaseException | None], object]) -> None:
-        """Run one step in a new thread. ``on_end`` gets its error, if any."""
-
-        def run() -> None:
-            try:
-                self.step()
-                on_end(None)
-            except BaseException as error:  # noqa: BLE001 - the main thread raises it
-                on_end(error)
-
-        threading.Thread(target=run, daemon=True, name="reconciler").start()
 
     def step(self) -> None:
         try:

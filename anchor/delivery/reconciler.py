@@ -26,7 +26,7 @@ RECHECK_SECONDS = 10.0  # between comparisons, which repair a target that anothe
 
 
 class Reconciler:
-    """Call ``step`` once, or else ``start``. Call ``close`` in either case."""
+    """Call ``start``, and later ``close``."""
 
     def __init__(
         self,
@@ -64,14 +64,17 @@ class Reconciler:
             if change is not None and not self._is_closed:
                 change.apply()
 
-    def start(self, on_crash: Callable[[BaseException], object]) -> None:
-        """Run steps in a new thread, through any failure. ``on_crash`` gets an internal error."""
+    def start(
+        self, on_end: Callable[[BaseException | None], object], *, once: bool = False
+    ) -> None:
+        """Run one step in a new thread, or steps through any failure. ``on_end`` gets an error."""
 
         def run() -> None:
             try:
-                self._run()
+                (self.step if once else self._run)()
+                on_end(None)
             except BaseException as error:  # noqa: BLE001 - the main thread raises it
-                on_crash(error)
+                on_end(error)
 
         threading.Thread(target=run, daemon=True, name="reconciler").start()
 

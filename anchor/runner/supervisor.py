@@ -75,7 +75,7 @@ class Supervisor:
         """The latest run."""
         self.stop_signal = 0
         self._role, self._reporter, self._drain = role, reporter, drain
-        self._shares_group = role.is_server and _is_in_foreground()
+        self._shares_group = role.is_server and _has_terminal(in_foreground=drain is not None)
         self._lock = threading.RLock()
         self._finished = threading.Event()
         self._error: BaseException | None = None
@@ -122,7 +122,7 @@ class Supervisor:
                 return
             self.run.expect_exit(None if self._role.enforces_grace else NEVER)
             if not self._role.is_server:
-                self.run.signal(received.number)
+                self.run.signal(signal.SIGTERM if self._role is HOOK else received.number)
             elif not received.has_reached_command:
                 self.run.forward(received.number)
 
@@ -184,12 +184,12 @@ class Supervisor:
         return received.number in TERMINATION_SIGNALS
 
 
-def _is_in_foreground() -> bool:
-    """Return whether this process is in the foreground job of a terminal."""
+def _has_terminal(*, in_foreground: bool) -> bool:
+    """Return whether this process has a terminal and, if required, is in its foreground job."""
     with contextlib.suppress(OSError):
         terminal = os.open(os.ctermid(), os.O_RDONLY | os.O_NONBLOCK)
         try:
-            return os.tcgetpgrp(terminal) == os.getpgrp()
+            return not in_foreground or os.tcgetpgrp(terminal) == os.getpgrp()
         finally:
             os.close(terminal)
     return False

@@ -107,7 +107,7 @@ def test_help_subcommand_equals_subcommand_help(subcommand: str) -> None:
     assert plan(f"help {subcommand}") == plan(f"{subcommand} --help")
 
 
-@pytest.mark.parametrize("name", ["nonsense", "../cli/manual", "memb"])
+@pytest.mark.parametrize("name", ["nonsense", "../manual/start", "memb"])
 def test_an_unknown_page_gives_a_one_line_list_of_pages(name: str) -> None:
     error = plan(f"help {name}")
     assert isinstance(error, UsageErrors)

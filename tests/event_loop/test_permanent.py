@@ -15,7 +15,7 @@ from tests.cluster.harness.small_disk import MIB, small_disk
 from tests.cluster.processes import Cluster, command
 
 ROOT = Path(anchor.__file__).parent
-PACKAGES = "api backup diagnostics etcd node security storage system transport".split()  # noqa: SIM905
+PACKAGES = "api backup diagnostics etcd event_loop node security storage system transport".split()  # noqa: SIM905
 STARTERS = {"spawn", "spawn_later", "spawn_raw", "Greenlet", "Thread", "start_new_thread"}
 
 TEMPORARY = {
@@ -60,7 +60,7 @@ def loops_in(tree: ast.AST) -> set[str]:
 def test_every_task_with_a_loop_is_guarded_or_known_to_be_temporary() -> None:
     """Start a permanent task with ``anchor.event_loop.permanent`` or ``WorkLoop.guard``."""
     paths = [path for package in PACKAGES for path in (ROOT / package).rglob("*.py")]
-    trees = {path: ast.parse(path.read_text()) for path in [*paths, ROOT / "cli/run_node.py"]}
+    trees = {path: ast.parse(path.read_text()) for path in [*paths, ROOT / "cli/serve/run_node.py"]}
     all_loops = set().union(*map(loops_in, trees.values()))
     unguarded = set()
     for path, tree in trees.items():

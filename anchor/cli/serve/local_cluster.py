@@ -56,7 +56,7 @@ _COLORS = ("36", "33", "32", "35", "34", "96", "93", "92", "95")
 def run(plan: RunCluster) -> int:
     """Run the nodes until a signal stops them, and return the exit code."""
     preflight.check_cluster(plan)
-    return Supervisor(plan, self_command()).run()
+    return LocalCluster(plan, self_command()).run()
 
 
 def self_command() -> list[str]:
@@ -152,7 +152,7 @@ class _OutputBroken:
 
 
 @dataclass(slots=True)
-class Supervisor:
+class LocalCluster:
     """Starts the child processes and supervises them until they exit."""
 
     plan: RunCluster

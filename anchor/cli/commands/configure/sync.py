@@ -68,9 +68,8 @@ def sync(client: Client, plan: RunSubcommand) -> int:
         prefixes, rollout = [*map(os.fsencode, plan.operands)], rollout_of(client, plan)
         with journal.opened():
             reconciler = FileReconciler(client, prefixes, target, reporter.error, rollout=rollout)
-            start = reconciler.start_once if "--once" in plan.switches else reconciler.start
             with contextlib.closing(reconciler):
-                start(supervisor.finish)
+                reconciler.start(supervisor.finish, once="--once" in plan.switches)
                 supervisor.wait()
     except DeliveryError as error:
         return fail(
