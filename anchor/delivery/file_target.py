@@ -59,11 +59,17 @@ class FileTarget:
     def has_content(self) -> bool:
         return self.journal.has_content
 
-    def change_for(self, keys: Input) -> Change | None:
+    def digest_for(self, keys: Input) -> str:
+        return _digest(self._content_for(keys))
+
+    def _content_for(self, keys: Input) -> Content:
         if not keys.keys and not self.allows_empty:
             reason = f"there are no keys, so {self._path} stays as it is"
             raise NoKeysError(f"{reason}; --allow-empty would write it without any")
-        content = self.render(keys)
+        return self.render(keys)
+
+    def change_for(self, keys: Input) -> Change | None:
+        content = self._content_for(keys)
         digest = _digest(content)
         if digest in self._rejected:
             raise DeliveryError(self._rejected[digest])

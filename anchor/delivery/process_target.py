@@ -39,6 +39,10 @@ class ProcessTarget:
         """Whether the command has been started successfully."""
         return self._confirmed is not None
 
+    def digest_for(self, keys: Input) -> str:
+        """Return a digest of the variables. Raises DeliveryError."""
+        return hashlib.sha256(repr(sorted(self.render(keys).items())).encode()).hexdigest()
+
     def change_for(self, keys: Input) -> Change | None:
         """Return the restart, if these keys give other variables. Raises DeliveryError."""
         variables = self.render(keys)

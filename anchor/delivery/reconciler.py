@@ -47,7 +47,7 @@ class Reconciler:
         self._reported = ""
         self._rollout = rollout
         if rollout is not None:
-            rollout.attach(target, self._applying, self.wake, self._report)
+            rollout.attach(target, self._applying, self.wake, self._await_quiet, self._report)
 
     def wake(self) -> None:
         """Compare the target with the keys again soon. Any thread may call this."""

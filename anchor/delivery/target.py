@@ -18,6 +18,14 @@ class NoKeysError(DeliveryError):
     """The prefixes are empty, as in a cluster that has lost its data."""
 
 
+class CheckError(DeliveryError):
+    """The content was not accepted, and the program has not loaded it."""
+
+
+class StoppedError(DeliveryError):
+    """This process was asked to stop during a change, which says nothing about the content."""
+
+
 class Change(NamedTuple):
     """Content that a target does not have yet, or has not confirmed.
 
@@ -35,6 +43,9 @@ class Target(Protocol):
     @property
     def has_content(self) -> bool:
         """Whether it has any content that the program can use."""
+
+    def digest_for(self, keys: Input) -> str:
+        """Return the digest of the content that these keys give. Raises DeliveryError."""
 
     def change_for(self, keys: Input) -> Change | None:
         """Return what is left to do for these keys, without any effect. Raises DeliveryError."""

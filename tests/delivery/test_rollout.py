@@ -12,7 +12,8 @@ import pytest
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.client import Client
-from anchor.delivery.rollout.fleet import HOSTS, read_attempts, read_hosts
+from anchor.conventions.rollouts import HOSTS
+from anchor.delivery.rollout.fleet import read_attempts, read_hosts
 from tests.cli.processes import COMMAND, environment, run
 from tests.cluster.forking import ForkedProcess, can_fork
 from tests.cluster.harness.secure import running_secure_cluster

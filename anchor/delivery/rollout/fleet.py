@@ -1,16 +1,15 @@
-"""The keys of a rollout: statuses, attempts and turns. ``host.py`` describes their layout."""
+"""Reads and writes the keys of a rollout, which :mod:`anchor.conventions.rollouts` defines."""
 
 from __future__ import annotations
 
-import contextlib
-import json
 import os
 import secrets
 import threading
-from dataclasses import asdict, dataclass, field, replace
-from typing import TYPE_CHECKING, TypeVar
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
 
-from anchor.client import ClientError, Key, Lock, Locked
+from anchor.client import ClientError, Compacted, Key, Lock, Locked, Refused
 from anchor.client.core.backoff import jittered
 from anchor.client.core.lock_protocol import (
     RELEASE_SECONDS,
@@ -18,89 +17,35 @@ from anchor.client.core.lock_protocol import (
     TTL_SECONDS,
     LockProtocol,
 )
-from anchor.client.core.responses import is_session_lost, is_transient
+from anchor.client.core.responses import UPGRADING, is_session_lost, is_transient
 from anchor.client.core.retry import TimeBudget
 from anchor.client.sync_io import run_sync
+from anchor.conventions.rollouts import (
+    ATTEMPTS,
+    HOSTS,
+    TURN,
+    Attempt,
+    Status,
+    Version,
+    decode,
+    encode,
+    proven_key,
+)
+from anchor.delivery.source import read_input
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Iterable, Sequence
 
     from anchor.client import Client
+    from anchor.client.config.blocking import Config
     from anchor.client.core.sessions import Session
     from anchor.delivery.source import Input
-
-TURN, HOSTS, ATTEMPTS = b"turn/", b"hosts/", b"attempts/"
-CURRENT, WAITING, APPLYING, FAILED, HELD = "current", "waiting", "applying", "failed", "held"
-
-_DIED = "the host died or lost contact during its turn"
-_MAX_ERROR_CHARACTERS = 2000
-
-
-@dataclass(frozen=True)
-class Status:
-    """What a running host reports."""
-
-    host: str = ""
-    state: str = WAITING
-    revision: int = 0
-    error: str = ""
-    prefixes: dict[str, str] = field(default_factory=dict)
-    attempt: str = ""
-    process: str = ""
-
-
-@dataclass(frozen=True)
-class Attempt:
-    """A change that a host is applying, or that has failed."""
-
-    id: str = ""
-    host: str = ""
-    revision: int = 0
-    prefixes: dict[str, str] = field(default_factory=dict)
-    changed: list[str] = field(default_factory=list)
-    content: str = ""
-    good: int = 0
-    error: str = ""
-
-    @property
-    def reason(self) -> str:
-        """Why it failed, given that it did."""
-        return self.error or _DIED
-
-    def has_input(self, digests: Mapping[str, str]) -> bool:
-        """Return whether these keys include the change, and agree in all shared prefixes."""
-        shared = self.prefixes.keys() & digests.keys()
-        is_equal = all(self.prefixes[each] == digests[each] for each in shared)
-        return is_equal and not shared.isdisjoint(self.changed)
-
-
-Record = TypeVar("Record", Status, Attempt)
-
-
-def root_of(name: str) -> bytes:
-    """Return the prefix of a rollout's keys."""
-    return os.fsencode(name).rstrip(b"/") + b"/"
-
-
-def encode(record: Status | Attempt) -> str:
-    """Return the value of a record's key."""
-    return json.dumps(asdict(record) | {"error": record.error[:_MAX_ERROR_CHARACTERS]})
-
-
-def _decode(kind: type[Record], value: bytes) -> Record | None:
-    """Return None for a value that no host wrote. A later release may add fields."""
-    types = {name: type(default) for name, default in asdict(kind()).items()}
-    with contextlib.suppress(ValueError, LookupError, TypeError, RecursionError):
-        fields = json.loads(value)
-        if all(type(fields[name]) is wanted for name, wanted in types.items()):
-            return kind(**{name: fields[name] for name in types})
-    return None
 
 
 def read_hosts(client: Client, root: bytes, revision: int | None = None) -> list[Status]:
     """Return the statuses in the order of the hosts' names. Raises ClientError."""
     entries = client.items(root + HOSTS, revision=revision)
-    return [status for entry in entries if (status := _decode(Status, entry.value))]
+    return [status for entry in entries if (status := decode(Status, entry.value))]
 
 
 def read_attempts(client: Client, root: bytes, revision: int | None = None) -> list[Attempt]:
@@ -108,10 +53,110 @@ def read_attempts(client: Client, root: bytes, revision: int | None = None) -> l
     entries = client.items(root + ATTEMPTS, revision=revision)
     attempts = []
     for entry in entries:
-        if attempt := _decode(Attempt, entry.value):
-            turn = client.entry(root + TURN + attempt.id.encode(), revision=entries.revision)
-            attempts.append(attempt if turn else replace(attempt, error=attempt.reason))
+        if attempt := decode(Attempt, entry.value):
+            key = root + TURN + attempt.id.encode()
+            is_running = not attempt.error and client.entry(key, revision=entries.revision)
+            attempts.append(attempt if is_running else attempt.ended())
     return attempts
+
+
+def last_change(client: Client, prefixes: Sequence[bytes], revision: int) -> int:
+    """Return the revision at which the prefixes last changed, up to this one.
+
+    A deletion counts only while it is in the history. Raises ClientError.
+    """
+    newest = 0
+    for prefix in prefixes:
+        revisions = []
+        try:
+            revisions = [each.revision for each in client.log(prefix, until=revision, limit=1)]
+        except Refused as error:
+            if is_transient(error) and error.code != UPGRADING:
+                raise
+        if not revisions:
+            revisions = [each.mod_revision for each in client.items(prefix, revision=revision)]
+        newest = max([newest, *revisions])
+    return newest or revision
+
+
+class Fleet:
+    """One host's access to its prefixes and its rollout. The methods raise ClientError."""
+
+    def __init__(
+        self, client: Client, root: bytes, host: str, limit: int, prefixes: Sequence[bytes]
+    ) -> None:
+        self.presence = Presence(client, root, host)
+        self.turn = Turn(client, root, host, limit)
+        self.read_hosts = partial(read_hosts, client, root)
+        self.read_attempts = partial(read_attempts, client, root)
+        self.read_keys = partial(read_input, client, prefixes)
+        self.last_change = partial(last_change, client, prefixes)
+        self._client = client
+        self._root = root
+        self._proven_keys = {each: proven_key(root, each) for each in map(os.fsdecode, prefixes)}
+        self._watch: Config[bytes] | None = None
+
+    def read_earlier_keys(self, revision: int) -> Input | None:
+        """Return the keys at a revision, or at the oldest one if it is compacted."""
+        try:
+            return self.read_keys(revision)
+        except Compacted as error:
+            return self.read_keys(error.oldest_revision)
+        except Refused as error:
+            if error.code == "future_revision":  # after a restore
+                return None
+            raise
+
+    def read_proven(self) -> dict[str, Version]:
+        """Return the proven version of each prefix that has one."""
+        values = {prefix: self._client.get(key) for prefix, key in self._proven_keys.items()}
+        versions = {prefix: decode(Version, value or b"") for prefix, value in values.items()}
+        return {prefix: version for prefix, version in versions.items() if version}
+
+    def prove(self, version: Version) -> None:
+        """Record that a version works."""
+        self._client.txn([], [Key(key).put(encode(version)) for key in self._proven_keys.values()])
+
+    def begin(self, attempt: Attempt) -> bool:
+        """Record an attempt, unless the turn has expired."""
+        put = Key(self._key_of(attempt)).put(encode(attempt))
+        return self._client.txn([self.turn.condition], [put]).succeeded
+
+    def finish(self, attempt: Attempt) -> None:
+        """Record an attempt's error, or delete it if it has none. A deleted one stays deleted."""
+        key = Key(self._key_of(attempt))
+        write = key.put(encode(attempt)) if attempt.error else key.delete()
+        self._client.txn([key.version != 0], [write])
+
+    def delete(self, attempts: Iterable[Attempt]) -> None:
+        """Delete the records of these attempts."""
+        for each in attempts:
+            self._client.delete(self._key_of(each))
+
+    def watch_attempts(self, on_change: Callable[[], object]) -> None:
+        """Call back now and whenever an attempt changes, unless they are watched already."""
+        if self._watch is None:
+            self._watch = self._client.config(
+                self._root + ATTEMPTS,
+                on_change=lambda _: on_change(),
+                on_error=lambda _: None,  # The source reports an outage.
+            )
+            on_change()
+
+    def unwatch_attempts(self) -> None:
+        """Stop watching the attempts."""
+        watch, self._watch = self._watch, None
+        if watch is not None:
+            watch.close()
+
+    def close(self) -> None:
+        """Leave the queue and the list of hosts."""
+        self.turn.leave()
+        self.presence.close()
+        self.unwatch_attempts()
+
+    def _key_of(self, attempt: Attempt) -> bytes:
+        return self._root + ATTEMPTS + attempt.id.encode()
 
 
 class Turn(LockProtocol):
@@ -154,11 +199,11 @@ class Presence:
 
     def __init__(self, client: Client, root: bytes, host: str) -> None:
         self.host = self._first_name = host
-        self.revision = 0
+        self.process = secrets.token_hex(8)
         self.on_error: Callable[[ClientError], object] = lambda _: None
         self._client = client
         self._prefix = root + HOSTS
-        self._status = Status(process=secrets.token_hex(8))
+        self._status = Status()
         self._session: Session | None = None
         self._has_joined = self._is_closed = False
         self._woken = threading.Event()
@@ -170,10 +215,8 @@ class Presence:
             self._has_joined = True
             threading.Thread(target=self._run, daemon=True, name="presence").start()
 
-    def update(self, state: str, keys: Input, error: str = "", attempt: str = "") -> None:
-        """Report a state with regard to these keys. Only a difference is written."""
-        process = self._status.process
-        status = Status("", state, self.revision, error, keys.digests, attempt, process)
+    def update(self, status: Status) -> None:
+        """Report a status. Only a difference is written."""
         if status != self._status:
             self._status = status
             self._woken.set()
@@ -211,12 +254,12 @@ class Presence:
         while True:
             key = self._prefix + os.fsencode(self.host)
             entry = self._client.entry(key, timeout=timeout)
-            found = _decode(Status, entry.value) if entry else None
-            if self._has_joined and found and found.process != self._status.process:
+            found = decode(Status, entry.value) if entry else None
+            if self._has_joined and found and found.process != self.process:
                 number += 1
                 self.host = f"{self._first_name}#{number}"
                 continue
-            value = encode(replace(self._status, host=self.host))
+            value = encode(replace(self._status, host=self.host, process=self.process))
             if entry and entry.value == value.encode() and session is previous:
                 return
             is_unchanged = Key(key).mod_revision == (entry.mod_revision if entry else 0)

@@ -1,295 +1,308 @@
-"""Makes the hosts of a rollout apply a change in turns, and stops a change that fails.
+"""One host's part in a rollout: takes the steps that ``decisions.py`` chooses.
 
-The keys are below ``NAME/``. The console reads them too.
-
-``turn/ID``
-    The queue of a semaphore, whose holders may apply a change.
-``hosts/HOST``
-    The status of a running host, on a session, as JSON: ``host``; ``state``, which is ``current``,
-    ``waiting``, ``applying``, ``failed`` or ``held`` (by another host's failure); ``revision``, of
-    the keys that it has applied, or 0; ``error``, or ""; ``prefixes``, a digest for each prefix of
-    the keys that the state refers to; ``attempt``, the ID of the failure that stops it, or ""; and
-    ``process``, a random ID.
-``attempts/ID``
-    A durable record of the change that is applied in the turn ``ID``, as JSON: ``host``;
-    ``revision`` and ``prefixes`` of its keys; ``changed``, the prefixes that differ from the last
-    good ones; ``content``, a digest of what was rendered; ``good``, the last good revision, or 0;
-    and ``error``, or "". **It is a failure if it has an error, or if ``turn/ID`` does not exist.**
-
-1. A host that gets its turn reads the attempts and then the keys, both linearizably.
-2. It writes its attempt on the condition that it has the turn, and deletes it after a success. A
-   host that dies therefore leaves a failure, with no assumption about time. One that only lost
-   contact finishes the change, and reports the outcome when it can.
-3. A failure stops the hosts that have the same input, or would get the same content as from
-   that input. A write that the content does not depend on therefore releases nothing.
-4. A host that a failure has stopped, or would have, deletes it once the keys have moved on, so that
-   the same change can be tried again after an undo. An operator can delete it to retry at once.
-5. A stopped host without any content takes the last good keys from the history. So does an ``exec``
-   that starts, which needs no turn, while another host is trying the change.
-6. Returning to the previous content is a reload too, and needs a turn.
+A host that gets its turn reads the records and then the keys, both linearizably, and decides again.
+It writes its attempt on the condition that it still has the turn. If it loses contact afterwards,
+it finishes the change, and records the outcome when it can.
 """
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from functools import cache
+from typing import TYPE_CHECKING, NoReturn
 
-from anchor.client import Key, Refused
-from anchor.delivery.rollout.fleet import (
+from anchor.conventions.rollouts import (
     APPLYING,
-    ATTEMPTS,
+    BROKEN,
     CURRENT,
     FAILED,
     HELD,
     WAITING,
     Attempt,
-    Presence,
-    Turn,
-    encode,
-    read_attempts,
-    read_hosts,
+    Status,
+    Version,
+    agree,
 )
-from anchor.delivery.source import read_input
-from anchor.delivery.target import DeliveryError
+from anchor.delivery.rollout.decisions import Action, Host, Situation
+from anchor.delivery.target import CheckError, DeliveryError, StoppedError
 
 if TYPE_CHECKING:
     import threading
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable
 
-    from anchor.client import Client, ClientError
-    from anchor.client.config.blocking import Config
+    from anchor.client import ClientError
+    from anchor.delivery.rollout.fleet import Fleet
     from anchor.delivery.source import Input
-    from anchor.delivery.target import Change, Target
+    from anchor.delivery.target import Target
 
 
 class Rollout:
-    """One host's part. The reconciler calls ``attach`` once, and then ``step`` from one thread."""
+    """The reconciler calls ``attach`` once, and then ``step`` from one thread."""
 
-    def __init__(
-        self, client: Client, root: bytes, host: str, limit: int, *, starts_without_turn: bool
-    ) -> None:
-        self._client = client
-        self._root = root
+    def __init__(self, fleet: Fleet, setup: str, *, starts_without_turn: bool) -> None:
+        """``setup`` is a digest of the host's command and check."""
+        self._fleet = fleet
+        self._setup = setup
         self._starts_without_turn = starts_without_turn
-        self._presence = Presence(client, root, host)
-        self._turn = Turn(client, root, host, limit)
-        self._seen: dict[str, str] | None = None  # the digests of the last keys that were checked
-        self._good: Input | None = None  # the last keys that the target was current with
-        self._stopped: dict[str, str] = {}  # by a failure's ID, the content that it stopped here
-        self._outcome: Attempt | None = None  # of the last turn, until it is recorded
-        self._attempts: Config[bytes] | None = None
-        self._is_reverted = False  # since the last attempt, which may be an earlier process's
+        self._status = Status()
+        self._good: Version | None = None
+        self._fault = ""  # why the host is broken, if it is
+        self._render_error = ""
+        self._is_reverted = False
+        self._outcome: Attempt | None = None  # of the last attempt, until it is recorded
+        self._replaced: list[Attempt] = []  # the earlier failure, which goes with that outcome
+        self._failures: list[Attempt] = []  # at the last decision
+        self._earlier: dict[int, Input | None] = {}  # the versions that records name, by revision
 
     def attach(
         self,
         target: Target,
         applying: threading.Lock,
         wake: Callable[[], object],
+        await_quiet: Callable[[], object],
         report: Callable[[ClientError], object],
     ) -> None:
-        """``applying`` is held while the target is changed, and ``wake`` requests a step."""
-        self._target, self._applying, self._wake = target, applying, wake
-        self._presence.on_error = report
+        """``applying`` is held while the target is changed, and ``wake`` requests a step.
+
+        ``await_quiet`` blocks until a burst of changes has ended.
+        """
+        self._target, self._applying = target, applying
+        self._wake, self._await_quiet = wake, await_quiet
+        self._fleet.presence.on_error = report
 
     def step(self, keys: Input) -> None:
         """Bring the target up to date, in a turn. Raises DeliveryError or ClientError."""
-        self._presence.join()
+        self._fleet.presence.join()
         self._record_outcome()
-        is_settled = keys.digests == self._seen and not self._stopped
-        if is_settled and self._change_for(keys) is None:
-            self._set_current(keys)
-            return
-        prefixes = list(keys.prefixes)
-        if not self._advance(prefixes, has_turn=False):
-            with self._turn.taken():
-                self._advance(prefixes, has_turn=True)
+        if not self._is_settled(keys) and not self._advance(keys, has_turn=False):
+            with self._fleet.turn.taken():
+                self._advance(keys, has_turn=True)
 
     def cancel(self) -> None:
         """Begin no other change. Any thread may call this."""
-        self._turn.cancel()
+        self._fleet.turn.cancel()
 
     def close(self) -> None:
         """Leave the queue and the list of hosts. No change may be running."""
-        self._turn.leave()
-        self._presence.close()
-        if self._attempts is not None:
-            self._attempts.close()
+        self._fleet.close()
 
-    def _advance(self, prefixes: Sequence[bytes], *, has_turn: bool) -> bool:
-        """Act on the newest keys. Return False if the host must get a turn first."""
-        is_starting = not has_turn and self._starts_without_turn and not self._target.has_content
-        may_apply = has_turn or is_starting
-        attempts = read_attempts(self._client, self._root)
-        # An attempt with this host's name is from a process that has died.
-        failures = [each for each in attempts if each.error or each.host == self._presence.host]
-        keys = read_input(self._client, prefixes)
-        change = self._change_for(keys)
-        failure = self._check_failures(failures, keys, change)
-        self._seen = keys.digests
-        if change is None:
-            self._set_current(keys)
-            return True
-        if failure is None:
-            wanted: tuple[Input, Change] | None = keys, change
-            if is_starting and any(self._stops(each, keys, change) for each in attempts):
-                wanted = self._last_good(attempts, prefixes) or wanted
-                self._wake()  # to queue for the change
-        elif not may_apply and failure.host == self._presence.host and not self._is_reverted:
+    # --- Observing ---
+
+    def _is_settled(self, keys: Input) -> bool:
+        if (self._status.state, self._status.prefixes) != (CURRENT, keys.digests):
             return False
-        else:
-            wanted = None if self._target.has_content else self._last_good(failures, prefixes)
-        if wanted is not None:
-            self._presence.update(APPLYING if may_apply else WAITING, keys)
-            if is_starting:
-                self._start(*wanted)
-            elif has_turn:
-                self._attempt(*wanted, failures)
-            else:
-                return False
-        if failure is not None:
-            self._hold(failure, keys)
-        return True
+        with contextlib.suppress(DeliveryError):
+            is_current = self._target.change_for(keys) is None
+            return is_current and _failures_in(self._fleet.read_attempts()) == self._failures
+        return False
 
-    def _change_for(self, keys: Input) -> Change | None:
+    def _observe(self, mirrored: Input, *, has_turn: bool) -> tuple[Situation, Input]:
+        fleet, keys = self._fleet, mirrored
+        attempts = fleet.read_attempts()
+        is_known = (
+            keys.digests == self._status.prefixes and _failures_in(attempts) == self._failures
+        )
+        if has_turn or not (is_known and self._target.has_content):
+            keys = fleet.read_keys()
+        if keys.digests != mirrored.digests:  # A burst has begun, and must not be applied in part.
+            self._await_quiet()
+            attempts, keys = fleet.read_attempts(), fleet.read_keys()
         try:
-            return self._target.change_for(keys)
+            content = self._target.digest_for(keys)
+            is_current, self._render_error = self._target.change_for(keys) is None, ""
         except DeliveryError as error:
-            self._presence.update(FAILED, keys, str(error))
-            raise
-
-    def _check_failures(
-        self, failures: list[Attempt], keys: Input, change: Change | None
-    ) -> Attempt | None:
-        """Return a failure that stops the change, and delete those that the keys have outdated."""
-        stopped: dict[str, str] = {}
-        for each in failures:
-            if change is not None and self._stops(each, keys, change):
-                stopped[each.id] = change.digest
-            elif not each.has_input(keys.digests) and self._is_involved(each, keys):
-                self._client.delete(self._root + ATTEMPTS + each.id.encode())
-        self._stopped = stopped
-        return next((each for each in failures if each.id in stopped), None)
-
-    def _is_involved(self, failure: Attempt, keys: Input) -> bool:
-        if failure.id in self._stopped or failure.host == self._presence.host:
-            return True
-        past = self._change_at(failure.revision, list(keys.prefixes))
-        return past is not None and past[1].digest == failure.content
-
-    def _stops(self, failure: Attempt, keys: Input, change: Change) -> bool:
-        if change.digest in {failure.content, self._stopped.get(failure.id)}:
-            return True
-        if failure.has_input(keys.digests):
-            return True
-        # This host may have missed the keys that failed.
-        past = self._change_at(failure.revision, list(keys.prefixes))
-        if past is None:
-            return False
-        past_keys, past_change = past
-        return failure.has_input(past_keys.digests) and past_change.digest == change.digest
-
-    def _change_at(self, revision: int, prefixes: Sequence[bytes]) -> tuple[Input, Change] | None:
-        """Return the change for earlier keys, if they are retained and give one."""
-        try:
-            keys = read_input(self._client, prefixes, revision)
-            change = self._target.change_for(keys)
-        except DeliveryError:
-            return None
-        except Refused as error:
-            if error.code in {"compacted", "future_revision"}:  # the latter after a restore
-                return None
-            raise
-        return None if change is None else (keys, change)
-
-    def _last_good(
-        self, failures: list[Attempt], prefixes: Sequence[bytes]
-    ) -> tuple[Input, Change] | None:
-        """Return the newest keys that a host has applied and that no failure stops, if retained."""
-        revisions = {each.good for each in failures}
-        revisions |= {each.revision for each in read_hosts(self._client, self._root)}
-        for revision in sorted(revisions - {0}, reverse=True):
-            past = self._change_at(revision, prefixes)
-            if past and not any(self._stops(each, *past) for each in failures):
-                return past
-        return None
-
-    def _start(self, keys: Input, change: Change) -> None:
-        with self._applying:
-            if self._turn.is_canceled:
-                return
-            try:
-                change.apply()
-            except DeliveryError as error:
-                self._presence.update(FAILED, keys, str(error))
-                raise
-            self._set_current(keys)
-
-    def _attempt(self, keys: Input, change: Change, failures: list[Attempt]) -> None:
-        good, digests = self._good, keys.digests
-        changed = [each for each in digests if not good or good.digests[each] != digests[each]]
-        attempt = Attempt(
-            self._turn.id, self._presence.host, keys.revision, digests, changed or list(digests),
-            change.digest, good.revision if good else 0, "",
+            content, is_current, self._render_error = "", False, str(error)
+        host = Host(
+            name=fleet.presence.host, process=fleet.presence.process, setup=self._setup,
+            newest=Version(keys.digests, keys.revision, content), good=self._good,
+            is_current=is_current, has_content=self._target.has_content,
+            is_broken=bool(self._fault), is_reverted=self._is_reverted,
+            starts_without_turn=self._starts_without_turn,
         )  # fmt: skip
+        self._remember_rejected(attempts, keys)
+        proven, statuses = fleet.read_proven(), cache(fleet.read_hosts)
+        return Situation(host, attempts, proven, statuses, self._content_of), keys
+
+    def _remember_rejected(self, attempts: list[Attempt], keys: Input) -> None:
+        """Keep the keys of each attempt, because a compaction may discard them."""
+        revisions = {each.revision for each in attempts} & self._earlier.keys()
+        seen = {each.revision: keys for each in attempts if each.has_input(keys.digests)}
+        self._earlier = {each: self._earlier[each] for each in revisions} | seen
+
+    def _keys_of(self, version: Version) -> Input | None:
+        if version.revision not in self._earlier:
+            self._earlier[version.revision] = self._fleet.read_earlier_keys(version.revision)
+        keys = self._earlier[version.revision]
+        if keys is None or not (version.prefixes or keys.revision == version.revision):
+            return None
+        return keys if agree(version.prefixes, keys.digests) else None
+
+    def _content_of(self, version: Version) -> str:
+        with contextlib.suppress(DeliveryError):
+            if keys := self._keys_of(version):
+                return self._target.digest_for(keys)
+        return ""
+
+    # --- Acting ---
+
+    def _advance(self, mirrored: Input, *, has_turn: bool) -> bool:
+        """Take the next step. Return False if the host must get a turn first."""
+        situation, keys = self._observe(mirrored, has_turn=has_turn)
+        action, failure = situation.decide()
+        if keys.digests != self._status.prefixes:
+            self._status = replace(
+                self._status, state=WAITING, attempt="", error="",
+                prefixes=keys.digests, version=self._fleet.last_change(keys.revision),
+            )  # fmt: skip
+        self._fleet.delete(situation.obsolete_attempts())
+        self._failures = _failures_in(list(situation.attempts))
+        if action is Action.KEEP:
+            self._set_current(situation, is_proof_due=situation.is_proof_due())
+            return True
+        if action in {Action.HOLD, Action.WAIT}:
+            self._stand_by(action, failure)
+            return True
+        is_starting = self._starts_without_turn and not self._target.has_content
+        may_act = has_turn or (is_starting and action is not Action.ATTEMPT)
+        if self._status.state != BROKEN:  # A retry is no news.
+            self._publish(APPLYING if may_act else WAITING)
         with self._applying:
-            if self._turn.is_canceled:
-                return
-            self._is_reverted = False
-            self._outcome = attempt  # If the write's outcome is unknown, the record is deleted.
-            put = Key(self._root + ATTEMPTS + attempt.id.encode()).put(encode(attempt))
-            if not self._client.txn([self._turn.condition], [put]).succeeded:
-                raise DeliveryError("the turn expired before the change began; queueing again")
-            try:
-                change.apply()
-            except DeliveryError as error:
-                self._outcome = failure = replace(attempt, error=str(error))
-                self._stopped[failure.id] = change.digest
-                try:
-                    self._record_outcome()  # first, because it stops the parallel hosts
-                finally:
-                    self._revert(failure, keys)
-            try:
-                # The new content may have outdated failures. They go before this host is current,
-                # or they would stop an undo that follows ``rollout --wait`` at once.
-                if not self._stopped:
-                    self._check_failures(failures, keys, None)
-            finally:
-                self._set_current(keys)
+            if may_act and not self._fleet.turn.is_canceled:
+                self._act(action, situation, keys, failure)
+        return may_act
+
+    def _act(
+        self, action: Action, situation: Situation, keys: Input, failure: Attempt | None
+    ) -> None:
+        if action is Action.REVERT:
+            self._revert()
+            if self._fault:
+                self._fail(failure)
+            self._wake()
+        elif action is Action.TAKE_LAST_GOOD:
+            if good := situation.last_good and self._keys_of(situation.last_good):
+                revision = self._fleet.last_change(good.revision)
+                self._apply_without_attempt(good)
+                self._good = Version(good.digests, good.revision)
+                self._status = replace(self._status, revision=revision)
+            self._wake()
+        else:
+            if action is Action.ATTEMPT:
+                self._attempt(situation, keys, is_retry=failure is not None)
+            else:
+                self._apply_without_attempt(keys)
+            self._succeed(situation)
+
+    def _apply(self, keys: Input) -> None:
+        if change := self._target.change_for(keys):
+            change.apply()
+        self._fault = ""
+
+    def _apply_without_attempt(self, keys: Input) -> None:
+        try:
+            self._apply(keys)
+        except DeliveryError as error:
+            self._revert()
+            self._fault = str(error)
+            self._fail(None)
+
+    def _attempt(self, situation: Situation, keys: Input, *, is_retry: bool) -> None:
+        attempt = situation.new_attempt()
+        attempt = replace(attempt, id=self._fleet.turn.id, version=self._status.version)
+        self._outcome = attempt  # If the write's outcome is unknown, the record is deleted.
+        if not self._fleet.begin(attempt):
+            raise DeliveryError("the turn expired before the change began; queueing again")
+        try:
+            self._apply(keys)
+        except StoppedError:  # The attempt is withdrawn.
+            self._revert()
             self._record_outcome()
+            raise
+        except DeliveryError as error:
+            self._outcome = failure = replace(attempt, error=str(error))
+            own = situation.own_failure
+            try:
+                self._fleet.finish(failure)  # first, because it stops the parallel hosts
+            finally:
+                self._revert()
+                is_harmless = isinstance(error, CheckError) and bool(self._fault)
+                if not self._target.has_content:
+                    self._fault = failure.error
+                is_in_doubt = bool(self._fault) or not attempt.changed
+                failure = replace(failure, may_retry=is_in_doubt and not is_retry)
+                self._outcome = attempt if is_harmless else failure
+                self._replaced = [own] if own and not is_harmless else []
+            self._record_outcome()
+            self._fail(None if is_harmless else failure)
 
-    def _record_outcome(self) -> None:
-        if (attempt := self._outcome) is not None:
-            key = Key(self._root + ATTEMPTS + attempt.id.encode())
-            write = key.put(encode(attempt)) if attempt.error else key.delete()
-            self._client.txn([key.version != 0], [write])
-            self._outcome = None
+    def _succeed(self, before: Situation) -> None:
+        """Delete the failures that are overcome before the host is listed as current."""
+        self._good = before.host.newest
+        self._record_outcome()
+        after = replace(before, host=replace(before.host, is_current=True))
+        self._fleet.delete(after.obsolete_attempts())
+        self._set_current(after, is_proof_due=after.may_prove())
 
-    def _hold(self, failure: Attempt, keys: Input) -> None:
-        with self._applying:
-            if not self._turn.is_canceled:
-                self._revert(failure, keys)
-
-    def _revert(self, failure: Attempt, keys: Input) -> None:
-        """Return to the last good content, and raise DeliveryError with the reason."""
-        is_own = failure.host == self._presence.host
-        reason = failure.reason if is_own else f"the change failed on {failure.host}"
+    def _revert(self) -> None:
         try:
             self._target.revert()
-            self._is_reverted = True
         except DeliveryError as error:
-            reason += f"; returning to the previous content failed too: {error}"
-        self._presence.update(FAILED if is_own else HELD, keys, reason, failure.id)
-        if self._attempts is None:  # A failure can go without any change of the keys.
-            self._attempts = self._client.config(
-                self._root + ATTEMPTS,
-                on_change=lambda _: self._stopped and self._wake(),
-                on_error=lambda _: None,  # The source reports an outage.
-            )
-            self._wake()
-        raise DeliveryError(f"{reason}; the rollout waits for the next change")
+            self._fault = f"the previous content fails too: {error}"
+        else:
+            self._fault, self._is_reverted = "", True
 
-    def _set_current(self, keys: Input) -> None:
-        if self._good is None or self._good.digests != keys.digests:
-            self._presence.revision = keys.revision
-        self._good = keys
-        self._presence.update(CURRENT, keys)
+    def _record_outcome(self) -> None:
+        if self._outcome is not None:
+            self._fleet.finish(self._outcome)
+            self._fleet.delete(self._replaced)
+            self._outcome, self._replaced = None, []
+
+    # --- Reporting ---
+
+    def _set_current(self, situation: Situation, *, is_proof_due: bool) -> None:
+        self._good, self._fault = situation.host.newest, ""
+        if is_proof_due:
+            self._fleet.prove(self._good)
+        self._status = replace(self._status, revision=self._status.version)
+        self._publish(CURRENT)
+        self._fleet.unwatch_attempts()
+
+    def _stand_by(self, action: Action, failure: Attempt | None) -> None:
+        if self._render_error:
+            self._publish(FAILED, self._render_error)
+            raise DeliveryError(self._render_error)
+        if not self._fault:
+            self._fleet.watch_attempts(self._wake)
+        if action is Action.HOLD or self._fault:
+            self._fail(failure)
+        reason = f"{failure.host if failure else 'another host'} tries the change first"
+        self._publish(WAITING, reason)
+        if not self._target.has_content:
+            raise DeliveryError(f"{reason}, and the last good keys are not in the history")
+
+    def _fail(self, failure: Attempt | None) -> NoReturn:
+        """Publish why the host lacks the newest keys, and raise that as DeliveryError."""
+        is_own = failure is not None and failure.host == self._fleet.presence.host
+        if failure is None or (self._fault and not is_own):
+            self._fleet.unwatch_attempts()  # Its own attempts would cut its backoff short.
+            self._publish(BROKEN, self._fault)
+            raise DeliveryError(f"{self._fault}; this host keeps trying")
+        reason = failure.reason if is_own else f"the change failed on {failure.host}"
+        state = FAILED if is_own else HELD
+        if self._fault:
+            self._fleet.unwatch_attempts()
+        if self._fault and self._target.has_content:
+            state, reason = BROKEN, f"{reason}; {self._fault}"
+        elif not (is_own or self._target.has_content):
+            reason += ", and the last good keys are not in the history"
+        self._publish(state, reason, failure.id)
+        raise DeliveryError(f"{reason}; the rollout waits for the next change, or for --retry")
+
+    def _publish(self, state: str, error: str = "", attempt: str = "") -> None:
+        self._status = replace(self._status, state=state, error=error, attempt=attempt)
+        self._fleet.presence.update(self._status)
+
+
+def _failures_in(attempts: list[Attempt]) -> list[Attempt]:
+    return [each for each in attempts if each.error]

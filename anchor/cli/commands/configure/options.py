@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.client.core.lock_queue import MAX_LIMIT
+from anchor.conventions.rollouts import PARTS, root_of
 from anchor.conventions.text import printable
-from anchor.delivery.rollout.fleet import ATTEMPTS, HOSTS, TURN, root_of
+from anchor.delivery.rollout.fleet import Fleet
 from anchor.delivery.rollout.host import Rollout
 from anchor.formats.writers import FORMATS
 
@@ -56,7 +57,7 @@ def check_rollout(line: CommandLine) -> Iterator[str]:
     if root == b"/":
         yield "--rollout: the name is empty"
         return
-    own = [root + part for part in (TURN, HOSTS, ATTEMPTS)]
+    own = [root + part for part in PARTS]
     for prefix in map(os.fsencode, line.operands):
         if any(each.startswith(prefix) or prefix.startswith(each) for each in own):
             yield (
@@ -75,7 +76,8 @@ def rollout_of(client: Client, plan: RunSubcommand) -> Rollout | None:
         place = f"{os.path.basename(plan.command[0])}-{digest[:6]}"  # noqa: PTH119 - not a path yet
     else:
         place = os.path.abspath(plan.options["to"])  # noqa: PTH100 - a link's target may change
-    return Rollout(
-        client, root_of(plan.options["rollout"]), f"{socket.gethostname()}:{place}",
-        plan.options.get("parallel", 1), starts_without_turn=is_exec,
-    )  # fmt: skip
+    root, host = root_of(plan.options["rollout"]), f"{socket.gethostname()}:{place}"
+    prefixes = [*map(os.fsencode, plan.operands)]
+    fleet = Fleet(client, root, host, plan.options.get("parallel", 1), prefixes)
+    setup = hashlib.sha256(ascii((plan.command, plan.options.get("check"))).encode()).hexdigest()
+    return Rollout(fleet, setup, starts_without_turn=is_exec)

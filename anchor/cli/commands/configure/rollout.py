@@ -20,17 +20,8 @@ from anchor.client import ClientError, Compacted
 from anchor.client.clock import clock
 from anchor.client.core.backoff import retry
 from anchor.client.core.responses import is_transient
-from anchor.delivery.rollout.fleet import (
-    CURRENT,
-    FAILED,
-    HELD,
-    HOSTS,
-    WAITING,
-    Status,
-    read_attempts,
-    read_hosts,
-    root_of,
-)
+from anchor.conventions.rollouts import CURRENT, FAILED, HELD, HOSTS, WAITING, Status, root_of
+from anchor.delivery.rollout.fleet import read_attempts, read_hosts
 from anchor.delivery.source import read_input
 
 if TYPE_CHECKING:

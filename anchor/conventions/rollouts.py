@@ -1,0 +1,126 @@
+"""The keys of a rollout, below ``NAME/``. The console, ``doctor`` and 0.5.0 read them too.
+
+``turn/ID``
+    The queue of a semaphore, whose holders may reload their programs.
+``hosts/HOST``
+    The ``Status`` of a running host, on a session.
+``attempts/ID``
+    The ``Attempt`` that is made in the turn ``ID``. A success deletes it. **It is a failure if it
+    has an error, or if ``turn/ID`` does not exist.** A host that dies therefore leaves a failure,
+    with no assumption about time.
+``proven/DIGEST``
+    The last ``Version`` that worked on a host, for the prefix whose name has this digest.
+
+The values are JSON. They never hold a key's value, to which their readers may have no right.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import json
+import os
+from dataclasses import asdict, dataclass, field, replace
+from typing import TYPE_CHECKING, TypeVar
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+PARTS = TURN, HOSTS, ATTEMPTS, PROVEN = b"turn/", b"hosts/", b"attempts/", b"proven/"
+CURRENT, WAITING, APPLYING, FAILED, HELD = "current", "waiting", "applying", "failed", "held"
+BROKEN = "broken"  # The host also fails with keys that are known to work.
+DIED = "the host died or lost contact during its turn"
+
+_MAX_ERROR_CHARACTERS = 2000
+_ADDED_AFTER_0_5 = {"version", "good_prefixes", "process", "setup", "may_retry"}
+
+
+def agree(first: Mapping[str, str], second: Mapping[str, str]) -> bool:
+    """Return whether two sets of digests are equal in the prefixes that both have."""
+    return all(second.get(prefix, digest) == digest for prefix, digest in first.items())
+
+
+@dataclass(frozen=True)
+class Version:
+    """The keys of some prefixes: a digest of each, and a revision at which they were read."""
+
+    prefixes: dict[str, str] = field(default_factory=dict)
+    revision: int = 0
+    content: str = ""  # a digest of what a host rendered from them
+
+
+@dataclass(frozen=True)
+class Status:
+    """What a running host reports."""
+
+    host: str = ""
+    state: str = WAITING
+    revision: int = 0  # of the last change of the keys that it has applied, or 0
+    error: str = ""
+    prefixes: dict[str, str] = field(default_factory=dict)  # the keys that the state refers to
+    attempt: str = ""  # the ID of the failure that stops it
+    process: str = ""  # a random ID
+    version: int = 0  # the revision of the last change of ``prefixes``
+
+
+@dataclass(frozen=True)
+class Attempt:
+    """A version that a host is trying, or that has failed."""
+
+    id: str = ""
+    host: str = ""
+    revision: int = 0
+    prefixes: dict[str, str] = field(default_factory=dict)
+    changed: list[str] = field(default_factory=list)  # the prefixes; none for a new template
+    content: str = ""
+    good: int = 0  # a revision of the last good keys, or 0
+    error: str = ""
+    good_prefixes: dict[str, str] = field(default_factory=dict)
+    version: int = 0  # the revision of the last change of ``prefixes``
+    process: str = ""
+    setup: str = ""  # a digest of the host's command and check
+    may_retry: bool = False  # The host may be the cause, so it tries once more when it is well.
+
+    @property
+    def reason(self) -> str:
+        """Why it failed, given that it did."""
+        return self.error or DIED
+
+    def ended(self) -> Attempt:
+        """Return the failure that this attempt is if its turn no longer exists."""
+        return replace(self, error=self.reason)
+
+    def has_input(self, digests: Mapping[str, str]) -> bool:
+        """Return whether these keys include the change, and agree in all shared prefixes."""
+        return agree(self.prefixes, digests) and not digests.keys().isdisjoint(self.changed)
+
+
+Record = TypeVar("Record", Status, Attempt, Version)
+
+
+def root_of(name: str) -> bytes:
+    """Return the prefix of a rollout's keys."""
+    return os.fsencode(name).rstrip(b"/") + b"/"
+
+
+def proven_key(root: bytes, prefix: str) -> bytes:
+    """Return the key of a prefix's proven version."""
+    return root + PROVEN + hashlib.sha256(os.fsencode(prefix)).hexdigest()[:32].encode()
+
+
+def encode(record: Status | Attempt | Version) -> str:
+    """Return the value of a record's key."""
+    fields = asdict(record)
+    if "error" in fields:
+        fields["error"] = fields["error"][:_MAX_ERROR_CHARACTERS]
+    return json.dumps(fields)
+
+
+def decode(kind: type[Record], value: bytes) -> Record | None:
+    """Return None for a value that no host wrote. A later release may add fields."""
+    defaults = asdict(kind())
+    with contextlib.suppress(ValueError, LookupError, TypeError, RecursionError):
+        fields = {name: defaults.get(name) for name in _ADDED_AFTER_0_5} | json.loads(value)
+        if all(type(fields[name]) is type(default) for name, default in defaults.items()):
+            return kind(**{name: fields[name] for name in defaults})
+    return None

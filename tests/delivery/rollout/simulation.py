@@ -1,0 +1,266 @@
+"""Runs the real hosts of a rollout against a model of the store and of their programs.
+
+Each host is a greenlet that yields at every request and during every reload, and a seed chooses the
+next one. The key ``v`` is the content, which is bad if it starts with "bad" or "fatal". A fatal one
+also breaks its host. No host can render "invalid".
+"""
+
+import contextlib
+import random
+from dataclasses import replace
+from itertools import count
+
+from greenlet import greenlet
+
+from anchor.client import ClientError
+from anchor.conventions.rollouts import Status
+from anchor.delivery.rollout.host import Rollout
+from anchor.delivery.source import Input
+from anchor.delivery.target import Change, CheckError, DeliveryError, StoppedError
+
+PREFIX = "app/"
+
+
+def is_bad(content):
+    return content.startswith(("bad", "fatal"))
+
+
+class World:
+    """The store and the machines."""
+
+    def __init__(self, seed, parallel=1):
+        self.random, self.parallel = random.Random(seed), parallel
+        self.history, self.oldest = [{}, {b"v": b"one"}], 1  # the keys by revision
+        self.attempts, self.proven, self.statuses, self.queue = {}, {}, {}, []
+        self.machines, self.ids = {}, map(str, count())
+        self.reached = set()  # the machines whose programs have loaded a bad content
+
+    def put(self, value, key="v"):
+        self.history.append(self.history[-1] | {key.encode(): value.encode()})
+
+    def keys(self, revision=None):
+        revision = revision or len(self.history) - 1
+        return Input(revision, {PREFIX.encode(): self.history[revision]})
+
+    def compact(self):
+        self.oldest = len(self.history) - 1
+
+    def backup(self):
+        return self.history[-1], dict(self.attempts), dict(self.proven)
+
+    def restore(self, backup):
+        keys, self.attempts, self.proven = map(dict, backup)
+        self.history.append(keys)
+        self.compact()
+        self.statuses, self.queue = {}, []
+
+    def read_attempts(self):
+        return [each if each.id in self.queue else each.ended() for each in self.attempts.values()]
+
+    def retry(self):
+        self.attempts = {each.id: each for each in self.read_attempts() if not each.error}
+
+    def add(self, **traits):
+        machine = Machine(self, f"host{len(self.machines)}")
+        vars(machine).update(traits)
+        self.machines[machine.name] = machine
+        machine.start()
+        return machine
+
+    @property
+    def running(self):
+        return [each for each in self.machines.values() if each.process]
+
+    def run(self, steps):
+        for _ in range(steps):
+            if self.running:
+                self.random.choice(self.running).process.switch()
+
+    def run_until(self, condition):
+        for _ in range(20_000):
+            if result := condition():
+                return result
+            self.run(1)
+        raise AssertionError(f"stuck: {self.statuses}, {self.read_attempts()}")
+
+    def settle(self):
+        self.run(40 * (len(self.running) + 1) ** 2)
+
+    def contents(self):
+        return [each.confirmed for each in self.running]
+
+    def states(self):
+        return sorted(each.state for each in self.statuses.values())
+
+    def close(self):
+        for each in self.running:
+            each.kill()
+
+
+class Machine:
+    """A ``Target`` that outlives its process, unless that is an ``exec``."""
+
+    is_exec = is_broken = fails_check = is_partitioned = is_reloading = is_reload_owed = False
+    template, command = "{}", "reload"
+    confirmed = process = None
+
+    def __init__(self, world, name):
+        self.world, self.name = world, name
+
+    def start(self):
+        self.process = Process(self)
+        self.process.switch()
+
+    def stop(self):
+        self.process.cancel()
+        self.world.run_until(lambda: self.process.dead)
+        self.kill()
+
+    def kill(self):
+        self.process.is_killed = True
+        self.process.throw()
+        self.process.expire()
+        self.process, self.is_reloading = None, False
+        if self.is_exec:
+            self.confirmed, self.is_reload_owed = None, False
+
+    @property
+    def has_content(self):
+        return self.confirmed is not None
+
+    def digest_for(self, keys):
+        if keys.keys[b"v"] == b"invalid":
+            raise DeliveryError("cannot render")
+        return self.template.format(keys.keys[b"v"].decode())
+
+    def change_for(self, keys):
+        content = self.digest_for(keys)
+        is_current = content == self.confirmed and not self.is_reload_owed
+        return None if is_current else Change(content, lambda: self._load(content))
+
+    def revert(self):
+        if self.has_content and (self.is_reload_owed or self.fails_check):
+            self._load(self.confirmed)
+
+    def _load(self, content):
+        self.process.pause()
+        if self.fails_check:
+            raise CheckError("the check failed")
+        self.is_reload_owed = self.is_reloading = True
+        if is_bad(content):
+            self.world.reached.add(self.name)
+        self.is_broken |= content.startswith("fatal")
+        for _ in range(3):
+            self.process.pause()
+        self.is_reloading = False
+        if self.process.is_canceled:
+            raise StoppedError("stopped")
+        if self.is_broken or is_bad(content):
+            raise DeliveryError("the reload failed")
+        self.confirmed, self.is_reload_owed = content, False
+
+
+class Process(greenlet):
+    """A reconciler, and its ``Fleet`` with the ``Presence`` and the ``Turn``."""
+
+    is_canceled = is_killed = False
+    id = error = ""
+
+    def __init__(self, machine):
+        super().__init__()
+        self.machine, self.world = machine, machine.world
+        self.presence = self.turn = self
+        self.host, self.process = machine.name, next(self.world.ids)
+        self._status = Status(self.host)
+
+    def run(self):
+        rollout = Rollout(self, self.machine.command, starts_without_turn=self.machine.is_exec)
+        rollout.attach(self.machine, contextlib.nullcontext(), lambda: None, self.pause, print)
+        while not self.is_canceled:
+            mirrored = self.world.keys()
+            self.pause()
+            try:
+                rollout.step(mirrored)
+            except (DeliveryError, ClientError) as error:
+                self.error = str(error)
+
+    def pause(self):
+        if self.is_killed:
+            raise self.GreenletExit
+        self.parent.switch()
+
+    def _request(self):
+        self.pause()
+        if self.machine.is_partitioned:
+            raise ClientError("unreachable")
+        self.world.statuses[self.host] = self._status
+        return self.world
+
+    join = _request
+
+    def update(self, status):
+        self._status = replace(status, host=self.host)
+
+    def cancel(self):
+        self.is_canceled = True
+
+    def expire(self):
+        self.world.statuses.pop(self.host, None)
+        self._leave()
+
+    def _leave(self):
+        self.world.queue = [each for each in self.world.queue if each != self.id]
+
+    @contextlib.contextmanager
+    def taken(self):
+        world = self._request()
+        self.id = next(world.ids)
+        world.queue.append(self.id)
+        try:
+            while self.id not in self._request().queue[: world.parallel]:
+                if self.is_canceled or self.id not in world.queue:
+                    raise ClientError("left the queue")
+            yield
+        finally:
+            self._leave()
+
+    def read_hosts(self):
+        return list(self._request().statuses.values())
+
+    def read_attempts(self):
+        return self._request().read_attempts()
+
+    def read_keys(self):
+        return self._request().keys()
+
+    def read_earlier_keys(self, revision):
+        return self._request().keys(max(revision, self.world.oldest))
+
+    def last_change(self, revision):
+        history = self._request().history
+        return max(each for each in range(1, revision + 1) if history[each] != history[each - 1])
+
+    def read_proven(self):
+        return dict(self._request().proven)
+
+    def prove(self, version):
+        self._request().proven[PREFIX] = version
+
+    def begin(self, attempt):
+        if has_turn := self.id in self._request().queue:
+            self.world.attempts[attempt.id] = attempt
+        self._request()  # The response may be lost.
+        return has_turn
+
+    def finish(self, attempt):
+        if self._request().attempts.pop(attempt.id, None) and attempt.error:
+            self.world.attempts[attempt.id] = attempt
+
+    def delete(self, attempts):
+        for each in attempts:
+            self._request().attempts.pop(each.id, None)
+
+    def watch_attempts(self, _on_change=None):
+        """Do nothing, because a simulated host polls."""
+
+    unwatch_attempts = watch_attempts
