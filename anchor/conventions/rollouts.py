@@ -24,7 +24,7 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, TypeVar
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
 PARTS = TURN, HOSTS, ATTEMPTS, PROVEN = b"turn/", b"hosts/", b"attempts/", b"proven/"
 CURRENT, WAITING, APPLYING, FAILED, HELD = "current", "waiting", "applying", "failed", "held"
@@ -61,6 +61,11 @@ class Status:
     attempt: str = ""  # the ID of the failure that stops it
     process: str = ""  # a random ID
     version: int = 0  # the revision of the last change of ``prefixes``
+
+    @property
+    def is_obstacle(self) -> bool:
+        """Whether the rollout has failed on this host."""
+        return self.state == FAILED or (self.state == BROKEN and bool(self.attempt))
 
 
 @dataclass(frozen=True)
@@ -124,3 +129,40 @@ def decode(kind: type[Record], value: bytes) -> Record | None:
         if all(type(fields[name]) is type(default) for name, default in defaults.items()):
             return kind(**{name: fields[name] for name in defaults})
     return None
+
+
+def host_states(
+    statuses: Iterable[Status], attempts: Iterable[Attempt], digests: Mapping[str, str]
+) -> list[Status]:
+    """Return each host's state with regard to the current keys, and the hosts that died.
+
+    ``digests`` are those of all prefixes in the records. A status from before a ``put``, an
+    ``undo`` or a retry means neither success nor failure. A running host says itself whether its
+    failure still counts, because it may be about to try newer keys or a corrected command.
+    """
+    failures = {each.id: each for each in attempts if each.error}
+    running: dict[str, Status] = {}
+    for each in statuses:
+        is_released = each.attempt and each.attempt not in failures
+        is_stale = is_released or not each.prefixes.items() <= digests.items()
+        pending = replace(each, state=BROKEN if each.state == BROKEN else WAITING, attempt="")
+        running[each.host] = pending if is_stale else each
+    stopping = {each.attempt for each in running.values()}
+    found = dict(running)
+    for failure in failures.values():
+        known = found.get(failure.host, Status(failure.host, revision=failure.good))
+        reports_itself = failure.host in running and failure.process  # 0.5.0 does not always.
+        if known.is_obstacle or reports_itself:
+            continue
+        if failure.id in stopping or failure.has_input(digests):
+            found[failure.host] = replace(
+                known, state=FAILED, error=failure.error, attempt=failure.id
+            )
+    return [found[host] for host in sorted(found)]
+
+
+def state_of(hosts: Sequence[Status]) -> str:
+    """Return ``FAILED``, ``CURRENT`` or ``WAITING`` for the result of ``host_states``."""
+    if any(each.is_obstacle for each in hosts):
+        return FAILED
+    return CURRENT if {each.state for each in hosts} == {CURRENT} else WAITING

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import time
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.cli.options import value_types
@@ -20,9 +19,8 @@ from anchor.client import ClientError, Compacted
 from anchor.client.clock import clock
 from anchor.client.core.backoff import retry
 from anchor.client.core.responses import is_transient
-from anchor.conventions.rollouts import CURRENT, FAILED, HELD, HOSTS, WAITING, Status, root_of
-from anchor.delivery.rollout.fleet import read_attempts, read_hosts
-from anchor.delivery.source import read_input
+from anchor.conventions.rollouts import CURRENT, FAILED, WAITING, Status, root_of, state_of
+from anchor.delivery.rollout.survey import survey
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
@@ -37,7 +35,7 @@ def run(client: Client, plan: RunSubcommand) -> int:
     """Print the hosts, after any wait."""
     wait_seconds = plan.seconds("wait")
     hosts = _await_outcome(client, root_of(plan.operands[0]), clock() + (wait_seconds or 0))
-    state = _state_of(hosts)
+    state = state_of(hosts)
     rows = [{name: getattr(each, name) for name in _FIELDS} for each in hosts]
     if plan.as_json:
         write_json({"state": state, "hosts": rows})
@@ -49,7 +47,7 @@ def run(client: Client, plan: RunSubcommand) -> int:
     if wait_seconds is None or state == CURRENT:
         return OK
     if state == FAILED:
-        first = next(each for each in hosts if each.state == FAILED)
+        first = next(each for each in hosts if each.is_obstacle)
         reason = f"failed on {first.host}: {first.error}; correct or undo the change"
     else:
         behind = sum(each.state != CURRENT for each in hosts)
@@ -61,39 +59,13 @@ def run(client: Client, plan: RunSubcommand) -> int:
 def _await_outcome(client: Client, root: bytes, deadline: float) -> list[Status]:
     while True:
         hosts = retry(lambda: survey(client, root), _is_retryable, until=deadline)
-        if clock() >= deadline or _state_of(hosts) != WAITING:
+        if clock() >= deadline or state_of(hosts) != WAITING:
             return hosts
         time.sleep(_POLL_SECONDS)
 
 
 def _is_retryable(error: ClientError) -> bool:
     return is_transient(error) or isinstance(error, Compacted)
-
-
-def _state_of(hosts: list[Status]) -> str:
-    states = {each.state for each in hosts}
-    return FAILED if FAILED in states else CURRENT if states == {CURRENT} else WAITING
-
-
-def survey(client: Client, root: bytes) -> list[Status]:
-    """Return each host's state with regard to the current keys, and the hosts that died."""
-    revision = client.items(root + HOSTS).revision
-    hosts = read_hosts(client, root, revision)
-    failures = {each.id: each for each in read_attempts(client, root, revision) if each.error}
-    prefixes = {prefix for each in hosts for prefix in each.prefixes}
-    prefixes |= {prefix for each in failures.values() for prefix in each.prefixes}
-    digests = read_input(client, [*map(os.fsencode, prefixes)], revision).digests
-    found: dict[str, Status] = {}
-    for each in hosts:
-        is_released = each.attempt and each.attempt not in failures
-        is_stale = is_released or not each.prefixes.items() <= digests.items()
-        found[each.host] = replace(each, state=WAITING) if is_stale else each
-    stopping = {each.attempt for each in found.values() if each.state in {HELD, FAILED}}
-    for failure in failures.values():
-        known = found.get(failure.host, Status(failure.host, revision=failure.good))
-        if known.state != FAILED and (failure.id in stopping or failure.has_input(digests)):
-            found[failure.host] = replace(known, state=FAILED, error=failure.error)
-    return [found[host] for host in sorted(found)]
 
 
 SUBCOMMANDS = {
