@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import re
 import shlex
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.client import ClientError
 from anchor.delivery.files import explained
 from anchor.delivery.reconciler import Reconciler
-from anchor.delivery.target import Change, DeliveryError, NoKeysError
+from anchor.delivery.target import CheckError, DeliveryError, NoKeysError, StoppedError
 from anchor.runner.command import CommandError, describe_exit
 from anchor.runner.supervisor import Stopped, Supervisor
 
@@ -33,10 +34,6 @@ class ReloadError(DeliveryError):
     """The content is installed, but the command has failed."""
 
 
-class ExitError(DeliveryError):
-    """The check or the command has run to its end, and has failed."""
-
-
 @dataclass(kw_only=True)
 class FileTarget:
     """A file or directory. The check and the command's words may be empty. See ``Target``."""
@@ -47,20 +44,20 @@ class FileTarget:
     command: Command
     timeout_seconds: float
     allows_empty: bool
-    is_in_rollout: bool
     supervisor: Supervisor
     reporter: Reporter
 
     def __post_init__(self) -> None:
         self._path = self.journal.destination.path
-        self._rejected: dict[str, str] = {}  # why the newest content failed in place, by its digest
+        # What has failed for new content, and has yet to succeed for the previous content.
+        self._has_check_failed = self._has_write_failed = False
 
     @property
     def has_content(self) -> bool:
         return self.journal.has_content
 
     def digest_for(self, keys: Input) -> str:
-        return _digest(self._content_for(keys))
+        return _digest(self._content_for(replace(keys, is_past=True)))  # without warnings
 
     def _content_for(self, keys: Input) -> Content:
         if not keys.keys and not self.allows_empty:
@@ -68,24 +65,27 @@ class FileTarget:
             raise NoKeysError(f"{reason}; --allow-empty would write it without any")
         return self.render(keys)
 
-    def change_for(self, keys: Input) -> Change | None:
+    def change_for(self, keys: Input) -> Callable[[], None] | None:
         content = self._content_for(keys)
-        digest = _digest(content)
-        if digest in self._rejected:
-            raise DeliveryError(self._rejected[digest])
-        self._rejected.clear()
         with explained(self._path):
             if self.journal.is_confirmed(content):
                 self.journal.confirm(content)  # A file that already held its key goes with it.
                 return None
-        return Change(digest, partial(self._apply, content, keys.revision))
+        return partial(self._apply, content, keys.revision)
 
     def revert(self) -> None:
-        with explained(self._path):
-            self.journal.restore()
-            if self.journal.is_reload_owed and self.has_content:
-                self._reload()
-            self.journal.confirm()
+        journal = self.journal
+        with explained(self._path), contextlib.suppress(StoppedError):  # A reload remains owed.
+            journal.restore()
+            if self.has_content:
+                if self._has_write_failed:
+                    journal.rewrite()
+                if self._has_check_failed:
+                    self._run_check("the check", journal.read())
+                if journal.is_reload_owed:
+                    self._reload()
+            journal.confirm()
+            self._has_check_failed = self._has_write_failed = False
 
     def retry_reload(self) -> None:
         """Run the command for the installed content, if that is owed. Raises DeliveryError."""
@@ -95,58 +95,72 @@ class FileTarget:
                 self.journal.confirm()
 
     def _apply(self, content: Content, revision: int) -> None:
-        journal = self.journal
-        checks_in_place = bool(self.check) and "{}" not in self.check
+        try:
+            with explained(self._path):
+                self._install(content)
+        except StoppedError:
+            raise
+        except CheckError:
+            self._has_check_failed = True
+            raise
+        except DeliveryError as error:
+            self._has_write_failed = True
+            raise CheckError(str(error)) from None
+        self._has_check_failed = self._has_write_failed = False
+        self._reload()
         with explained(self._path):
-            if "{}" in self.check:
-                with journal.destination.candidate(content, journal.directory) as path:
-                    self._run_check(_PLACEHOLDER.sub(lambda _: shlex.quote(str(path)), self.check))
-            try:
-                journal.install(content, is_final=not (checks_in_place or self.command.words))
-                if checks_in_place:
-                    self._run_check(self.check)
-                if self.command.words:
-                    journal.owe_reload()
-            except (OSError, DeliveryError) as error:
-                journal.restore()
-                # Each retry would show the bad content to readers. A rollout has its own record.
-                if isinstance(error, ExitError) and not self.is_in_rollout:
-                    advice = "change the keys, or restart sync to try again"
-                    self._rejected[_digest(content)] = reason = f"{error}; {advice}"
-                    raise DeliveryError(reason) from None
-                raise
-            self._reload()
-            journal.confirm(content)
+            self.journal.confirm(content)
         self.reporter.info(f"{self._path} is at revision {revision}")
 
-    def _run_check(self, line: str) -> None:
+    def _install(self, content: Content) -> None:
+        """Check and write the content. It does not stay installed if either fails."""
         subject = f"the new content of {self._path} was rejected: the check"
-        self._run(subject, self.command.shell(line))
+        checks_in_place = bool(self.check) and "{}" not in self.check
+        if "{}" in self.check:
+            self._run_check(subject, content)
+        try:
+            self.journal.install(content, is_final=not (checks_in_place or self.command.words))
+            if checks_in_place:
+                self._run_check(subject, content)
+            if self.command.words:
+                self.journal.owe_reload()
+        except (OSError, DeliveryError):
+            self.journal.restore()
+            raise
+
+    def _run_check(self, subject: str, content: Content) -> None:
+        """Check a copy of the content, or the installed file if the check takes no path."""
+        if "{}" not in self.check:
+            self._run(subject, self.command.shell(self.check), CheckError)
+            return
+        with self.journal.destination.candidate(content, self.journal.directory) as path:
+            line = _PLACEHOLDER.sub(lambda _: shlex.quote(str(path)), self.check)
+            self._run(subject, self.command.shell(line), CheckError)
 
     def _reload(self) -> None:
         if self.command.words:
-            try:
-                self._run(f"the command {self.command.name}", self.command)
-            except DeliveryError as error:
-                raise ReloadError(str(error)) from None
+            self._run(f"the command {self.command.name}", self.command, ReloadError)
 
-    def _run(self, subject: str, command: Command) -> None:
-        """Raise DeliveryError, which begins with ``subject``, unless the command succeeds."""
+    def _run(self, subject: str, command: Command, failure: type[DeliveryError]) -> None:
+        """Run a command. Raises StoppedError, or a ``failure`` that begins with ``subject``."""
         try:
             run = self.supervisor.start(command)
         except CommandError as error:
-            raise DeliveryError(f"{subject} cannot be started: {error.reason}") from None
+            raise failure(f"{subject} cannot be started: {error.reason}") from None
         except Stopped:
-            raise DeliveryError(f"{subject} did not run, because sync was stopped") from None
-        if not run.wait(self.timeout_seconds):
+            raise StoppedError from None
+        if is_late := not run.wait(self.timeout_seconds):
             run.stop()
             run.wait()
+        if self.supervisor.is_finished():
+            raise StoppedError
+        if is_late:
             limit = f"{self.timeout_seconds:g} s (--command-timeout)"
-            raise DeliveryError(f"{subject} was stopped, because it ran for more than {limit}")
-        if run.is_stopping:
-            raise DeliveryError(f"{subject} was interrupted, because sync was stopped")
+            raise failure(f"{subject} was stopped, because it ran for more than {limit}")
+        if run.exit_code and self.supervisor.was_stopped(run):
+            raise StoppedError
         if run.exit_code:
-            raise ExitError(f"{subject} {describe_exit(run.exit_code)}")
+            raise failure(f"{subject} {describe_exit(run.exit_code)}")
 
 
 class FileReconciler(Reconciler):
@@ -158,11 +172,11 @@ class FileReconciler(Reconciler):
         try:
             super().step()
         except (ClientError, DeliveryError) as error:
-            if self._rollout is None and not isinstance(error, ReloadError):
+            if self._rollout is None and not isinstance(error, ReloadError | StoppedError):
                 try:
                     with self._applying:
                         self._target.retry_reload()
-                except DeliveryError as failure:
+                except ReloadError as failure:
                     raise DeliveryError(f"{error}; for the current content, {failure}") from None
             raise
 

@@ -137,7 +137,11 @@ class Destination:
 
     def write(self, files: Mapping[str, File | None]) -> None:
         """Durably replace the files that differ, and delete those that are None."""
-        changed = {self._path_of(name): files[name] for name in self.differences(files)}
+        self.replace({name: files[name] for name in self.differences(files)})
+
+    def replace(self, files: Mapping[str, File | None]) -> None:
+        """Like ``write``, but also for files that have this content already."""
+        changed = {self._path_of(name): file for name, file in files.items()}
         root = self.real_path if self.is_directory else self.real_path.parent
         if self.is_directory and not root.exists():
             self._make_directory(root)

@@ -112,6 +112,18 @@ class Journal:
             self.destination.write(self._state.previous)
         self._save(replace(self._state, previous={}, is_installing=False))
 
+    def read(self) -> Content:
+        """Return the confirmed content, which must be installed."""
+        names = self._state.names if self.destination.is_directory else [""]
+        found = {name: file.data for name in names if (file := self.destination.read(name))}
+        return found if self.destination.is_directory else found.get("", b"")
+
+    def rewrite(self) -> None:
+        """Write the record and the confirmed content again, to find out whether that works."""
+        self._save(replace(self._state, is_installing=True))
+        self.restore()
+        self.destination.replace(self.destination.files_of(self.read()))
+
     def _files_for(self, content: Content) -> dict[str, File | None]:
         deleted: dict[str, File | None] = dict.fromkeys([*self._state.names, *self._state.previous])
         return deleted | self.destination.files_of(content)

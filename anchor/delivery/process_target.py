@@ -8,7 +8,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.delivery.target import Change, DeliveryError
+from anchor.client.clock import clock
+from anchor.conventions.text import printable
+from anchor.delivery.target import CheckError, DeliveryError, StoppedError
+from anchor.runner import checks
 from anchor.runner.command import CommandError, describe_exit
 from anchor.runner.supervisor import Stopped
 
@@ -19,6 +22,9 @@ if TYPE_CHECKING:
     from anchor.runner.command import Command
     from anchor.runner.run import Run
     from anchor.runner.supervisor import Reporter, Supervisor
+
+STARTUP_SECONDS = 20.0  # after the trial, for a slow server to pass its check
+CHECK_INTERVAL_SECONDS, CHECK_TIMEOUT_SECONDS = 0.5, 5.0
 
 
 @dataclass
@@ -31,8 +37,11 @@ class ProcessTarget:
     reporter: Reporter
     trial_seconds: float = 0.0
     """In a rollout, an exit this soon after a restart only fails the change."""
+    check: str = ""
+    """A URL or a shell command that must succeed at the end of the trial."""
     _confirmed: Command | None = field(default=None, init=False)
-    _serving: Run | None = field(default=None, init=False)  # None during a restart and its trial
+    _started: Command | None = field(default=None, init=False)  # that of the latest run
+    _serving: Run | None = field(default=None, init=False)  # None until a run has passed its trial
 
     @property
     def has_content(self) -> bool:
@@ -43,65 +52,91 @@ class ProcessTarget:
         """Return a digest of the variables. Raises DeliveryError."""
         return hashlib.sha256(repr(sorted(self.render(keys).items())).encode()).hexdigest()
 
-    def change_for(self, keys: Input) -> Change | None:
+    def change_for(self, keys: Input) -> Callable[[], None] | None:
         """Return the restart, if these keys give other variables. Raises DeliveryError."""
-        variables = self.render(keys)
-        command = self.command.with_variables(variables)
+        command = self.command.with_variables(self.render(keys))
         if command == self._confirmed and self._serving is not None:
             return None
-        digest = hashlib.sha256(repr(sorted(variables.items())).encode()).hexdigest()
-        return Change(digest, partial(self._apply, command, keys.revision))
+        return partial(self._apply, command, keys.revision)
 
     def revert(self) -> None:
-        """After a failed restart, start the command with the variables that it had before."""
-        if self._serving is None and self._confirmed and not self.supervisor.stop_signal:
-            self.reporter.error("restarting the command with the previous variables")
-            with contextlib.suppress(Stopped):
-                self._serve(self._restart(self._confirmed, can_revert=False))
+        """After a failed restart, give the previous variables a trial. Raises DeliveryError."""
+        if self._confirmed is None:
+            return
+        with contextlib.suppress(StoppedError):
+            self._require_program(self._confirmed)
+            if self._serving is None:
+                self._try(self._confirmed, "with the previous variables")
 
     def _apply(self, command: Command, revision: int) -> None:
+        if self.has_content:
+            self._require_program(command)
+        self._try(command, f"for revision {revision}")
+
+    def _require_program(self, command: Command) -> None:
         try:
-            if self.has_content and not self.supervisor.stop_signal:
-                command.require_program()
-                self.reporter.info(f"restarting the command for revision {revision}")
-            run = self._restart(command, can_revert=self.has_content and self.trial_seconds > 0)
+            command.require_program()
         except CommandError as error:
-            raise DeliveryError(str(error)) from None
-        except Stopped:
-            if self.trial_seconds:  # The rollout must not record a success.
-                raise DeliveryError("stopped during the restart") from None
-            return
-        if self.trial_seconds:
-            self._await_trial(run)
+            raise CheckError(str(error)) from None
+
+    def _try(self, command: Command, purpose: str) -> None:
+        """Run and confirm the command. If it runs already, only its check has yet to pass."""
+        run = self.supervisor.run
+        if run is None or run.has_exited or command != self._started:
+            run = self._restart(command, purpose)
+            if self.trial_seconds:
+                self._expect_running(run, self.trial_seconds)
+        if self.check:
+            self._await_health(run, command)
         self._confirmed = command
         self._serve(run)
 
-    def _await_trial(self, run: Run) -> None:
-        run.wait(self.trial_seconds)
-        if not run.has_exited:
-            return
-        if not self.has_content:  # There is nothing to return to.
-            self.supervisor.finish()
-            if run.is_stopping or run.was_interrupted:
-                return
-        how = describe_exit(run.exit_code)
-        raise DeliveryError(f"the command {how} within {self.trial_seconds:g} s of its start")
+    def _expect_running(self, run: Run, seconds: float) -> None:
+        """Wait, and raise DeliveryError if the command exits or is being stopped."""
+        run.wait(seconds)
+        if self.supervisor.is_finished() or (run.has_exited and self.supervisor.was_stopped(run)):
+            raise StoppedError
+        if run.has_exited:
+            if not self.has_content:  # There is nothing to return to.
+                self.supervisor.finish()
+            when = f"within {self.trial_seconds:g} s of its start"
+            when = "before it passed the check" if self.check else when
+            raise DeliveryError(f"the command {describe_exit(run.exit_code)} {when}")
 
-    def _restart(self, command: Command, *, can_revert: bool) -> Run:
-        """Replace the run. Raises Stopped, or with ``can_revert`` also CommandError."""
-        self._serving = None
+    def _await_health(self, run: Run, command: Command) -> None:
+        check, deadline = checks.check_of(self.check, command), clock() + STARTUP_SECONDS
+        while True:
+            try:
+                check(CHECK_TIMEOUT_SECONDS)
+                break
+            except checks.CheckError as error:
+                self._expect_running(run, CHECK_INTERVAL_SECONDS)
+                if clock() >= deadline:
+                    if error.output:
+                        self.reporter.warning(f"the check printed: {printable(error.output, 300)}")
+                    raise DeliveryError(f"the command is not healthy: {error}") from None
+        self._expect_running(run, 0.0)
+
+    def _restart(self, command: Command, purpose: str) -> Run:
+        """Replace the run. Raises DeliveryError."""
+        if self.supervisor.is_finished():
+            raise StoppedError
+        self._serving, self._started = None, command
         if (old := self.supervisor.run) is not None:
+            self.reporter.info(f"restarting the command {purpose}")
             old.was_interrupted = False
             if not old.is_stopping:
                 old.stop()
             old.wait()
         try:
             return self.supervisor.start(command, self._on_exit)
+        except Stopped:
+            raise StoppedError from None
         except CommandError as error:
-            if can_revert:
-                raise
+            if self.has_content and self.trial_seconds:
+                raise DeliveryError(str(error)) from None
             self.supervisor.finish(error)
-            raise Stopped from None
+            raise StoppedError from None
 
     def _serve(self, run: Run) -> None:
         self._serving = run

@@ -9,7 +9,7 @@ from anchor.client import ClientError
 from anchor.client.clock import clock
 from anchor.client.core.backoff import OUTAGE_SECONDS, Delays
 from anchor.delivery.source import Source
-from anchor.delivery.target import DeliveryError
+from anchor.delivery.target import DeliveryError, StoppedError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -62,7 +62,7 @@ class Reconciler:
         change = self._target.change_for(keys)
         with self._applying:
             if change is not None and not self._is_closed:
-                change.apply()
+                change()
 
     def start(
         self, on_end: Callable[[BaseException | None], object], *, once: bool = False
@@ -99,6 +99,8 @@ class Reconciler:
                 seconds = RECHECK_SECONDS
                 outage_delays.reset()
                 delivery_delays.reset()
+            except StoppedError:
+                return
             except ClientError as error:
                 self._report(error)
                 seconds = outage_delays.next()

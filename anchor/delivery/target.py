@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -25,16 +25,8 @@ class CheckError(DeliveryError):
 class StoppedError(DeliveryError):
     """This process was asked to stop during a change, which says nothing about the content."""
 
-
-class Change(NamedTuple):
-    """Content that a target does not have yet, or has not confirmed.
-
-    ``digest`` identifies the content. ``apply`` installs it, and blocks until the program has
-    accepted it. If that raises DeliveryError, the content may stay installed but unconfirmed.
-    """
-
-    digest: str
-    apply: Callable[[], None]
+    def __init__(self, message: str = "stopped during a change") -> None:
+        super().__init__(message)
 
 
 class Target(Protocol):
@@ -47,8 +39,15 @@ class Target(Protocol):
     def digest_for(self, keys: Input) -> str:
         """Return the digest of the content that these keys give. Raises DeliveryError."""
 
-    def change_for(self, keys: Input) -> Change | None:
-        """Return what is left to do for these keys, without any effect. Raises DeliveryError."""
+    def change_for(self, keys: Input) -> Callable[[], None] | None:
+        """Return what is left to do for these keys, without any effect. Raises DeliveryError.
+
+        The result installs the content, and blocks until the program has accepted it. If it raises
+        DeliveryError, the content may stay installed but unconfirmed.
+        """
 
     def revert(self) -> None:
-        """Give the program the last confirmed content, if it has other. Raises DeliveryError."""
+        """Return to the last confirmed content. Raises DeliveryError for as long as that fails too.
+
+        Once this process is stopping, it runs no command.
+        """

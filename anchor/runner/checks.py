@@ -64,12 +64,14 @@ def parse_check(text: str) -> str:
     return text
 
 
-def check_of(text: str, command: Command, address: tuple[str, int]) -> Callable[[float], None]:
+def check_of(
+    text: str, command: Command, address: tuple[str, int] | None = None
+) -> Callable[[float], None]:
     """Return a check, which takes a time limit in seconds and raises CheckError.
 
     ``tcp`` connects to ``address``, and a shell command gets the variables of ``command``.
     """
-    if text == "tcp":
+    if address and text == "tcp":
         return partial(_attempt, "the TCP check", partial(_connect, *address))
     if _URL.match(text):
         return partial(_attempt, "the HTTP check", partial(_get, text))

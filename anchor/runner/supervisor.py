@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 _INTERRUPT = signal.SIGURG  # ends a wait of the main thread; it has no effect by default
 _INTERRUPT_SECONDS = 0.01
+_LIKELY_STOP_SECONDS, _UNLIKELY_STOP_SECONDS = 1.0, 0.25
 
 
 class Role(NamedTuple):
@@ -144,6 +145,18 @@ class Supervisor:
                 self.run.stop()
                 self.run.wait()
             raise self._error
+
+    def is_finished(self, within_seconds: float = 0.0) -> bool:
+        """Return whether ``finish`` has been called, or is called within this time."""
+        return self._finished.wait(within_seconds)
+
+    def was_stopped(self, run: Run) -> bool:
+        """Return whether a stop of this process explains the unexpected exit of a run.
+
+        systemd and ``timeout`` signal all processes, so this waits a moment for our own signal.
+        """
+        is_own_error = 0 < run.exit_code < 128
+        return self.is_finished(_UNLIKELY_STOP_SECONDS if is_own_error else _LIKELY_STOP_SECONDS)
 
     @contextlib.contextmanager
     def interruptible(self) -> Iterator[None]:

@@ -175,27 +175,11 @@ def test_the_candidate_of_a_private_directory_is_private(once, client, tmp_path)
     assert once("--to=d", "--mode=644", "--check=ls -ld {} | grep ^drwx------")[0] == 0
 
 
-def test_content_that_failed_in_place_is_not_installed_again(sync, client, tmp_path):
-    first = client.put("app/v", "1")
-    check = "--check=cat app.txt >> checks; ! grep -q bad app.txt"
-    with sync(*as_text(tmp_path), check) as process:
-        process.wait_for_write(first)
-        client.put("app/v", "bad")
-        process.wait_for("the check exited with 1")
-        os.mkfifo(tmp_path / "pipe")  # As the template, it tells when the next attempt renders.
-        (tmp_path / "pipe").replace(tmp_path / "app.j2")
-        with (tmp_path / "app.j2").open("w") as pipe:
-            (tmp_path / "app.j2").unlink()
-            as_text(tmp_path)
-            pipe.write("bad\n")
-        process.wait_for_write(client.put("app/v", "2"))
-    assert text_of(tmp_path / "checks") == "1\nbad\n2\n"
-
-
-def test_a_failed_reload_is_retried(sync, client, tmp_path):
+@pytest.mark.parametrize("words", [("--", "test", "-e", "go"), ("--check=test -e go",)])
+def test_a_failed_reload_or_check_is_retried(sync, client, tmp_path, words):
     write = client.put("app/v", "1")
-    with sync("--to=a.env", "--", "test", "-e", "go") as process:
-        process.wait_for("the command test exited with 1")
+    with sync("--to=a.env", *words) as process:
+        process.wait_for("exited with 1")
         (tmp_path / "go").touch()
         process.wait_for_write(write)
 

@@ -196,7 +196,7 @@ class Rollout:
 
     def _apply(self, keys: Input) -> None:
         if change := self._target.change_for(keys):
-            change.apply()
+            change()
         self._fault = ""
 
     def _apply_without_attempt(self, keys: Input) -> None:

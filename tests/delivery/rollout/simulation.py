@@ -16,7 +16,7 @@ from anchor.client import ClientError
 from anchor.conventions.rollouts import Status
 from anchor.delivery.rollout.host import Rollout
 from anchor.delivery.source import Input
-from anchor.delivery.target import Change, CheckError, DeliveryError, StoppedError
+from anchor.delivery.target import CheckError, DeliveryError, StoppedError
 
 PREFIX = "app/"
 
@@ -136,7 +136,7 @@ class Machine:
     def change_for(self, keys):
         content = self.digest_for(keys)
         is_current = content == self.confirmed and not self.is_reload_owed
-        return None if is_current else Change(content, lambda: self._load(content))
+        return None if is_current else lambda: self._load(content)
 
     def revert(self):
         if self.has_content and (self.is_reload_owed or self.fails_check):

@@ -63,7 +63,7 @@ def sync(client: Client, plan: RunSubcommand) -> int:
             journal=journal, render=_renderer(plan), check=options.get("check", ""),
             command=command_of(plan), supervisor=supervisor, reporter=reporter,
             timeout_seconds=plan.seconds("command-timeout") or COMMAND_SECONDS,
-            allows_empty="--allow-empty" in plan.switches, is_in_rollout="rollout" in options,
+            allows_empty="--allow-empty" in plan.switches,
         )  # fmt: skip
         prefixes, rollout = [*map(os.fsencode, plan.operands)], rollout_of(client, plan)
         with journal.opened():
