@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import signal
 import subprocess
 from itertools import count
 
@@ -12,12 +13,13 @@ import pytest
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.client import Client
-from anchor.conventions.rollouts import HOSTS
 from anchor.delivery.rollout.fleet import read_attempts, read_hosts
 from tests.cli.processes import COMMAND, environment, run
+from tests.cluster import processes
 from tests.cluster.forking import ForkedProcess, can_fork
 from tests.cluster.harness.secure import running_secure_cluster
 from tests.cluster.processes import running_cluster
+from tests.released.versions import RELEASED, sources_of
 from tests.security.pki import create_pki
 from tests.waiting import eventually
 
@@ -59,18 +61,19 @@ class Fleet:
         (directory / "log").touch()
         self.put("one")
 
-    def start(self, *names, options=(), server=None):
+    def start(self, *names, options=(), server=None, sources=None):
         """Start ``sync``, or else ``exec`` with the script ``server``."""
         for name in names:
             sync = ["sync", "--template=template", f"--to={name}.conf"]
             command = [
-                *COMMAND, *(["exec", "--restart"] if server else sync), self.prefix, *options,
+                *(processes.command(sources) if sources else COMMAND),
+                *(["exec", "--restart"] if server else sync), self.prefix, *options,
                 f"--rollout={self.name}", f"--endpoints={','.join(self.endpoints)}",
                 "--", "sh", "-c", server or RELOAD, "reload", name,
             ]  # fmt: skip
-            variables = environment()
+            variables = environment() | ({"PYTHONPATH": str(sources)} if sources else {})
             with (self.directory / f"{name}.out").open("ab") as output:
-                if can_fork(command, variables):
+                if not sources and can_fork(command, variables):
                     process = ForkedProcess("node1", command, variables, output, cwd=self.directory)
                 else:
                     process = subprocess.Popen(
@@ -172,7 +175,7 @@ def test_a_bad_change_stops_at_one_host_until_the_next_change(fleet):
     revision = fleet.put("two")
     code, output, _ = fleet.rollout("--wait=50s", "--json")
     assert (code, fleet.values(), fleet.most_at_once()) == (0, ["two"] * 4, 1)
-    assert all(each["revision"] >= revision for each in json.loads(output)["hosts"])
+    assert all(each["revision"] == revision for each in json.loads(output)["hosts"])
     eventually("no attempts", lambda: not read_attempts(fleet.client, fleet.root))
 
 
@@ -236,21 +239,45 @@ def test_an_exec_that_starts_during_a_trial_takes_the_last_good_keys(fleet):
     assert (fleet.wait(), fleet.reached("bad")) == (0, ["a"])
 
 
-def test_the_failure_of_a_removed_host_does_not_stop_a_later_undo(fleet):
+def test_a_new_host_that_fails_and_a_host_that_is_stopped_block_no_other(fleet):
     fleet.settle("a")
     fleet.start("broken", options=["--check=false"])
-    fleet.expect("current", "failed")
-    broken = fleet.hosts.pop("broken")
-    broken.terminate()
-    broken.wait()
-    fleet.put("two")
-    eventually("the change", lambda: fleet.reached("two"))
-    assert fleet.wait() == 0
-    (status,) = fleet.client.items(fleet.root + HOSTS)
-    attempts = read_attempts(fleet.client, fleet.root, status.mod_revision)
-    assert not any(each.error for each in attempts), "the host was current before the deletion"
-    fleet.put("one")
-    assert (fleet.wait(), fleet.values()) == (0, ["one"])
+    fleet.expect("broken", "current")
+    fleet.start("b")
+    fleet.expect("broken", "current", "current")
+    stopped = fleet.hosts.pop(fleet.block_at("two"))
+    stopped.terminate()
+    stopped.wait()
+    fleet.unblock()
+    fleet.hosts.pop("broken").terminate()
+    assert (fleet.wait(), fleet.values()) == (0, ["two"])
+
+
+def test_the_last_good_keys_outlast_a_compaction_of_the_revision_that_proved_them(fleet):
+    fleet.settle("a")
+    revision = fleet.client.put("elsewhere", "").revision
+    fleet.client.administer("POST", "/v3/kv/compaction", {"revision": revision})
+    fleet.put("bad")
+    fleet.expect("failed")
+    fleet.start("new")
+    fleet.expect("failed", "held")
+    assert fleet.values() == ["one", "one"]
+    assert len({each.revision for each in read_hosts(fleet.client, fleet.root)}) == 1
+
+
+def test_hosts_of_0_5_0_take_turns_with_newer_ones_and_stop_at_their_failures(fleet):
+    fleet.start("old", sources=sources_of(RELEASED[4].commit))
+    fleet.settle("new")
+    for first, second in ("old", "new"), ("new", "old"):
+        eventually("an empty queue", lambda: not fleet.queue())
+        fleet.hosts[second].send_signal(signal.SIGSTOP)
+        fleet.put("bad")
+        eventually("the attempt", lambda first=first: first in fleet.reached("bad"))
+        fleet.hosts[second].send_signal(signal.SIGCONT)
+        fleet.expect("failed", "held")
+        fleet.put(first)
+        assert (fleet.wait(), fleet.values()) == (0, [first] * 2)
+    assert (fleet.reached("bad"), fleet.most_at_once()) == (["old", "new"], 1)
 
 
 def test_a_restarted_host_returns_to_its_previous_content_in_a_turn(fleet):

@@ -165,7 +165,8 @@ class Rollout:
             return True
         is_starting = self._starts_without_turn and not self._target.has_content
         may_act = has_turn or (is_starting and action is not Action.ATTEMPT)
-        if self._status.state != BROKEN:  # A retry is no news.
+        is_retry = self._fault and self._status.state in {BROKEN, FAILED}
+        if not is_retry:
             self._publish(APPLYING if may_act else WAITING)
         with self._applying:
             if may_act and not self._fleet.turn.is_canceled:
