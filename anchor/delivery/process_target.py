@@ -8,16 +8,20 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
 
+from anchor.client import ClientError
 from anchor.client.clock import clock
 from anchor.conventions.text import printable
+from anchor.delivery.fallback import is_denied, last_valid_keys, require_response
+from anchor.delivery.reconciler import Reconciler
 from anchor.delivery.target import CheckError, DeliveryError, StoppedError
 from anchor.runner import checks
 from anchor.runner.command import CommandError, describe_exit
 from anchor.runner.supervisor import Stopped
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
+    from anchor.delivery.fallback import Cache
     from anchor.delivery.source import Input
     from anchor.runner.command import Command
     from anchor.runner.run import Run
@@ -25,6 +29,10 @@ if TYPE_CHECKING:
 
 STARTUP_SECONDS = 20.0  # after the trial, for a slow server to pass its check
 CHECK_INTERVAL_SECONDS, CHECK_TIMEOUT_SECONDS = 0.5, 5.0
+CRASH_SECONDS = 1.0  # Without a trial, variables are cached unless the command fails this soon.
+FROM_CACHE = "starting the command with the variables of the cache"
+FROM_HISTORY = "starting the command with the last valid keys, of revision {}"
+NOT_RUNNING = "the command is not running"
 
 
 @dataclass
@@ -39,6 +47,7 @@ class ProcessTarget:
     """In a rollout, an exit this soon after a restart only fails the change."""
     check: str = ""
     """A URL or a shell command that must succeed at the end of the trial."""
+    cache: Cache | None = None
     _confirmed: Command | None = field(default=None, init=False)
     _started: Command | None = field(default=None, init=False)  # that of the latest run
     _serving: Run | None = field(default=None, init=False)  # None until a run has passed its trial
@@ -48,16 +57,38 @@ class ProcessTarget:
         """Whether the command has been started successfully."""
         return self._confirmed is not None
 
+    @property
+    def is_running(self) -> bool:
+        """Whether the command runs, with any variables."""
+        return self.supervisor.run is not None and not self.supervisor.run.has_exited
+
+    @property
+    def cached(self) -> Command | None:
+        """The command with the variables of the cache."""
+        variables = self.cache.variables if self.cache else None
+        return None if variables is None else self.command.with_variables(variables)
+
+    def start_cached(self, reason: Exception) -> bool:
+        """Start the command from the cache, without a trial. Return False if that is no help."""
+        command = self.cached
+        is_started = self.is_running and command == self._started
+        if command is None or self.has_content or is_started or self.supervisor.is_finished():
+            return False
+        self.reporter.error(reason, FROM_CACHE)
+        self._serve(self._restart(command, "with those variables"))
+        self._confirmed = command
+        return True
+
     def digest_for(self, keys: Input) -> str:
         """Return a digest of the variables. Raises DeliveryError."""
         return hashlib.sha256(repr(sorted(self.render(keys).items())).encode()).hexdigest()
 
     def change_for(self, keys: Input) -> Callable[[], None] | None:
         """Return the restart, if these keys give other variables. Raises DeliveryError."""
-        command = self.command.with_variables(self.render(keys))
-        if command == self._confirmed and self._serving is not None:
+        variables = self.render(keys)
+        if self.command.with_variables(variables) == self._confirmed and self._serving is not None:
             return None
-        return partial(self._apply, command, keys.revision)
+        return partial(self._apply, variables, keys.revision)
 
     def revert(self) -> None:
         """After a failed restart, give the previous variables a trial. Raises DeliveryError."""
@@ -68,10 +99,16 @@ class ProcessTarget:
             if self._serving is None:
                 self._try(self._confirmed, "with the previous variables")
 
-    def _apply(self, command: Command, revision: int) -> None:
+    def _apply(self, variables: Mapping[str, bytes], revision: int) -> None:
+        command = self.command.with_variables(variables)
         if self.has_content:
             self._require_program(command)
-        self._try(command, f"for revision {revision}")
+        run = self._try(command, f"for revision {revision}")
+        if self.cache:
+            run.wait(0.0 if self.trial_seconds else CRASH_SECONDS)
+            has_crashed = run.has_exited and run.exit_code and not run.is_stopping
+            if not has_crashed:
+                self.cache.save(variables)
 
     def _require_program(self, command: Command) -> None:
         try:
@@ -79,7 +116,7 @@ class ProcessTarget:
         except CommandError as error:
             raise CheckError(str(error)) from None
 
-    def _try(self, command: Command, purpose: str) -> None:
+    def _try(self, command: Command, purpose: str) -> Run:
         """Run and confirm the command. If it runs already, only its check has yet to pass."""
         run = self.supervisor.run
         if run is None or run.has_exited or command != self._started:
@@ -90,6 +127,7 @@ class ProcessTarget:
             self._await_health(run, command)
         self._confirmed = command
         self._serve(run)
+        return run
 
     def _expect_running(self, run: Run, seconds: float) -> None:
         """Wait, and raise DeliveryError if the command exits or is being stopped."""
@@ -97,8 +135,8 @@ class ProcessTarget:
         if self.supervisor.is_finished() or (run.has_exited and self.supervisor.was_stopped(run)):
             raise StoppedError
         if run.has_exited:
-            if not self.has_content:  # There is nothing to return to.
-                self.supervisor.finish()
+            if not self.has_content and self.cached in (None, self._started):
+                self.supervisor.finish()  # There is nothing to return to.
             when = f"within {self.trial_seconds:g} s of its start"
             when = "before it passed the check" if self.check else when
             raise DeliveryError(f"the command {describe_exit(run.exit_code)} {when}")
@@ -146,3 +184,41 @@ class ProcessTarget:
     def _on_exit(self, run: Run) -> None:
         if run is self._serving or run.was_interrupted:
             self.supervisor.finish()
+
+
+class ProcessReconciler(Reconciler):
+    """Starts the command with the last good variables while it cannot have the newest."""
+
+    _target: ProcessTarget
+    _is_denied = False  # An outage that follows does not lift a denial.
+    _searched: dict[str, str] | None = None  # the digests of the keys whose history was searched
+
+    def step(self) -> None:
+        try:
+            if self._target.cached and not self._target.has_content:
+                require_response(self._client, self._source.prefixes[0])
+            super().step()
+        except (ClientError, DeliveryError) as error:
+            was_denied = self._is_denied and isinstance(error, ClientError)
+            self._is_denied = was_denied or is_denied(error)
+            with self._applying:
+                if not self._is_denied and self._target.start_cached(error):
+                    self._reported = str(error)
+            raise
+
+    def _deliver(self, keys: Input) -> None:
+        try:
+            super()._deliver(keys)
+        except StoppedError:
+            raise
+        except DeliveryError as error:
+            if not self._target.has_content and keys.digests != self._searched:
+                if valid := last_valid_keys(self._client, keys, self._target.render):
+                    self._reporter.error(error, FROM_HISTORY.format(valid.revision))
+                    self._reported = str(error)
+                    super()._deliver(valid)
+                self._searched = keys.digests
+            raise
+
+    def _consequence(self) -> str:
+        return "" if self._target.is_running else NOT_RUNNING

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from typing import TYPE_CHECKING
 
 from anchor.client import ClientError
 from anchor.client.clock import clock
 from anchor.client.core.backoff import OUTAGE_SECONDS, Delays
-from anchor.delivery.source import Source
+from anchor.delivery.source import Source, warn_of_empty
 from anchor.delivery.target import DeliveryError, StoppedError
 
 if TYPE_CHECKING:
@@ -16,10 +17,12 @@ if TYPE_CHECKING:
 
     from anchor.client import Client
     from anchor.delivery.rollout.host import Rollout
+    from anchor.delivery.source import Input
     from anchor.delivery.target import Target
+    from anchor.runner.supervisor import Reporter
 
-QUIET_SECONDS, MAX_DELAY_SECONDS = 0.1, 2.0
-"""A change is delivered once no other has followed for a moment, or else after the longer time."""
+DEBOUNCE_SECONDS, MAX_DEBOUNCES = 0.1, 20
+"""A change is delivered once no other has followed for this time, or after that many times it."""
 
 MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 60.0
 RECHECK_SECONDS = 10.0  # between comparisons, which repair a target that another program changed
@@ -28,19 +31,22 @@ RECHECK_SECONDS = 10.0  # between comparisons, which repair a target that anothe
 class Reconciler:
     """Call ``start``, and later ``close``."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the policies are optional keywords
         self,
         client: Client,
         prefixes: Sequence[bytes],
         target: Target,
-        report: Callable[[ClientError | DeliveryError], object],
+        reporter: Reporter,
         *,
         rollout: Rollout | None = None,
+        debounce_seconds: float | None = None,
     ) -> None:
-        """``report`` gets each error that does not repeat the last one, from any thread."""
-        self._target = target
-        self._on_error = report
-        self._source = Source(client, prefixes, self.wake, self._report)
+        """``reporter`` gets each error that does not repeat the last one."""
+        self._client, self._target, self._reporter = client, target, reporter
+        self._debounce_seconds = DEBOUNCE_SECONDS if debounce_seconds is None else debounce_seconds
+        self._source = Source(client, prefixes, self._on_change, self._report)
+        self._keys: Input | None = None  # of the last step
+        self._changed = threading.Event()
         self._woken = threading.Event()
         self._applying = threading.Lock()
         self._is_closed = False
@@ -55,10 +61,21 @@ class Reconciler:
 
     def step(self) -> None:
         """Bring the target up to date. Raises DeliveryError or ClientError."""
-        keys = self._source.read()
+        keys = self._read()
         if self._rollout is not None:
             self._rollout.step(keys)
-            return
+        else:
+            self._deliver(keys)
+
+    def _read(self) -> Input:
+        may_be_in_burst = self._keys is None and self._debounce_seconds > DEBOUNCE_SECONDS
+        if may_be_in_burst and self._source.has_changed_within(self._debounce_seconds):
+            self._await_quiet()
+        previous, self._keys = self._keys, self._source.read()
+        warn_of_empty(self._keys, previous, self._reporter.warning)
+        return self._keys
+
+    def _deliver(self, keys: Input) -> None:
         change = self._target.change_for(keys)
         with self._applying:
             if change is not None and not self._is_closed:
@@ -107,16 +124,41 @@ class Reconciler:
             except DeliveryError as error:
                 self._report(error)
                 seconds = delivery_delays.next()
-            if self._woken.wait(seconds):
+            self._pause(seconds)
+            if self._changed.wait(DEBOUNCE_SECONDS):  # A rollout's records come in bursts too.
+                delivery_delays.reset()
                 self._await_quiet()
-
-    def _await_quiet(self) -> None:
-        deadline = clock() + MAX_DELAY_SECONDS
-        self._woken.clear()
-        while clock() < deadline and self._woken.wait(QUIET_SECONDS):
             self._woken.clear()
 
+    def _on_change(self) -> None:
+        self._changed.set()
+        self.wake()
+
+    def _pause(self, seconds: float) -> None:
+        """Wait to be woken. A long backoff also ends when the template has been edited."""
+        digest = self._digest() if seconds > RECHECK_SECONDS else None
+        while not self._woken.wait(min(seconds, RECHECK_SECONDS)):
+            seconds -= RECHECK_SECONDS
+            if seconds <= 0 or self._digest() != digest:
+                return
+
+    def _digest(self) -> str | None:
+        with contextlib.suppress(DeliveryError):
+            return self._target.digest_for(self._keys) if self._keys else None
+        return None
+
+    def _await_quiet(self) -> None:
+        deadline = clock() + MAX_DEBOUNCES * self._debounce_seconds
+        self._changed.clear()
+        while clock() < deadline and self._changed.wait(self._debounce_seconds):
+            self._changed.clear()
+
+    def _consequence(self) -> str:
+        """Return what an error means for the program, if the error does not tell."""
+        return ""
+
     def _report(self, error: ClientError | DeliveryError) -> None:
-        if str(error) != self._reported and not self._is_closed:
-            self._reported = str(error)
-            self._on_error(error)
+        consequence = self._consequence()
+        if f"{error}{consequence}" != self._reported and not self._is_closed:
+            self._reported = f"{error}{consequence}"
+            self._reporter.error(error, consequence)

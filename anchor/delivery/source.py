@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import hashlib
 import os
+import time
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from anchor.client import Refused
+from anchor.conventions.text import printable
 from anchor.formats.keys import Keys
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from anchor.client import Client, ClientError
+    from anchor.client import Client, ClientError, HistoryChange
     from anchor.client.config.blocking import Config
 
 
@@ -35,6 +38,25 @@ class Input(Keys):
                 digest.update(b"%d %d %b%b" % (len(name), len(value), name, value))
             digests[os.fsdecode(prefix)] = digest.hexdigest()
         return digests
+
+    @property
+    def empty_prefixes(self) -> set[bytes]:
+        """The prefixes that have no keys."""
+        return {prefix for prefix, keys in self.prefixes.items() if not keys}
+
+
+def warn_of_empty(keys: Input, previous: Input | None, warn: Callable[[str], object]) -> None:
+    """Name each prefix that is empty at the start, or has become so."""
+    known = previous.empty_prefixes if previous else set()
+    state = "has lost all its keys" if previous else "has no keys"
+    consequence = ", so only the other prefixes give values" if keys.keys else ""
+    for prefix in sorted(keys.empty_prefixes - known):
+        warn(f"the prefix '{printable(os.fsdecode(prefix), 200)}' {state}{consequence}")
+
+
+def last_changes(client: Client, prefixes: Sequence[bytes], revision: int) -> list[HistoryChange]:
+    """Return each prefix's last retained change up to a revision. Raises ClientError."""
+    return [each for prefix in prefixes for each in client.log(prefix, until=revision, limit=1)]
 
 
 def read_input(client: Client, prefixes: Sequence[bytes], revision: int | None = None) -> Input:
@@ -64,6 +86,7 @@ class Source:
         self._on_change = on_change
         self._on_error = on_error
         self._mirrors: list[Config[bytes]] = []
+        self._last: Input | None = None
 
     def read(self) -> Input:
         """Return the newest keys that are known. Raises ClientError."""
@@ -72,10 +95,23 @@ class Source:
                 prefix, on_change=lambda _: self._on_change(), on_error=self._on_error
             )
             self._mirrors.append(mirror)
-        if len(self._mirrors) > 1:  # Each is at a revision of its own.
-            return read_input(self._client, self.prefixes)
-        snapshot = self._mirrors[0].snapshot()
-        return Input(snapshot.revision, {self.prefixes[0]: snapshot})
+        snapshots = [mirror.snapshot() for mirror in self._mirrors]
+        mirrored = dict(zip(self.prefixes, snapshots, strict=True))
+        if len(snapshots) == 1:
+            return Input(snapshots[0].revision, mirrored)
+        # Each mirror is at a revision of its own, so they only tell whether anything has changed.
+        if self._last is None or self._last.prefixes != mirrored:
+            self._last = read_input(self._client, self.prefixes)
+        return self._last
+
+    def has_changed_within(self, seconds: float) -> bool:
+        """Return whether the last change may be this recent, by our clock. Raises ClientError."""
+        revision, since = self.read().revision, time.time() - seconds
+        try:
+            changes = last_changes(self._client, self.prefixes, revision)
+        except Refused:
+            return True
+        return any(each.time and each.time.timestamp() > since for each in changes)
 
     def close(self) -> None:
         """Stop mirroring."""

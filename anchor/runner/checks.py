@@ -45,7 +45,7 @@ class CheckError(Exception):
         """The end of a command's output, for standard error only."""
 
 
-def parse_check(text: str) -> str:
+def parse_check(text: str, *, has_address: bool = True) -> str:
     """Validate the value of ``--check``. A mistyped URL must not become a command."""
     text = text.strip()
     if _URL.match(text):
@@ -56,11 +56,11 @@ def parse_check(text: str) -> str:
         raise ValueError("is not a valid URL, such as http://10.0.0.7:8080/health")
     if re.fullmatch(r"/[\w./?=-]*", text) and not shutil.which(text):
         raise ValueError(f"is no executable file; for HTTP, write http://HOST:PORT{text:.80}")
-    if not text or (text != "tcp" and _ALMOST_A_URL.match(text)):
-        raise ValueError(
-            "must be an http:// or https:// URL, the word tcp (which connects to ADDRESS), "
-            "or a shell command"
-        )
+    if has_address and text == "tcp":
+        return text
+    if not text or _ALMOST_A_URL.match(text):
+        tcp = " the word tcp (which connects to ADDRESS)," if has_address else ""
+        raise ValueError(f"must be an http:// or https:// URL,{tcp} or a shell command")
     return text
 
 

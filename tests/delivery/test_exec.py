@@ -144,6 +144,7 @@ def test_the_command_gets_the_keys_and_standard_input_and_gives_the_exit_code(ap
         (("none", "--", "true"), 2, b"write exec none/"),
         (("none/", "--", "no-such-program"), 1, b"command not found"),
         (("none/", "--rollout", "r", "--", "true"), 2, b"requires --restart"),
+        (("none/", "--restart", "--check=true", "--", "true"), 2, b"requires --rollout"),
     ],
 )
 def test_a_command_that_cannot_start_says_why(app, words, code, message):
@@ -187,7 +188,7 @@ def test_only_a_valid_change_restarts_and_never_beside_the_old_command(app):
     app.put("ld/preload", "x")
     error_of(process, "--allow LD_PRELOAD")
     app.client.txn([], [Key(app.prefix).delete_prefix()])
-    error_of(process, "no keys")
+    error_of(process, "there are no keys")
     app.put("VALUE", "stubborn")
     process.send_signal(signal.SIGUSR1)
     assert line_of(process) == "SIGUSR1"
@@ -214,7 +215,7 @@ def test_it_waits_for_the_cluster_until_it_is_stopped(app, mode):
         closed.bind(("127.0.0.1", 0))
         endpoint = f"127.0.0.1:{closed.getsockname()[1]}"
         process = app.start(*mode, "--endpoints", endpoint, "--timeout", "200ms")
-        error_of(process, endpoint)
+        assert endpoint in error_of(process, "the command is not running")
         process.send_signal(signal.SIGUSR1)
         process.terminate()
         assert process.wait(60) in {-signal.SIGTERM, 128 + signal.SIGTERM}
@@ -232,6 +233,22 @@ def test_a_failed_restart_in_a_rollout_returns_to_the_previous_variables(app):
     assert run("rollout", name, "--wait", "50s", ANCHOR_ENDPOINTS=app.endpoint).returncode == 0
     process.terminate()
     assert process.wait(60) == 7
+
+
+@MODES
+def test_a_host_that_ran_before_starts_with_invalid_keys_or_a_hung_cluster(app, mode, tmp_path):
+    def start(*options):
+        options = "prdo/", *mode, f"--cache={tmp_path}/cache", *options
+        return app.start(*options, command=("printenv", "VALUE")).communicate(timeout=60)
+
+    assert b"the prefix 'prdo/' has no keys" in start()[1]
+    for name, value in ("value", "2"), ("2fa", "x"), ("value", "3"):
+        app.put(name, value)
+    output, errors = start()
+    assert (output, b"2fa" in errors) == (b"2\n", True)
+    with socket.create_server(("127.0.0.1", 0)) as hung:
+        output, errors = start(f"--endpoints=127.0.0.1:{hung.getsockname()[1]}", "--timeout=100s")
+    assert (output, b"variables of the cache" in errors) == (b"2\n", True)
 
 
 def test_an_outage_leaves_the_command_running_and_delays_a_new_one(app, node):

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from anchor.client import Client, Key
+from anchor.delivery.source import Source
 from tests.cli.processes import COMMAND, environment, run
 from tests.cluster.processes import is_running, running_cluster, wait_until_gone
 from tests.debian import require_packages
@@ -112,6 +113,7 @@ def test_the_last_good_file_stays_and_sync_says_why(sync, client, tmp_path):
             process.wait_for(reason)
             assert text_of(tmp_path / "app.txt") == "1\n"
         process.wait_for_write(client.put("app/v", "2"))
+        assert process.errors.count("the prefix 'app/' has lost all its keys") == 1
         assert "secret" not in process.errors
     assert text_of(tmp_path / "reloads") == "1\n2\n"
 
@@ -142,6 +144,15 @@ def test_constant_changes_are_delivered_in_batches_of_one_revision(sync, client,
     pairs = [line.split() for line in text_of(tmp_path / "reloads").splitlines()]
     assert all(len(set(pair)) == 1 for pair in pairs)
     assert len(pairs) < written / 2
+
+
+def test_unchanged_prefixes_are_not_read_again(client):
+    client.txn(then=[Key("app/a").put("1"), Key("own/a").put("2")])
+    source = Source(client, [b"app/", b"own/"], lambda: None, print)
+    assert source.read() is source.read()
+    assert (source.has_changed_within(600), source.has_changed_within(-600)) == (True, False)
+    client.delete("own/a")
+    eventually("the deletion is read", lambda: source.read().keys == {b"a": b"1"})
 
 
 def test_changes_during_a_reload_give_one_more(sync, client, tmp_path):
@@ -210,7 +221,8 @@ def test_an_owed_reload_does_not_wait_for_good_keys(url, once, client, tmp_path,
     endpoint = f"127.0.0.1:{free_ports(1)[0]}" if obstacle == "no cluster" else url
     words = "app/", "--to=d/", "--check=false {}", "--", "cp", "d/v", "loaded"
     with running_sync(endpoint, tmp_path, *words) as process:
-        process.wait_for("anchor: sync app/")
+        reasons = {"no keys": "there are no keys", "rejected keys": "was rejected"}
+        process.wait_for(reasons.get(obstacle, endpoint))
         assert text_of(tmp_path / "loaded") == "1"
     client.txn(then=[Key("app/v").delete(), Key("app/w").put("")])
     assert once("--to=d/")[0] == 0

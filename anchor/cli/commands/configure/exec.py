@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.cli.commands.configure.options import (
+    DEBOUNCE_OPTION,
     ROLLOUT_OPTIONS,
     check_prefixes,
     check_rollout,
@@ -24,20 +25,28 @@ from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.terminal.errors import fail
 from anchor.cli.terminal.output import ERROR
+from anchor.client import ClientError
 from anchor.client.core.backoff import retry
 from anchor.client.core.responses import is_transient
 from anchor.conventions.text import printable
-from anchor.delivery.process_target import ProcessTarget
-from anchor.delivery.reconciler import Reconciler
-from anchor.delivery.source import read_input
+from anchor.delivery.fallback import Cache, is_denied, last_valid_keys, require_response
+from anchor.delivery.process_target import (
+    FROM_CACHE,
+    FROM_HISTORY,
+    NOT_RUNNING,
+    ProcessReconciler,
+    ProcessTarget,
+)
+from anchor.delivery.source import read_input, warn_of_empty
 from anchor.delivery.target import DeliveryError
 from anchor.delivery.variables import variables_of
+from anchor.runner.checks import parse_check
 from anchor.runner.command import CommandError, shell_exit_code
 from anchor.runner.signals import drop_signals
 from anchor.runner.supervisor import SERVER, Supervisor
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
@@ -54,16 +63,56 @@ def run(client: Client, plan: RunSubcommand) -> int:
     try:
         if "PATH" not in plan.options.get("allow", ()):
             command.require_program()
+        cache = None
+        if path := plan.options.get("cache"):
+            cache = Cache(path, prefixes, partial(_variables, plan), reporter.warning)
         if "--restart" in plan.switches:
-            return _supervise(client, plan, prefixes, reporter)
+            return _supervise(client, plan, prefixes, cache, reporter)
         drop_signals()
-        report = partial(reporter.error, consequence="waiting for the cluster")
-        keys = retry(partial(read_input, client, prefixes), is_transient, report)
+        variables = _read_once(client, plan, prefixes, cache, reporter)
+        if cache:
+            cache.save(variables)
         client.close()
         sys.stdout.flush()
-        command.with_variables(_variables(plan, keys)).replace_process()
+        command.with_variables(variables).replace_process()
     except (CommandError, DeliveryError) as error:
         return fail(reporter.subject, str(error), ERROR)
+
+
+def _read_once(
+    client: Client,
+    plan: RunSubcommand,
+    prefixes: list[bytes],
+    cache: Cache | None,
+    reporter: StderrReporter,
+) -> Mapping[str, bytes]:
+    """Return the variables. Only a host whose cache shows that it ran before takes earlier ones."""
+    render = partial(_variables, plan)
+
+    def read() -> Input:
+        keys = read_input(client, prefixes)
+        warn_of_empty(keys, None, reporter.warning)
+        return keys
+
+    if cache is None or cache.variables is None:
+        report = partial(reporter.error, consequence=f"{NOT_RUNNING}; waiting for the cluster")
+        return render(retry(read, is_transient, report))
+    try:
+        require_response(client, prefixes[0])
+        keys = read()
+        try:
+            return render(keys)
+        except DeliveryError as error:
+            if not (valid := last_valid_keys(client, keys, render)):
+                raise
+            reporter.error(error, FROM_HISTORY.format(valid.revision))
+            return render(valid)
+    except (ClientError, DeliveryError) as error:
+        if is_denied(error):
+            reporter.warning(f"{NOT_RUNNING}, because a host without access may not use its cache")
+            raise
+        reporter.error(error, FROM_CACHE)
+        return cache.variables
 
 
 def _variables(plan: RunSubcommand, keys: Input) -> dict[str, bytes]:
@@ -74,14 +123,22 @@ def _variables(plan: RunSubcommand, keys: Input) -> dict[str, bytes]:
 
 
 def _supervise(
-    client: Client, plan: RunSubcommand, prefixes: list[bytes], reporter: StderrReporter
+    client: Client,
+    plan: RunSubcommand,
+    prefixes: list[bytes],
+    cache: Cache | None,
+    reporter: StderrReporter,
 ) -> int:
     supervisor, rollout = Supervisor(SERVER, reporter), rollout_of(client, plan)
     seconds = (plan.seconds("min-uptime") or MIN_UPTIME_SECONDS) if rollout else 0.0
     target = ProcessTarget(
-        server_of(plan), partial(_variables, plan), supervisor, reporter, seconds
-    )
-    reconciler = Reconciler(client, prefixes, target, reporter.error, rollout=rollout)
+        server_of(plan), partial(_variables, plan), supervisor, reporter,
+        trial_seconds=seconds, check=plan.options.get("check", ""), cache=cache,
+    )  # fmt: skip
+    reconciler = ProcessReconciler(
+        client, prefixes, target, reporter,
+        rollout=rollout, debounce_seconds=plan.seconds("debounce"),
+    )  # fmt: skip
     with contextlib.closing(reconciler):
         reconciler.start(supervisor.finish)
         supervisor.wait()
@@ -101,22 +158,30 @@ def _names(text: str) -> tuple[str, ...]:
 def _check(line: CommandLine) -> Iterator[str]:
     yield from check_prefixes("exec", *line.operands)
     yield from check_rollout(line)
-    for name in ("grace", "rollout"):
+    for name in ("debounce", "grace", "rollout"):
         if name in line.flags.options and "--restart" not in line.flags.switches:
             yield f"--{name}: requires --restart"
-    if "min-uptime" in line.flags.options and "rollout" not in line.flags.options:
-        yield "--min-uptime: requires --rollout"
+    for name in ("check", "min-uptime"):
+        if name in line.flags.options and "rollout" not in line.flags.options:
+            yield f"--{name}: requires --rollout NAME, which also works for a single host"
 
 
 _OPTIONS = (
     Option("allow", "NAME", _names, OWN,
            "let a key set this variable although it chooses which code runs; may be repeated",
            "list"),
+    Option("cache", "FILE", value_types.directory, OWN,
+           "keep the last good variables in this private file, and start with them if the cluster "
+           "is unreachable or its keys are bad"),
     GRACE_OPTION,
+    DEBOUNCE_OPTION,
     *ROLLOUT_OPTIONS,
     Option("min-uptime", "TIME", value_types.milliseconds(1, 86_400_000, default_unit_ms=1000), OWN,
            "in a rollout, a restart has succeeded once the command has run this long "
            "(default 10s)"),
+    Option("check", "URL|COMMAND", partial(parse_check, has_address=False), OWN,
+           "in a rollout, the URL must also respond with 2xx, or the shell command, which gets the "
+           "new variables, exit with 0, within 20s after --min-uptime"),
 )  # fmt: skip
 _SWITCHES = (
     switch("restart", "restart the command when a variable changes"),
@@ -132,7 +197,8 @@ SUBCOMMANDS = {
         "cluster, passes on signals and standard input, and exits with the command's exit code. "
         "With --restart, the old command has ended before the new one starts, and it keeps running "
         "if the cluster is unreachable, a key is invalid or all keys are gone. With --rollout, a "
-        "command that exits within --min-uptime is started again with its previous variables.",
+        "command that exits within --min-uptime, or fails --check, is started again with its "
+        "previous variables.",
         options=_OPTIONS, switches=_SWITCHES, check=_check, has_prefix=True, uses_sessions=True,
     ),
 }  # fmt: skip

@@ -30,6 +30,11 @@ FORMAT_OPTION = Option(
 TYPED_SWITCH = switch(
     "typed", "in json and yaml, write values that are valid JSON, such as 5 or true, unquoted"
 )
+DEBOUNCE_OPTION = Option(
+    "debounce", "TIME", value_types.milliseconds(0, 3_600_000, default_unit_ms=1000), OWN,
+    "deliver changes once none has followed for this time, or after 20 times this time "
+    "(default 100ms)",
+)  # fmt: skip
 ROLLOUT_OPTIONS = (
     Option("rollout", "NAME", str, OWN,
            "take turns with the other hosts of this rollout, and skip a change that failed on one; "

@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.cli.commands.configure.options import (
+    DEBOUNCE_OPTION,
     FORMAT_OPTION,
     ROLLOUT_OPTIONS,
     TYPED_SWITCH,
@@ -67,7 +68,14 @@ def sync(client: Client, plan: RunSubcommand) -> int:
         )  # fmt: skip
         prefixes, rollout = [*map(os.fsencode, plan.operands)], rollout_of(client, plan)
         with journal.opened():
-            reconciler = FileReconciler(client, prefixes, target, reporter.error, rollout=rollout)
+            reconciler = FileReconciler(
+                client,
+                prefixes,
+                target,
+                reporter,
+                rollout=rollout,
+                debounce_seconds=plan.seconds("debounce"),
+            )
             with contextlib.closing(reconciler):
                 reconciler.start(supervisor.finish, once="--once" in plan.switches)
                 supervisor.wait()
@@ -138,8 +146,9 @@ SUBCOMMANDS = {
         "replaced atomically, and keeps its mode, owner and symbolic link. A directory loses the "
         "files of deleted keys, and keeps all others. The last good content stays if the cluster "
         "is unreachable, the keys have all gone, or the template or the check fails. A failed "
-        "COMMAND is retried with backoff, also after a restart of sync, which keeps that record "
-        "in a hidden file beside PATH. With --once, the exit code is 3 if there are no keys, and "
+        "check is retried with backoff. So is COMMAND, also after a restart of sync, which keeps "
+        "that record in a hidden file beside PATH. "
+        "With --once, the exit code is 3 if there are no keys, and "
         "1 if the template, the check, the write or COMMAND fails.",
         options=(
             Option("to", "PATH", _path, OWN,
@@ -153,6 +162,7 @@ SUBCOMMANDS = {
                    "it checks the installed content, and the old one is put back if it fails"),
             Option("command-timeout", "TIME", value_types.milliseconds(1, 86_400_000, 1000), OWN,
                    "stop the check or COMMAND after this time, as a failure (default: 2m)"),
+            DEBOUNCE_OPTION,
             *ROLLOUT_OPTIONS,
         ),
         switches=(
