@@ -8,8 +8,8 @@ or *rejected* while the failure of an attempt is on record.
 
 1. A host that was well makes an *attempt* with each new version. If that fails, the rollout stops,
    also for later versions that give the same content.
-2. After a failure, the host that failed tries each later version first, if it is running. Only a
-   return to the last good version need not wait for it.
+2. After a failure, the host that failed tries each later version first, if it is running, and
+   makes the retry. Only a return to the last good version need not wait for it.
 3. A host without content, or a *broken* one, applies a proven version with no attempt, so its
    failure stops no other host. It leaves an untried version to a host that is well, if one runs.
 4. A host without content takes the last good version while it cannot have the newest.
@@ -26,7 +26,16 @@ from enum import Enum, auto
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.conventions.rollouts import APPLYING, CURRENT, DIED, WAITING, Attempt, Version, agree
+from anchor.conventions.rollouts import (
+    APPLYING,
+    CURRENT,
+    DIED,
+    FAILED,
+    WAITING,
+    Attempt,
+    Version,
+    agree,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -67,6 +76,7 @@ class Host:
     is_broken: bool
     is_reverted: bool  # since its last attempt, which may be that of an earlier process
     starts_without_turn: bool
+    held_by: str  # the ID of the last failure that has held it since it was current
 
 
 @dataclass(frozen=True)
@@ -102,6 +112,8 @@ class Situation:
             return Decision(Action.ATTEMPT if may_retry else Action.HOLD, first)
         if self._needs_no_attempt():
             return Decision(Action.APPLY)
+        if self._awaits_retry() or self._awaits_proof_of_other_prefixes():
+            return Decision(Action.WAIT)
         if own is None:
             leader = next((each for each in self._rejections if self._is_running(each.host)), None)
             if (leader or self._leaves_it_to_others()) and not self._is_proven:
@@ -131,6 +143,14 @@ class Situation:
         own = (each for each in self._failures if each.host == self.host.name)
         return max(own, key=lambda each: each.revision, default=None)
 
+    @property
+    def _unresolved_failure(self) -> Attempt | None:
+        """The host's last failure, if the prefixes that it rejects have not changed since."""
+        own, newest = self.own_failure, self.host.newest.prefixes
+        if own and all(own.prefixes.get(each) == newest.get(each) for each in own.changed):
+            return own
+        return None
+
     def _is_revived(self, attempt: Attempt) -> bool:
         """Return whether a restore has brought back an attempt that this process has completed."""
         return attempt.process == self.host.process and attempt.reason == DIED
@@ -142,7 +162,8 @@ class Situation:
             return is_same_content and failure.setup in {host.setup, ""}
         if not failure.changed:
             return is_same_content and host.has_content
-        if self.own_failure and not self._stops(self.own_failure):
+        own = self.own_failure
+        if own and set(own.changed) & set(failure.changed) and not self._stops(own):
             return False  # Hosts that failed in parallel all try what is new to them.
         return is_same_content or self._has_change_of(failure)
 
@@ -154,7 +175,7 @@ class Situation:
     def _may_retry(self, own: Attempt) -> bool:
         if self.host.has_content:
             return own.may_retry and not self._must_revert
-        return self.host.is_broken and not self.last_good
+        return not self.last_good
 
     @property
     def _must_revert(self) -> bool:
@@ -189,7 +210,8 @@ class Situation:
     @cached_property
     def last_good(self) -> Version | None:
         """The last good version that this host can still render."""
-        return next((each for each in self._good_versions if self.content_of(each)), None)
+        versions = *self._good_versions, *self.proven.values()
+        return next((each for each in versions if self.content_of(each)), None)
 
     @cached_property
     def _is_proven(self) -> bool:
@@ -198,8 +220,9 @@ class Situation:
             return any(v.prefixes and agree(v.prefixes, newest) for v in self._good_versions)
         if self.proven and not self._unproven_prefixes:
             return True
-        # Hosts of 0.5.0 record nothing else.
-        return any(each.state == CURRENT and each.prefixes == newest for each in self.statuses())
+        # Hosts of 0.5.0 report no version and record no proof. Others may be of another kind.
+        peers = (each for each in self.statuses() if not (each.version and self.proven))
+        return any(each.state == CURRENT and each.prefixes == newest for each in peers)
 
     @property
     def _unproven_prefixes(self) -> set[str]:
@@ -238,6 +261,8 @@ class Situation:
         if good is None:
             good = newest if self._is_proven else next(iter(self._good_versions), Version())
         changed = [name for name, new in newest.prefixes.items() if good.prefixes.get(name) != new]
+        if unresolved := self._unresolved_failure:
+            changed = sorted({*unresolved.changed, *self._unproven_prefixes})
         return Attempt(
             host=host.name, process=host.process, setup=host.setup,
             revision=newest.revision, prefixes=newest.prefixes, content=newest.content,
@@ -249,6 +274,32 @@ class Situation:
     def _is_running(self, name: str) -> bool:
         return any(each.host == name for each in self.statuses())
 
+    def _awaits_retry(self) -> bool:
+        """Return whether a failure was deleted, and its host is about to try again."""
+        if not self.host.held_by or self._failures:
+            return False
+        failed = (each for each in self.statuses() if each.attempt == self.host.held_by)
+        return any(each.state == FAILED and each.revision for each in failed)
+
+    def _awaits_proof_of_other_prefixes(self) -> bool:
+        """Return whether this host would probably fail again, and reject innocent prefixes."""
+        own = self._unresolved_failure
+        if own is None or not (untried := self._unproven_prefixes - set(own.changed)):
+            return False
+        peers = (each for each in self._ready_peers(untried) if each.revision)
+        return any(each.prefixes.keys().isdisjoint(own.changed) for each in peers)
+
+    def _ready_peers(self, prefixes: set[str]) -> list[Status]:
+        """Return the other hosts that have these prefixes, and will try the newest version."""
+        excluded = {self.host.name, *(each.host for each in self.attempts if each.error)}
+        peers = (each for each in self.statuses() if each.host not in excluded)
+        return [each for each in peers if each.prefixes.keys() >= prefixes and self._is_due(each)]
+
+    def _is_due(self, peer: Status) -> bool:
+        if peer.state == CURRENT:
+            return not agree(peer.prefixes, self.host.newest.prefixes)
+        return peer.state in {WAITING, APPLYING}
+
     def _leaves_it_to_others(self) -> bool:
         """Return whether this host is not well, and a better one can try the newest version."""
         host = self.host
@@ -259,7 +310,5 @@ class Situation:
         )
         if is_in_doubt and not host.is_broken and self.last_good:
             return True
-        untried = self._unproven_prefixes or host.newest.prefixes.keys()
-        peers = (each for each in self.statuses() if each.prefixes.keys() >= untried)
-        ready = [each for each in peers if each.state in {CURRENT, WAITING, APPLYING}]
-        return any(each.host != host.name and (each.revision or host.is_broken) for each in ready)
+        peers = self._ready_peers(self._unproven_prefixes or set(host.newest.prefixes))
+        return any(each.revision or host.is_broken for each in peers)

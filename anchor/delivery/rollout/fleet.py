@@ -82,9 +82,17 @@ def last_change(client: Client, prefixes: Sequence[bytes], revision: int) -> int
 class Fleet:
     """One host's access to its prefixes and its rollout. The methods raise ClientError."""
 
-    def __init__(
-        self, client: Client, root: bytes, host: str, limit: int, prefixes: Sequence[bytes]
+    def __init__(  # noqa: PLR0913 - the options of a rollout
+        self,
+        client: Client,
+        root: bytes,
+        host: str,
+        limit: int,
+        prefixes: Sequence[bytes],
+        *,
+        kind: str,
     ) -> None:
+        """Hosts of one ``kind`` share proofs. Others may ignore a key that breaks this host."""
         self.presence = Presence(client, root, host)
         self.turn = Turn(client, root, host, limit)
         self.read_hosts = partial(read_hosts, client, root)
@@ -93,7 +101,9 @@ class Fleet:
         self.last_change = partial(last_change, client, prefixes)
         self._client = client
         self._root = root
-        self._proven_keys = {each: proven_key(root, each) for each in map(os.fsdecode, prefixes)}
+        self._proven_keys = {
+            each: proven_key(root, f"{kind} {each}") for each in map(os.fsdecode, prefixes)
+        }
         self._watch: Config[bytes] | None = None
 
     def read_earlier_keys(self, revision: int) -> Input | None:

@@ -8,8 +8,9 @@ it finishes the change, and records the outcome when it can.
 from __future__ import annotations
 
 import contextlib
+import os
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING, NoReturn
 
 from anchor.conventions.rollouts import (
@@ -48,7 +49,7 @@ class Rollout:
         self._status = Status()
         self._good: Version | None = None
         self._fault = ""  # why the host is broken, if it is
-        self._render_error = ""
+        self._render_error = self._held_by = ""
         self._is_reverted = False
         self._outcome: Attempt | None = None  # of the last attempt, until it is recorded
         self._replaced: list[Attempt] = []  # the earlier failure, which goes with that outcome
@@ -118,11 +119,11 @@ class Rollout:
             newest=Version(keys.digests, keys.revision, content), good=self._good,
             is_current=is_current, has_content=self._target.has_content,
             is_broken=bool(self._fault), is_reverted=self._is_reverted,
-            starts_without_turn=self._starts_without_turn,
+            starts_without_turn=self._starts_without_turn, held_by=self._held_by,
         )  # fmt: skip
         self._remember_rejected(attempts, keys)
         proven, statuses = fleet.read_proven(), cache(fleet.read_hosts)
-        return Situation(host, attempts, proven, statuses, self._content_of), keys
+        return Situation(host, attempts, proven, statuses, partial(self._content_of, keys)), keys
 
     def _remember_rejected(self, attempts: list[Attempt], keys: Input) -> None:
         """Keep the keys of each attempt, because a compaction may discard them."""
@@ -130,17 +131,25 @@ class Rollout:
         seen = {each.revision: keys for each in attempts if each.has_input(keys.digests)}
         self._earlier = {each: self._earlier[each] for each in revisions} | seen
 
-    def _keys_of(self, version: Version) -> Input | None:
+    def _keys_of(self, newest: Input, version: Version) -> Input | None:
+        """Return an earlier version, with the newest keys of the prefixes that it does not have."""
         if version.revision not in self._earlier:
             self._earlier[version.revision] = self._fleet.read_earlier_keys(version.revision)
         keys = self._earlier[version.revision]
-        if keys is None or not (version.prefixes or keys.revision == version.revision):
+        if keys is None or not agree(version.prefixes, keys.digests):
             return None
-        return keys if agree(version.prefixes, keys.digests) else None
+        if not version.prefixes:  # 0.5.0 records only a revision.
+            return keys if keys.revision == version.revision else None
+        shared = {
+            name: each
+            for name, each in keys.prefixes.items()
+            if os.fsdecode(name) in version.prefixes
+        }
+        return replace(keys, prefixes={**newest.prefixes, **shared})
 
-    def _content_of(self, version: Version) -> str:
+    def _content_of(self, newest: Input, version: Version) -> str:
         with contextlib.suppress(DeliveryError):
-            if keys := self._keys_of(version):
+            if keys := self._keys_of(newest, version):
                 return self._target.digest_for(keys)
         return ""
 
@@ -164,8 +173,12 @@ class Rollout:
             self._stand_by(action, failure)
             return True
         is_starting = self._starts_without_turn and not self._target.has_content
-        may_act = has_turn or (is_starting and action is not Action.ATTEMPT)
-        is_retry = self._fault and self._status.state in {BROKEN, FAILED}
+        needs_turn = action is Action.ATTEMPT or not is_starting
+        if has_turn and not needs_turn:  # Other hosts may be waiting to start.
+            self._wake()
+            return True
+        may_act = has_turn or not needs_turn
+        is_retry = self._status.state in {BROKEN, FAILED} and (self._fault or not has_turn)
         if not is_retry:
             self._publish(APPLYING if may_act else WAITING)
         with self._applying:
@@ -182,7 +195,7 @@ class Rollout:
                 self._fail(failure)
             self._wake()
         elif action is Action.TAKE_LAST_GOOD:
-            if good := situation.last_good and self._keys_of(situation.last_good):
+            if good := situation.last_good and self._keys_of(keys, situation.last_good):
                 revision = self._fleet.last_change(good.revision)
                 self._apply_without_attempt(good)
                 self._good = Version(good.digests, good.revision)
@@ -233,7 +246,7 @@ class Rollout:
                 is_in_doubt = bool(self._fault) or not attempt.changed
                 failure = replace(failure, may_retry=is_in_doubt and not is_retry)
                 self._outcome = attempt if is_harmless else failure
-                self._replaced = [own] if own and not is_harmless else []
+                self._replaced = [own] if own and not (is_harmless and is_retry) else []
             self._record_outcome()
             self._fail(None if is_harmless else failure)
 
@@ -262,7 +275,7 @@ class Rollout:
     # --- Reporting ---
 
     def _set_current(self, situation: Situation, *, is_proof_due: bool) -> None:
-        self._good, self._fault = situation.host.newest, ""
+        self._good, self._fault, self._held_by = situation.host.newest, "", ""
         if is_proof_due:
             self._fleet.prove(self._good)
         self._status = replace(self._status, revision=self._status.version)
@@ -290,7 +303,7 @@ class Rollout:
             self._publish(BROKEN, self._fault)
             raise DeliveryError(f"{self._fault}; this host keeps trying")
         reason = failure.reason if is_own else f"the change failed on {failure.host}"
-        state = FAILED if is_own else HELD
+        state, self._held_by = (FAILED, "") if is_own else (HELD, failure.id)
         if self._fault:
             self._fleet.unwatch_attempts()
         if self._fault and self._target.has_content:

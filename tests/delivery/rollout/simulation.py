@@ -18,8 +18,6 @@ from anchor.delivery.rollout.host import Rollout
 from anchor.delivery.source import Input
 from anchor.delivery.target import CheckError, DeliveryError, StoppedError
 
-PREFIX = "app/"
-
 
 def is_bad(content):
     return content.startswith(("bad", "fatal"))
@@ -38,9 +36,14 @@ class World:
     def put(self, value, key="v"):
         self.history.append(self.history[-1] | {key.encode(): value.encode()})
 
-    def keys(self, revision=None):
+    def keys(self, revision=None, own=""):
+        """The key ``own/NAME`` stands for a second prefix, which only some hosts have."""
         revision = revision or len(self.history) - 1
-        return Input(revision, {PREFIX.encode(): self.history[revision]})
+        keys = self.history[revision]
+        prefixes = {b"app/": {name: keys[name] for name in keys if b"/" not in name}}
+        if own:
+            prefixes[own.encode()] = {b"own": keys.get(own.encode(), b"")}
+        return Input(revision, prefixes)
 
     def compact(self):
         self.oldest = len(self.history) - 1
@@ -101,7 +104,7 @@ class Machine:
     """A ``Target`` that outlives its process, unless that is an ``exec``."""
 
     is_exec = is_broken = fails_check = is_partitioned = is_reloading = is_reload_owed = False
-    template, command = "{}", "reload"
+    template, command, own = "{}", "reload", ""
     confirmed = process = None
 
     def __init__(self, world, name):
@@ -131,7 +134,7 @@ class Machine:
     def digest_for(self, keys):
         if keys.keys[b"v"] == b"invalid":
             raise DeliveryError("cannot render")
-        return self.template.format(keys.keys[b"v"].decode())
+        return self.template.format((keys.keys.get(b"own", b"") + keys.keys[b"v"]).decode())
 
     def change_for(self, keys):
         content = self.digest_for(keys)
@@ -177,7 +180,7 @@ class Process(greenlet):
         rollout = Rollout(self, self.machine.command, starts_without_turn=self.machine.is_exec)
         rollout.attach(self.machine, contextlib.nullcontext(), lambda: None, self.pause, print)
         while not self.is_canceled:
-            mirrored = self.world.keys()
+            mirrored = self.world.keys(own=self.machine.own)
             self.pause()
             try:
                 rollout.step(mirrored)
@@ -231,20 +234,21 @@ class Process(greenlet):
         return self._request().read_attempts()
 
     def read_keys(self):
-        return self._request().keys()
+        return self._request().keys(own=self.machine.own)
 
     def read_earlier_keys(self, revision):
-        return self._request().keys(max(revision, self.world.oldest))
+        return self._request().keys(max(revision, self.world.oldest), self.machine.own)
 
     def last_change(self, revision):
         history = self._request().history
         return max(each for each in range(1, revision + 1) if history[each] != history[each - 1])
 
     def read_proven(self):
-        return dict(self._request().proven)
+        proven = self._request().proven
+        return {each: proven[each] for each in proven.keys() & {"app/", self.machine.own}}
 
     def prove(self, version):
-        self._request().proven[PREFIX] = version
+        self._request().proven.update(dict.fromkeys(version.prefixes, version))
 
     def begin(self, attempt):
         if has_turn := self.id in self._request().queue:

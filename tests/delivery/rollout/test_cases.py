@@ -132,3 +132,49 @@ def test_a_host_starts_with_the_last_good_keys_while_any_revision_has_them(world
     world.settle()
     assert (first.confirmed, second.confirmed) == ("one", None)
     assert ("not in the history" if value == "bad" else "cannot render") in second.process.error
+
+
+def test_a_retry_is_made_by_the_host_that_failed(world):
+    change(world, "bad")
+    failed = set(world.reached)
+    for _ in range(3):
+        world.reached.clear()
+        world.retry()
+        world.settle()
+        assert world.reached == failed
+
+
+def test_a_failed_host_whose_check_breaks_no_longer_goes_first(world):
+    change(world, "bad")
+    world.machines[min(world.reached)].fails_check = True
+    change(world, "two")
+    assert world.contents().count("two") == 2
+
+
+def test_the_last_good_keys_include_the_newest_of_a_prefix_that_did_not_fail(world):
+    change(world, "bad")
+    world.put("own ", key="own/a")
+    world.add(is_exec=True, own="own/a")
+    world.settle()
+    assert world.contents()[-1] == "own one"
+
+
+@pytest.mark.parametrize("cause", ["key", "template"])
+def test_a_host_with_a_fault_of_its_own_blocks_no_change_of_a_shared_prefix(world, cause):
+    odd = world.add(own="own/a")
+    world.settle()
+    odd.template = "bad {}" if cause == "template" else "{}"
+    change(world, "bad" if cause == "key" else "", key="own/a")
+    for value in "two", "three", "four":
+        change(world, value)
+        assert world.contents() == [value, value, value, "one"]
+
+
+def test_a_host_starts_with_what_others_run_if_the_version_before_a_death_is_lost(world):
+    world.put("two")
+    world.run_until(lambda: world.contents().count("two") == 2)
+    reloading(world).kill()
+    world.compact()
+    world.add(is_exec=True)
+    world.settle()
+    assert world.contents() == ["two"] * 3

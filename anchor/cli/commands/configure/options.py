@@ -83,6 +83,7 @@ def rollout_of(client: Client, plan: RunSubcommand) -> Rollout | None:
         place = os.path.abspath(plan.options["to"])  # noqa: PTH100 - a link's target may change
     root, host = root_of(plan.options["rollout"]), f"{socket.gethostname()}:{place}"
     prefixes = [*map(os.fsencode, plan.operands)]
-    fleet = Fleet(client, root, host, plan.options.get("parallel", 1), prefixes)
+    kind = plan.subcommand + os.path.basename(plan.options.get("template", ""))  # noqa: PTH119 - may be text
+    fleet = Fleet(client, root, host, plan.options.get("parallel", 1), prefixes, kind=kind)
     setup = hashlib.sha256(ascii((plan.command, plan.options.get("check"))).encode()).hexdigest()
     return Rollout(fleet, setup, starts_without_turn=is_exec)
