@@ -20,19 +20,30 @@ import contextlib
 import hashlib
 import json
 import os
+import re
 from dataclasses import asdict, dataclass, field, replace
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
+USUAL_PREFIX = b"rollouts/"  # where ``doctor`` and a bare ``rollout`` look
 PARTS = TURN, HOSTS, ATTEMPTS, PROVEN = b"turn/", b"hosts/", b"attempts/", b"proven/"
 CURRENT, WAITING, APPLYING, FAILED, HELD = "current", "waiting", "applying", "failed", "held"
 BROKEN = "broken"  # The host also fails with keys that are known to work.
 DIED = "the host died or lost contact during its turn"
 
+_PERMANENT_KEY = re.compile(rb"(.*/)(attempts/|proven/)[^/]+", re.DOTALL)
 _MAX_ERROR_CHARACTERS = 2000
 _ADDED_AFTER_0_5 = {"version", "good_prefixes", "process", "setup", "may_retry"}
+
+
+def digest_of(keys: Mapping[bytes, bytes]) -> str:
+    """Return the digest of a prefix's values and of their names, which lack the prefix."""
+    digest = hashlib.sha256()
+    for name, value in sorted(keys.items()):
+        digest.update(b"%d %d %b%b" % (len(name), len(value), name, value))
+    return digest.hexdigest()
 
 
 def agree(first: Mapping[str, str], second: Mapping[str, str]) -> bool:
@@ -125,9 +136,24 @@ def decode(kind: type[Record], value: bytes) -> Record | None:
     """Return None for a value that no host wrote. A later release may add fields."""
     defaults = asdict(kind())
     with contextlib.suppress(ValueError, LookupError, TypeError, RecursionError):
-        fields = {name: defaults.get(name) for name in _ADDED_AFTER_0_5} | json.loads(value)
+        added = {name: defaults.get(name) for name in _ADDED_AFTER_0_5}
+        fields: dict[str, Any] = added | json.loads(value)
         if all(type(fields[name]) is type(default) for name, default in defaults.items()):
+            for text in (*fields["prefixes"], *fields.get("changed", ()), fields.get("id", "")):
+                os.fsencode(text)  # raises unless it can be part of a key
             return kind(**{name: fields[name] for name in defaults})
+    return None
+
+
+def parse_record(key: bytes, value: bytes) -> tuple[bytes, Status | Attempt | Version] | None:
+    """Return the rollout's root and the record, or None if this is no record of any rollout."""
+    if b"/" + HOSTS in key and (status := decode(Status, value)):
+        # Both the rollout's name and the host's, which has a path, may contain "/hosts/".
+        root = os.fsdecode(key).removesuffix(HOSTS.decode() + status.host)
+        return (os.fsencode(root), status) if root != os.fsdecode(key) else None
+    if match := _PERMANENT_KEY.fullmatch(key):
+        record = decode(Attempt, value) if match[2] == ATTEMPTS else decode(Version, value)
+        return (match[1], record) if record else None
     return None
 
 
@@ -161,8 +187,9 @@ def host_states(
     return [found[host] for host in sorted(found)]
 
 
-def state_of(hosts: Sequence[Status]) -> str:
+def state_of(hosts: Sequence[Status], min_hosts: int = 1) -> str:
     """Return ``FAILED``, ``CURRENT`` or ``WAITING`` for the result of ``host_states``."""
     if any(each.is_obstacle for each in hosts):
         return FAILED
-    return CURRENT if {each.state for each in hosts} == {CURRENT} else WAITING
+    is_complete = len(hosts) >= min_hosts and all(each.state == CURRENT for each in hosts)
+    return CURRENT if is_complete else WAITING

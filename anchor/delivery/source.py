@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 import time
 from dataclasses import dataclass, field
@@ -10,6 +9,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from anchor.client import Refused
+from anchor.conventions.rollouts import digest_of
 from anchor.conventions.text import printable
 from anchor.formats.keys import Keys
 
@@ -31,13 +31,7 @@ class Input(Keys):
     @cached_property
     def digests(self) -> dict[str, str]:
         """For each prefix, a digest of its names and values."""
-        digests = {}
-        for prefix, keys in self.prefixes.items():
-            digest = hashlib.sha256()
-            for name, value in sorted(keys.items()):
-                digest.update(b"%d %d %b%b" % (len(name), len(value), name, value))
-            digests[os.fsdecode(prefix)] = digest.hexdigest()
-        return digests
+        return {os.fsdecode(prefix): digest_of(keys) for prefix, keys in self.prefixes.items()}
 
     @property
     def empty_prefixes(self) -> set[bytes]:

@@ -1,8 +1,9 @@
-"""Recognizes the keys of schedules and locks, which ``undo``, ``revert`` and ``import`` skip.
+"""Recognizes the coordination keys, which ``undo``, ``revert`` and ``import`` skip.
 
 These keys record what has happened, and are not configuration. An earlier record of a schedule
 lets a scheduled time run again. A lock's key that is written without its session never expires, and
-one that is deleted gives the lock to a second holder.
+one that is deleted gives the lock to a second holder. An earlier attempt of a rollout counts as a
+failure, and a deleted failure lets a bad change spread.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from anchor.client.core.lock_queue import limit_key
 from anchor.client.core.responses import PARSE_ERRORS, UPGRADING, is_transient
 from anchor.client.entries import bytes_of, next_key_in
 from anchor.client.ticks.protocol import KEY_SUFFIX, Record
+from anchor.conventions.rollouts import parse_record
 from anchor.conventions.text import counted
 from anchor.reports.lines import show_key
 
@@ -30,20 +32,28 @@ if TYPE_CHECKING:
 
 COORDINATION_SWITCH = switch(
     "include-coordination",
-    "also change the records of schedules, and with import the keys of locks",
+    "also change the records of schedules and rollouts, and with import the keys of locks",
 )
 
 _MAX_NAMED_KEYS = 5
 _LOCK_SUFFIX = rb"/[0-9a-f]{1,16}(?:\.limit=[0-9]+)?"
 _LOCK_KEY, _QUOTED_LOCK_KEY = re.compile(_LOCK_SUFFIX + rb"\Z"), re.compile(_LOCK_SUFFIX + b'"')
+_RECORD_MARKS = (KEY_SUFFIX, b"/hosts/", b"/attempts/", b"/proven/")
+# Only these are worth a request each. A host of a rollout restores its status itself.
+_PERMANENT_ROLLOUT_KEY = re.compile(rb"/(?:attempts|proven)/[0-9a-f]{16,}\Z")
 
 
-def is_schedule(key: bytes, *states: Entry | bytes | None) -> bool:
-    """Return whether a key is the record of a schedule in any of these states."""
-    for state in states if key.endswith(KEY_SUFFIX) else ():
-        if state is not None:
+def is_record(key: bytes, *states: Entry | bytes | None) -> bool:
+    """Return whether a key is the record of a schedule or a rollout in any of these states."""
+    for state in states:
+        if state is None:
+            continue
+        value = state if isinstance(state, bytes) else state.value
+        if parse_record(key, value):
+            return True
+        if key.endswith(KEY_SUFFIX):
             with suppress(*PARSE_ERRORS):
-                Record.decode(state if isinstance(state, bytes) else state.value)
+                Record.decode(value)
                 return True
     return False
 
@@ -75,13 +85,13 @@ class SkippedKeys:
         names = ", ".join(map(show_key, self._first))
         more = f" and {self.count - _MAX_NAMED_KEYS} more" if self.count > _MAX_NAMED_KEYS else ""
         return (
-            f"skipped {counted(self.count, 'key')} of schedules or locks ({names}{more}); "
-            "--include-coordination changes them too"
+            f"skipped {counted(self.count, 'key')} of schedules, locks or rollouts "
+            f"({names}{more}); --include-coordination changes them too"
         )
 
 
 class ImportGuard:
-    """Finds the lines of an import that would change a schedule or a lock."""
+    """Finds the lines of an import that would change a schedule, a lock or a rollout."""
 
     def __init__(self, client: Client, source_locks: Container[bytes]) -> None:
         """``source_locks`` has the lock keys of the file, as far as it has been read."""
@@ -91,19 +101,20 @@ class ImportGuard:
 
     def protects(self, key: bytes, value: bytes | None) -> bool:
         """Return whether a put, or a deletion if ``value`` is None, must be skipped."""
-        if key in self._source_locks or is_schedule(key, value):
+        if key in self._source_locks or is_record(key, value):
             return True
-        if _LOCK_KEY.search(key):
-            return key in self._held_keys
-        if key.endswith(KEY_SUFFIX):
+        if _LOCK_KEY.search(key) and key in self._held_keys:
+            return True
+        if key.endswith(KEY_SUFFIX) or _PERMANENT_ROLLOUT_KEY.search(key):
             with _unless_denied():  # The user may be allowed only to write.
-                return is_schedule(key, self._client.get(key))
+                return is_record(key, self._client.get(key))
         return False
 
     def filter(self, block: bytes) -> bytes:
         """Blank those lines in a block of valid JSON lines, which keeps the line numbers."""
-        may_have_schedules = any(each in block for each in (KEY_SUFFIX, b"base64", b"\\u00"))
-        if not (may_have_schedules or (_QUOTED_LOCK_KEY.search(block) and self._held_keys)):
+        marks = (*_RECORD_MARKS, b"base64", b"\\u00", b"\\/")
+        may_have_records = any(each in block for each in marks)
+        if not (may_have_records or (_QUOTED_LOCK_KEY.search(block) and self._held_keys)):
             return block
         return b"\n".join(b"" if self._skips(line) else line for line in block.split(b"\n"))
 
@@ -113,7 +124,7 @@ class ImportGuard:
         fields = json.loads(text)
         name = fields.get("key", fields.get("delete"))
         key = bytes_of(name, fields.get("key_encoding", "utf-8"))
-        has_record = "value" in fields and key.endswith(KEY_SUFFIX)
+        has_record = "value" in fields and any(each in key for each in _RECORD_MARKS)
         value = bytes_of(fields["value"], fields.get("encoding", "utf-8")) if has_record else None
         if not self.protects(key, value):
             return False

@@ -167,8 +167,8 @@ def print_preview(plan: Plan, max_listed: int) -> Totals:
         print(f"Leaving {keys} that an interrupted run restored and a client has changed since.")
     if plan.skipped:
         print(f"Skipped {counted(plan.skipped, 'key')} with a TTL or lease.")
-    if plan.skipped_schedules.count:
-        print_note(plan.skipped_schedules.describe())
+    if plan.skipped_records.count:
+        print_note(plan.skipped_records.describe())
     return Totals(count, size_bytes)
 
 

@@ -16,7 +16,7 @@ from enum import IntEnum
 from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple, Self
 
-from anchor.cli.undo.coordination import SkippedKeys, is_schedule
+from anchor.cli.undo.coordination import SkippedKeys, is_record
 from anchor.client.entries import Difference
 from anchor.conventions.text import printable
 from anchor.conventions.units import format_size
@@ -100,9 +100,9 @@ class Plan:
     ``skipped`` counts the expiring keys that are left alone, which include those of locks.
     """
 
-    def __init__(self, *, includes_schedules: bool = False) -> None:
-        self.includes_schedules = includes_schedules
-        self.skipped_schedules = SkippedKeys()
+    def __init__(self, *, includes_records: bool = False) -> None:
+        self.includes_records = includes_records
+        self.skipped_records = SkippedKeys()
         self.states = bytearray()
         self.skipped = 0
         self._file = tempfile.SpooledTemporaryFile(MEMORY_BYTES)  # noqa: SIM115 - see __exit__
@@ -124,7 +124,7 @@ class Plan:
         if is_skipped(difference):
             self.skipped += 1
         elif self.spares(difference.key, difference.old, difference.new):
-            self.skipped_schedules.add(difference.key)
+            self.skipped_records.add(difference.key)
         else:
             old = difference.old
             self.add(difference.key, None if old is None else old.value, difference.new)
@@ -146,8 +146,8 @@ class Plan:
         self._append(b"".join((header, key, details, value or b"")))
 
     def spares(self, key: bytes, *states: Entry | None) -> bool:
-        """Return whether a key with these states is left alone because it is a schedule's."""
-        return not self.includes_schedules and is_schedule(key, *states)
+        """Return whether a key with these states is left alone as a coordination record."""
+        return not self.includes_records and is_record(key, *states)
 
     def _append(self, record: bytes) -> None:
         try:

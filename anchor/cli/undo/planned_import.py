@@ -113,7 +113,7 @@ def import_changes(
     includes_all = "--include-coordination" in request.switches
     with (
         tempfile.SpooledTemporaryFile(MEMORY_BYTES) as spool,
-        Plan(includes_schedules=includes_all) as plan,
+        Plan(includes_records=includes_all) as plan,
     ):
         wanted = Input(content, renaming, spool)
         on_read()
@@ -133,7 +133,7 @@ def import_changes(
             elif _is_current(state, entry):
                 unchanged += 1
             elif not includes_all and guard.protects(key, state.value):
-                plan.skipped_schedules.add(key)
+                plan.skipped_records.add(key)
             else:
                 plan.add(key, state.value, entry, state.expiry)
                 made_permanent += bool(entry and entry.expires and not state.expiry)

@@ -95,7 +95,7 @@ def undo(client: Client, request: RunSubcommand) -> int:
     title += f" of run {run_id}" if run_id else ""
     title += f" in {_show_prefix(prefix)}" if prefix else ""
     with (
-        Plan(includes_schedules="--include-coordination" in request.switches) as plan,
+        Plan(includes_records="--include-coordination" in request.switches) as plan,
         closing(RunChanges(run_id)) as own,
     ):
         changed: Iterable[Difference]
@@ -109,7 +109,7 @@ def undo(client: Client, request: RunSubcommand) -> int:
             return fail(subject, problem, ERROR)
         if run_id and end and not own.revisions and not is_restricted:
             return fail(subject, f"found no change of run {run_id} in these revisions", ERROR)
-        if is_restricted and not (plan or plan.skipped or plan.skipped_schedules.count):
+        if is_restricted and not (plan or plan.skipped or plan.skipped_records.count):
             return fail(subject, "found no change to a key that you may read", ERROR)
         revert_all = arguments_for(request, "revert", "PREFIX", "--to", str(before))
         wording = Wording(
@@ -172,7 +172,7 @@ def _revert_to(
         conflict_advice=f"run it again with --to {revision} for a new preview",
         resume_advice=f"run it again with --to {revision} to finish",
     )
-    with Plan(includes_schedules="--include-coordination" in request.switches) as plan:
+    with Plan(includes_records="--include-coordination" in request.switches) as plan:
         if problem := _fill(plan, changed):
             return fail(subject, problem, ERROR)
         checker = RevertChecker(client, plan, current, prefix)
@@ -239,9 +239,9 @@ SUBCOMMANDS = {
         undo, (1, _MAX_WORDS),
         "Shows a preview, asks, and writes the earlier values as a new change. If one of the keys "
         "was changed again since, undo names it, changes nothing and exits with 4. Keys with a TTL "
-        "or lease, which include locks, and schedules are skipped. Up to 128 keys and 3 MiB are "
-        "written atomically; after an interruption of a larger undo, run it again (see "
-        "'help undo').",
+        "or lease, which include locks, and the records of schedules and rollouts are skipped. Up "
+        "to 128 keys and 3 MiB are written atomically; after an interruption of a larger undo, run "
+        "it again (see 'help undo').",
         options=UNDO_OPTIONS, switches=(COORDINATION_SWITCH, DRY_RUN_SWITCH, YES_SWITCH),
         check=_check_undo, what_to_check="with --dry-run",
     ),
@@ -249,9 +249,9 @@ SUBCOMMANDS = {
         revert, (0, 1),
         "Shows a preview, asks, restores the keys that were changed or deleted since POINT, and "
         "deletes those that were created. If the prefix changes after the preview, revert changes "
-        "nothing and exits with 4. Keys with a TTL or lease, which include locks, and schedules "
-        "are skipped. Up to 128 keys and 3 MiB are written atomically; after an interruption of a "
-        "larger revert, run it again (see 'help undo').",
+        "nothing and exits with 4. Keys with a TTL or lease, which include locks, and the records "
+        "of schedules and rollouts are skipped. Up to 128 keys and 3 MiB are written atomically; "
+        "after an interruption of a larger revert, run it again (see 'help undo').",
         options=REVERT_OPTIONS,
         switches=(ALL_SWITCH, COORDINATION_SWITCH, DRY_RUN_SWITCH, YES_SWITCH),
         check=_check_revert, has_prefix=True, what_to_check="with --dry-run",

@@ -18,12 +18,12 @@ const PARALLEL_REQUESTS = 3;
  */
 
 /**
- * Return the `steps`, the numbers of expiring keys `skipped` and of `schedules`, and whether the
- * plan `isRestricted` to the readable keys or `isTooLarge` for one transaction. `scope` has `key`,
- * `prefix` or neither.
+ * Return the `steps`, the numbers of expiring keys `skipped`, of `schedules` and of the records of
+ * `rollouts`, and whether the plan `isRestricted` to the readable keys or `isTooLarge` for one
+ * transaction. `scope` has `key`, `prefix` or neither.
  */
 export async function planUndo(revision, scope, signal) {
-  const counts = { skipped: 0, schedules: 0 };
+  const counts = { skipped: 0, schedules: 0, rollouts: 0 };
   const plan = { revision, steps: [], ...counts, isRestricted: false, isTooLarge: false };
   const query = { ...scope, from: revision - 1, to: revision, readable: true };
   let bytes = 0;
@@ -39,6 +39,10 @@ export async function planUndo(revision, scope, signal) {
       const key = fromJson(name, key_encoding);
       if (isSchedule(key, before) || isSchedule(key, after)) {
         plan.schedules++;
+        continue;
+      }
+      if (isRolloutRecord(key, before) || isRolloutRecord(key, after)) {
+        plan.rollouts++;
         continue;
       }
       plan.steps.push({ key, before, after, state: "pending" });
@@ -94,6 +98,17 @@ function isSchedule(key, entry) {
   if (!key.endsWith(".ticks")) return false;
   try {
     return Array.isArray(JSON.parse(entry.value).claimed);
+  } catch {
+    return false;
+  }
+}
+
+/** A revived attempt would stop a rollout, and a deleted failure would let a bad change spread. */
+function isRolloutRecord(key, entry) {
+  if (!/\/(attempts|proven)\/[^/]+$/.test(key)) return false; // The others are on sessions.
+  try {
+    const { prefixes, revision, content } = JSON.parse(entry.value);
+    return Boolean(prefixes) && Number.isInteger(revision) && typeof content === "string";
   } catch {
     return false;
   }
