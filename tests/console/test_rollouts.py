@@ -1,8 +1,6 @@
 """The Rollouts view, against real ``sync`` processes and the output of ``rollout``."""
 
-import hashlib
 import json
-import os
 import subprocess
 from contextlib import ExitStack
 
@@ -10,6 +8,7 @@ import pytest
 from playwright.sync_api import expect
 
 from anchor.client import Client
+from anchor.conventions.rollouts import Attempt, Status, encode
 from tests.cluster.processes import command
 from tests.console.clusters import post
 from tests.console.tabs import MARKUP, assert_fits
@@ -99,7 +98,7 @@ def test_a_host_that_died_in_its_turn_is_listed_as_failed(tabs, cluster, client,
     host.kill()
     eventually("its status expires", lambda: not list(client.items("died/hosts/")))
     page.reload()
-    expect_states(page, node, "died", ["failed"])
+    expect(table_of(page, "died")).to_contain_text("failed")
     expect(table_of(page, "died")).to_contain_text("the host died")
 
 
@@ -113,14 +112,22 @@ def test_a_restricted_user_sees_the_rollouts_that_it_may_read(tabs, secure_clust
     page = tabs.open(node, "rollouts", token=token)
     expect(page.get_by_role("heading", level=2)).to_have_text(["fleet/mine"])
     expect(page.get_by_role("cell")).to_have_text(["web1:/a", "7", "current", ""])
-    expect(page.get_by_text("You may not read “fleet-secret/”")).to_be_visible()
 
 
-def test_the_digest_is_sha256_at_every_padding(tabs, cluster):
-    messages = [os.urandom(size) for size in (*range(130), 10_000)]
-    script = """async (messages) => {
-      const { sha256 } = await import("./lib/sha256.js");
-      return messages.map((bytes) => sha256(Uint8Array.from(bytes)));
-    }"""
-    digests = tabs.open(cluster.nodes[0]).evaluate(script, [list(each) for each in messages])
-    assert digests == [hashlib.sha256(each).hexdigest() for each in messages]
+def test_a_broken_host_links_to_the_change_whose_undo_skips_the_records(tabs, cluster, client):
+    host, prefixes = "web1:/a", {"linked-app/": "digest"}
+    revision = client.put("linked-app/mode", "bad").revision
+    failure = Attempt("1" * 16, host, revision, prefixes, [*prefixes], error="no", version=revision)
+    record = client.put(f"linked/attempts/{failure.id}", encode(failure)).revision
+    status = Status(host, "broken", 1, "the previous content fails too", prefixes, failure.id)
+    client.put(f"linked/hosts/{host}", encode(status))
+    page = tabs.open(cluster.nodes[0], "rollouts?prefix=linked")
+    expect(page.get_by_role("cell")).to_have_text([host, "1", "broken", status.error])
+    expect(page.get_by_text("failed", exact=True)).to_be_visible()
+    page.get_by_role("link", name=f"revision {revision}").click()
+    expect(page.get_by_role("button", name="Undo…")).to_be_visible()
+
+    page = tabs.open(cluster.nodes[0], f"history?revision={record}")
+    page.get_by_role("button", name="Undo…").click()
+    expect(page.get_by_role("dialog")).to_contain_text("1 rollout record")
+    expect(page.get_by_role("dialog")).to_contain_text("nothing left to undo")

@@ -9,14 +9,15 @@ import { printable } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
 import { formatCount, plural } from "../../lib/format.js";
 import { parseSpelling, spell } from "../../lib/keys.js";
-import { digestOf, findRollouts, readRollout } from "./requests.js";
-import { survey } from "./survey.js";
+import { href } from "../../lib/links.js";
+import { findRollouts, readRollout } from "./requests.js";
+import { isObstacle, survey } from "./survey.js";
 
 const RELOAD_MS = 1000;
 const MAX_ROLLOUTS = 20;
 const SEARCH_REST = 20; // times the duration of a search, which bounds its load on a large store
 const TONES = new Map(
-  Object.entries({ current: "good", applying: "info", held: "warn", failed: "bad" }),
+  Object.entries({ current: "good", applying: "info", held: "warn", failed: "bad", broken: "bad" }),
 );
 const COLUMNS = [
   { label: "Host", cell: ({ host }) => h("span.mono", printable(host)) },
@@ -28,7 +29,6 @@ const COLUMNS = [
 /** Show the rollouts whose names start with the URL's prefix in `root`. */
 export function mount(root, context) {
   const parameter = () => context.params.get("prefix") ?? "";
-  const knownDigests = new Map();
   let search = null;
 
   async function load(signal) {
@@ -40,7 +40,7 @@ export function mount(root, context) {
     const { names, isComplete } = search;
     const { revision } = await getJson("/revision", { signal });
     const reading = { user: context.user, revision, signal };
-    const loadOne = (name) => loadRollout(name, knownDigests, reading);
+    const loadOne = (name) => loadRollout(name, reading);
     const rollouts = await Promise.all(names.slice(0, MAX_ROLLOUTS).map(loadOne));
     return {
       rollouts: rollouts.filter(({ hosts }) => hosts.length),
@@ -66,15 +66,8 @@ export function mount(root, context) {
   });
 }
 
-async function loadRollout(name, knownDigests, reading) {
-  const records = await readRollout(name, reading);
-  const all = [...records.statuses, ...records.failures];
-  const digests = new Map();
-  for (const prefix of new Set(all.flatMap(({ prefixes }) => Object.keys(prefixes)))) {
-    digests.set(prefix, await digestOf(prefix, knownDigests, reading));
-  }
-  const unreadable = [...digests.keys()].filter((prefix) => digests.get(prefix) === null);
-  return { name: spell(name), hosts: survey(records, digests), unreadable };
+async function loadRollout(name, reading) {
+  return { name: spell(name), hosts: survey(await readRollout(name, reading)) };
 }
 
 function render({ rollouts, isComplete, prefix }) {
@@ -95,17 +88,17 @@ function noRollouts(prefix) {
   return emptyState({ icon: "rollout", title: "No rollouts", text }, example);
 }
 
-function rolloutCard({ name, hosts, unreadable }) {
+function rolloutCard({ name, hosts }) {
   const count = (wanted) => hosts.filter(({ state }) => state === wanted).length;
   const isCurrent = count("current") === hosts.length;
-  const state = count("failed") ? "failed" : isCurrent ? "current" : "waiting";
+  const state = hosts.some(isObstacle) ? "failed" : isCurrent ? "current" : "waiting";
   const actions = badge(state, TONES.get(state));
   const subtitle = `${formatCount(count("current"))} of ${plural(hosts.length, "host")} current`;
-  const prefixes = unreadable.map((prefix) => `“${printable(prefix)}”`).join(", ");
-  const caveat = `You may not read ${prefixes}, so a state may refer to earlier keys.`;
+  const revision = hosts.find(({ change }) => change)?.change;
+  const link = revision && h("a", { href: href("history", { revision }) }, `revision ${revision}`);
   return card(
     { key: `/${name}`, title: name, subtitle, actions, flush: true },
     table({ label: `Hosts of ${name}`, columns: COLUMNS, rows: hosts, key: ({ host }) => host }),
-    prefixes && h("p.muted.small.rollouts-caveat", caveat),
+    link && h("p.small.rollouts-change", "The failed change is ", link, "."),
   );
 }
