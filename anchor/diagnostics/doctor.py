@@ -31,17 +31,23 @@ CONFIRMATION_SECONDS = 1.5  # the pause before a provisional problem is checked 
 
 
 def examine(
-    inspection: Inspection, node_id: str, may_read: Callable[[bytes], bool], *, with_reports: bool
+    inspection: Inspection,
+    node_id: str,
+    may_read: Callable[[bytes], bool],
+    rollouts: dict[str, object],
+    *,
+    with_reports: bool,
 ) -> dict[str, object]:
     """Return the findings as a JSON object. Blocks the greenlet, for 8.5 s at worst.
 
-    The result names only keys for which ``may_read`` is true.
+    The result names only keys for which ``may_read`` is true. ``rollouts`` is the result of
+    ``find_failed_rollouts``.
     """
-    cluster = _collect(inspection, node_id, may_read)
+    cluster = _collect(inspection, node_id, may_read, rollouts)
     findings = run_checks(cluster)
     if any(finding.is_provisional for _, finding in findings):
         gevent.sleep(CONFIRMATION_SECONDS)
-        cluster = _collect(inspection, node_id, may_read)
+        cluster = _collect(inspection, node_id, may_read, rollouts)
         findings = run_checks(cluster)
     document: dict[str, object] = {
         "result": max(finding.result for _, finding in findings).name.lower(),
@@ -57,8 +63,14 @@ def run_checks(cluster: Cluster) -> list[tuple[str, Finding]]:
     return [(name, finding) for name, check in CHECKS.items() for finding in check(cluster)]
 
 
-def _collect(inspection: Inspection, node_id: str, may_read: Callable[[bytes], bool]) -> Cluster:
+def _collect(
+    inspection: Inspection,
+    node_id: str,
+    may_read: Callable[[bytes], bool],
+    rollouts: dict[str, object],
+) -> Cluster:
     cluster = Cluster(node_id, inspection.collect(TOPIC, None, REPORT_TIMEOUT_SECONDS))
     for document in cluster.documents.values():
         hide_unreadable_key(document.get("history"), may_read)
+    cluster.local = {**cluster.local, "rollouts": rollouts}
     return cluster

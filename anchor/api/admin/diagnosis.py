@@ -37,6 +37,7 @@ def get_cluster(store: Store, _req: falcon.Request, resp: falcon.Response) -> No
 def get_findings(store: ApiStore, req: falcon.Request, resp: falcon.Response) -> None:
     """Run the checks. With ``reports=true``, also return what they were given."""
     from anchor.diagnostics.doctor import examine  # noqa: PLC0415 - rare
+    from anchor.diagnostics.failed_rollouts import find_failed_rollouts  # noqa: PLC0415 - rare
 
     query = parse_query(req.query_string.encode("latin-1"), ("reports",))
     reports = query.get("reports", b"false")
@@ -46,6 +47,7 @@ def get_findings(store: ApiStore, req: falcon.Request, resp: falcon.Response) ->
         store.admin.inspection,
         store.state.member_id,
         lambda key: caller_permissions(store).may_read(single_key_range(key)),
+        find_failed_rollouts(store),
         with_reports=reports == b"true",
     )
     send(json_response(document), resp)

@@ -11,6 +11,7 @@ from anchor.diagnostics.checks import (
     configuration,
     disks,
     history,
+    rollouts,
     security,
     timing,
     witness,
@@ -43,5 +44,6 @@ CHECKS: Mapping[str, Callable[[Cluster], list[Finding]]] = {
     "backups": backups.check_backups,
     "archive": backups.check_archive,
     "restore": backups.check_restore,
+    "rollouts": rollouts.check_rollouts,
 }
 """The checks in the order of their findings. Scripts rely on the names."""

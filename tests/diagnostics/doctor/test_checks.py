@@ -46,6 +46,7 @@ TOKEN = {
     "origin": None,
 }
 TOKENS = {"count": 30, "first": [TOKEN]}
+FAILED_ROLLOUT = {"name": "rollouts/it's", "host": "web1:/a", "state": "broken"}
 PROBLEMS = [
     ("quorum", "FAIL", {"node2": "unreachable", "node3": "unreachable"}),
     ("quorum", "FAIL", {"*.status.leader_id": None}),
@@ -105,6 +106,7 @@ PROBLEMS = [
     ("restore", "FAIL", {"node2.status.archive": checked(failure="why")}),
     ("restore", "WARN", {"*.status.archive": checked(age_seconds=90_001)}),
     ("restore", "WARN", {"*.status.archive": checked(), "*.status.uptime_seconds": 3601}),
+    ("rollouts", "WARN", {"node1.rollouts": {"failed": [FAILED_ROLLOUT]}}),
 ]
 
 
@@ -183,7 +185,7 @@ def test_a_passing_state_is_checked_again(monkeypatch):
     monkeypatch.setattr(doctor, "CONFIRMATION_SECONDS", 0)
     rounds = [reports_with({"*.status.leader_id": None}), reports_with({})]
     inspection = type("Inspection", (), {"collect": lambda *_: rounds.pop(0)})()
-    assert doctor.examine(inspection, "node1", bool, with_reports=False)["result"] == "pass"
+    assert doctor.examine(inspection, "node1", bool, {}, with_reports=False)["result"] == "pass"
 
 
 @pytest.mark.system

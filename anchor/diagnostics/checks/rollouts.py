@@ -1,0 +1,30 @@
+"""Checks that no rollout below ``rollouts/`` has failed."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from anchor.conventions.rollouts import BROKEN
+from anchor.conventions.text import printable
+from anchor.diagnostics.deployments import client_command
+from anchor.diagnostics.findings import Finding, Fix, Result, passed
+
+if TYPE_CHECKING:
+    from anchor.diagnostics.findings import Cluster
+
+_SHOWN_CHARACTERS = 200
+
+
+def check_rollouts(cluster: Cluster) -> list[Finding]:
+    """Name each failed rollout. That is a warning, because the cluster itself is well."""
+    search = cluster.local.get("rollouts", {})
+    findings = []
+    for each in search.get("failed", ()):
+        name, host = (printable(each[field], _SHOWN_CHARACTERS) for field in ("name", "host"))
+        kind = "the broken host " if each["state"] == BROKEN else ""
+        command = client_command(cluster, "rollout", each["name"])
+        fix = Fix("See the error, the change and how to take it back", command)
+        message = f"the rollout '{name}' has failed on {kind}{host}"
+        findings.append(Finding(Result.WARN, message, fix=fix))
+    caveat = "" if search.get("is_complete") else ", but could not read all; 'rollout' lists them"
+    return findings or passed(f"found no failed rollout below rollouts/{caveat}")

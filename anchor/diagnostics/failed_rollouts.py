@@ -1,0 +1,85 @@
+"""Finds the failed rollouts below ``rollouts/`` in the local state, with the caller's permissions.
+
+It reads one page of records, and one page of each of a few prefixes.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import defaultdict
+from contextlib import suppress
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from anchor.conventions.rollouts import (
+    TURN,
+    USUAL_PREFIX,
+    Attempt,
+    Status,
+    digest_of,
+    host_states,
+    parse_record,
+)
+from anchor.fsm import ListedKey, ListQuery
+from anchor.node.consistency import Consistency
+from anchor.replica.errors import NodeError
+from anchor.security.permissions import prefix_range
+
+if TYPE_CHECKING:
+    from anchor.node.store import Store
+
+MAX_KEYS = 5000
+_MAX_ROLLOUTS = 20
+_MAX_PREFIXES = 20
+_TIMEOUT_SECONDS = 1.0
+
+
+def find_failed_rollouts(store: Store) -> dict[str, object]:
+    """Return the ``failed`` rollouts, and whether the search ``is_complete``."""
+    query = ListQuery(USUAL_PREFIX, with_values=True, within=(prefix_range(USUAL_PREFIX),))
+    values, end = _read_page(store, query)
+    statuses: dict[bytes, list[Status]] = defaultdict(list)
+    failures: dict[bytes, list[Attempt]] = defaultdict(list)
+    for root, record in filter(None, map(parse_record, values, values.values())):
+        if end and end.startswith(root):  # Some of its records may be missing.
+            continue
+        if isinstance(record, Status):
+            statuses[root].append(record)
+        elif isinstance(record, Attempt):
+            turn = root + TURN + os.fsencode(record.id)
+            if record.error or (turn not in values and store.reads.may_read(turn)):
+                failures[root].append(record.ended())
+
+    reported = (root for root, hosts in statuses.items() if any(each.is_obstacle for each in hosts))
+    current: dict[str, str | None] = {}
+    failed = []
+    for root in sorted({*failures, *reported}):
+        # For a prefix that cannot be read here, the newest status has the best digest.
+        records: list[Attempt | Status] = [*failures[root]]
+        records += sorted(statuses[root], key=lambda each: each.version)
+        digests = {prefix: digest for each in records for prefix, digest in each.prefixes.items()}
+        for prefix in islice(digests.keys() - current.keys(), _MAX_PREFIXES - len(current)):
+            current[prefix] = _current_digest(store, os.fsencode(prefix))
+        digests = {prefix: current.get(prefix) or digest for prefix, digest in digests.items()}
+        hosts = host_states(statuses[root], failures[root], digests)
+        if host := next((each for each in hosts if each.is_obstacle), None):
+            failed.append({"name": os.fsdecode(root[:-1]), "host": host.host, "state": host.state})
+    return {"failed": failed[:_MAX_ROLLOUTS], "is_complete": end is None}
+
+
+def _current_digest(store: Store, prefix: bytes) -> str | None:
+    if not store.reads.may_read(prefix):
+        return None
+    values, end = _read_page(store, ListQuery(prefix, with_values=True))
+    if end is not None:
+        return None
+    return digest_of({key.removeprefix(prefix): value for key, value in values.items()})
+
+
+def _read_page(store: Store, query: ListQuery) -> tuple[dict[bytes, bytes], bytes | None]:
+    """Return the values, and the key after which some are missing, or None."""
+    with suppress(NodeError):
+        page = store.reads.keys(query, MAX_KEYS, Consistency.STALE, _TIMEOUT_SECONDS)
+        keys = (each for each in page.keys if isinstance(each, ListedKey))
+        return {each.name: each.entry.value for each in keys if each.entry}, page.next_after
+    return {}, b""

@@ -1,0 +1,41 @@
+"""``doctor`` names a failed rollout to those who may read its records."""
+
+from dataclasses import replace
+
+import pytest
+
+from anchor.conventions.rollouts import Attempt, digest_of, encode
+from tests.cluster.harness.secure import new_token, running_secure_cluster
+from tests.diagnostics.doctor.fixing import failing, wait_for
+from tests.security.pki import create_pki
+
+pytestmark = pytest.mark.system
+
+ATTEMPT = Attempt("1", "web1:/a", 2, {"app/": digest_of({b"v": b"bad"})}, ["app/"])
+
+
+def test_a_rollout_has_failed_from_the_death_of_a_host_until_the_keys_change(tmp_path):
+    def put(key, value):
+        assert node.request("PUT", f"/kv/{key}", value.encode())[0] == 200
+
+    with running_secure_cluster(create_pki(tmp_path / "pki", "node1"), 1) as cluster:
+        [node] = cluster.nodes
+        admin = node.token
+        owner = new_token(node, "owner", "rollouts/eu/", sees_state=True)["token"]
+        other = new_token(node, "other", "rollouts/us/", sees_state=True)["token"]
+        put("app/v", "bad")
+        put("rollouts/eu/shop/turn/1", "")
+        put("rollouts/eu/shop/attempts/1", encode(ATTEMPT))
+        put("rollouts/malformed/attempts/1", encode(replace(ATTEMPT, changed=[[]])))
+        assert "rollouts" not in failing(node)
+        node.request("DELETE", "/kv/rollouts/eu/shop/turn/1")
+        node.token = other
+        assert "rollouts" not in failing(node)
+        for token in (owner, admin):
+            node.token = token
+            wait_for(node, "rollouts", "warn", "'rollouts/eu/shop' has failed on web1")
+        put("app/v", "good")
+        assert "rollouts" not in failing(node)
+        for name in "abc":
+            put(f"rollouts/{name}", "x" * 600_000)
+        wait_for(node, "rollouts", "pass", "could not read all")
