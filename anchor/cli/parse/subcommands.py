@@ -70,9 +70,7 @@ SUBCOMMANDS = _by_name(
     Entry("coordinate.locks", "locks [PREFIX]", "show who holds locks, and how many wait"),
     Entry("coordinate.cron", "cron NAME SCHEDULE -- COMMAND...", "run a command on a schedule"),
     Entry("configure.sync", "sync PREFIX... --to PATH [-- COMMAND...]", "keep a file up to date"),
-    Entry(
-        "configure.rollout", "rollout NAME [--wait TIME]", "show or await the hosts of a rollout"
-    ),
+    Entry("configure.rollout", "rollout [NAME] [--wait TIME]", "show, await or retry a rollout"),
     Entry("discover.register", "register NAME ADDRESS [-- COMMAND...]", "announce a service"),
     Entry("discover.services", "services [NAME]", "list the instances of services"),
     Entry("read_write.txn", "txn [FILE]", "run an atomic, conditional transaction"),

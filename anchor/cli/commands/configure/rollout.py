@@ -1,8 +1,4 @@
-"""The ``rollout`` subcommand, which shows the hosts of a rollout and waits for its outcome.
-
-A status counts only if its digests are those of the current keys. One from before a ``put`` or an
-``undo`` therefore means neither success nor failure.
-"""
+"""The ``rollout`` subcommand, which lists rollouts, and shows, awaits or retries one."""
 
 from __future__ import annotations
 
@@ -11,55 +7,76 @@ import time
 from typing import TYPE_CHECKING
 
 from anchor.cli.options import value_types
-from anchor.cli.options.options import OWN, Option
+from anchor.cli.options.loader import did_you_mean
+from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand, check_name
+from anchor.cli.remote.history import arguments_for
 from anchor.cli.terminal.errors import fail, print_note
 from anchor.cli.terminal.output import ERROR, OK, table, write, write_json
+from anchor.cli.undo.dialog import show_origin
 from anchor.client import ClientError, Compacted
 from anchor.client.clock import clock
 from anchor.client.core.backoff import retry
 from anchor.client.core.responses import is_transient
-from anchor.conventions.rollouts import CURRENT, FAILED, WAITING, Status, root_of, state_of
-from anchor.delivery.rollout.survey import survey
+from anchor.conventions.rollouts import BROKEN, CURRENT, USUAL_PREFIX, WAITING, root_of, state_of
+from anchor.conventions.text import counted, printable
+from anchor.delivery.rollout.survey import Survey, delete_failures, find_rollouts, if_available
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
     from anchor.cli.parse.actions import RunSubcommand
+    from anchor.cli.parse.subcommands import CommandLine
     from anchor.client import Client
+    from anchor.conventions.rollouts import Status
+    from anchor.delivery.rollout.survey import Cause
 
 _POLL_SECONDS = 0.25
+_MAX_NAMED_HOSTS = 5
 _FIELDS = ("host", "revision", "state", "error")
-_NO_HOSTS = "no host is running with this --rollout name"
 
 
 def run(client: Client, plan: RunSubcommand) -> int:
-    """Print the hosts, after any wait."""
-    wait_seconds = plan.seconds("wait")
-    hosts = _await_outcome(client, root_of(plan.operands[0]), clock() + (wait_seconds or 0))
-    state = state_of(hosts)
-    rows = [{name: getattr(each, name) for name in _FIELDS} for each in hosts]
+    """Print the hosts, after any retry and wait."""
+    if not plan.operands:
+        return _list_rollouts(client, plan)
+    name = plan.operands[0]
+    if "--retry" in plan.switches:
+        count = delete_failures(client, root_of(name))
+        print_note(f"cleared {counted(count, 'failure')}" if count else "no attempt has failed")
+    survey, min_hosts = Survey(client, root_of(name)), plan.options.get("min-hosts", 1)
+    hosts = _await_outcome(survey, min_hosts, clock() + (plan.seconds("wait") or 0))
+    state, vanished = state_of(hosts, min_hosts), survey.vanished_hosts()
+    obstacle = next((each for each in hosts if each.is_obstacle), None)
+    cause = survey.cause_of(obstacle) if obstacle else None
+    rows = [
+        {key: getattr(each, key) for key in _FIELDS} for each in survey.with_last_changes(hosts)
+    ]
     if plan.as_json:
-        write_json({"state": state, "hosts": rows})
-    elif hosts:
-        cells = [[cell or None for cell in row.values()] for row in rows]
-        write(os.fsencode(table([name.upper() for name in _FIELDS], cells)))
-    elif wait_seconds is None:
-        print_note(_NO_HOSTS)
-    if wait_seconds is None or state == CURRENT:
-        return OK
-    if state == FAILED:
-        first = next(each for each in hosts if each.is_obstacle)
-        reason = f"failed on {first.host}: {first.error}; correct or undo the change"
+        change = _cause_as_json(plan, cause) if cause else None
+        write_json({"state": state, "hosts": rows, "vanished": vanished, "change": change})
     else:
-        behind = sum(each.state != CURRENT for each in hosts)
-        reason = f"{behind} of {len(hosts)} hosts lack the current keys" if hosts else _NO_HOSTS
-        reason = f"--wait expired: {reason}"
-    return fail(f"rollout {plan.operands[0]}", reason, ERROR)
+        _write_table([row | {"revision": row["revision"] or None} for row in rows])
+    if vanished:
+        print_note(f"warning: {_some_of(vanished)} stopped or lost contact during the wait")
+
+    code, is_waiting = OK, "wait" in plan.options
+    if is_waiting and obstacle:
+        code = fail(f"rollout {name}", f"failed on {obstacle.host}: {obstacle.error}", ERROR)
+    elif is_waiting and state == WAITING:
+        reason = "; ".join(_shortfalls(hosts, min_hosts)) if hosts else _no_hosts(client, name)
+        code = fail(f"rollout {name}", f"--wait expired: {reason}", ERROR)
+    elif not (hosts or plan.as_json):
+        print_note(_no_hosts(client, name))
+    if obstacle and (is_waiting or not plan.as_json):
+        print_note("\n".join(_advice(plan, obstacle, cause)))
+    return code
 
 
-def _await_outcome(client: Client, root: bytes, deadline: float) -> list[Status]:
+def _await_outcome(survey: Survey, min_hosts: int, deadline: float) -> list[Status]:
     while True:
-        hosts = retry(lambda: survey(client, root), _is_retryable, until=deadline)
-        if clock() >= deadline or state_of(hosts) != WAITING:
+        hosts = retry(survey.read, _is_retryable, until=deadline)
+        if clock() >= deadline or state_of(hosts, min_hosts) != WAITING:
             return hosts
         time.sleep(_POLL_SECONDS)
 
@@ -68,19 +85,135 @@ def _is_retryable(error: ClientError) -> bool:
     return is_transient(error) or isinstance(error, Compacted)
 
 
+def _list_rollouts(client: Client, plan: RunSubcommand) -> int:
+    rows = []
+    for name in find_rollouts(client, USUAL_PREFIX):
+        row: dict[str, object] = {"name": name, "state": "unknown", "hosts": None, "current": None}
+        with if_available():  # The user may not read every rollout's prefixes.
+            hosts = Survey(client, root_of(name)).read()
+            current = sum(each.state == CURRENT for each in hosts)
+            row |= {"state": state_of(hosts), "hosts": len(hosts), "current": current}
+        rows.append(row)
+    if plan.as_json:
+        write_json({"rollouts": rows})
+    elif rows:
+        _write_table(rows)
+    else:
+        print_note("there is no rollout below rollouts/; give the NAME of any other")
+    return OK
+
+
+def _write_table(rows: Sequence[Mapping[str, object]]) -> None:
+    if rows:
+        headings = [name.upper() for name in rows[0]]
+        write(os.fsencode(table(headings, [[*row.values()] for row in rows])))
+
+
+# --- Explanations ---
+
+
+def _some_of(hosts: Sequence[str]) -> str:
+    more = len(hosts) - _MAX_NAMED_HOSTS
+    names = printable(", ".join(hosts[:_MAX_NAMED_HOSTS]))
+    return f"{names} and {more} more" if more > 0 else names
+
+
+def _no_hosts(client: Client, name: str) -> str:
+    hint, prefix = "", USUAL_PREFIX.decode()
+    with if_available():
+        if known := find_rollouts(client, USUAL_PREFIX):
+            hint = did_you_mean(name.rstrip("/"), known) or "; 'rollout' lists the names"
+            if prefix + name in known:
+                hint = f"; did you mean {prefix}{name}?"
+    return f"no host is running with this --rollout name{hint}"
+
+
+def _shortfalls(hosts: Sequence[Status], min_hosts: int) -> Iterator[str]:
+    if len(hosts) < min_hosts:
+        yield f"found {counted(len(hosts), 'host')}, but --min-hosts is {min_hosts}"
+    if behind := [each.host for each in hosts if each.state != CURRENT]:
+        yield f"{len(behind)} of {len(hosts)} hosts lack the current keys ({_some_of(behind)})"
+    if broken := [each.host for each in hosts if each.state == BROKEN]:
+        yield f"repair or stop each broken host ({_some_of(broken)})"
+
+
+def _advice(plan: RunSubcommand, obstacle: Status, cause: Cause | None) -> Iterator[str]:
+    host = printable(obstacle.host)
+    if obstacle.state == BROKEN:
+        yield (
+            f"{host} is broken: it fails with its previous keys too. Repair it, or stop it and "
+            "retry. After a retry, the other hosts go first."
+        )
+    elif cause is None:
+        yield f"The keys have not changed. Correct the template or the command of {host}."
+    if cause:
+        yield from _describe_cause(plan, cause)
+    if obstacle.attempt:
+        yield f"To try again: {_command(plan, 'rollout', plan.operands[0], '--retry')}"
+
+
+def _describe_cause(plan: RunSubcommand, cause: Cause) -> Iterator[str]:
+    origin = show_origin(cause.last) if cause.last else ""
+    yield f"The failed change is revision {cause.revision}{origin}."
+    if cause.first:
+        if cause.first.revision != cause.revision:
+            yield f"It began with revision {cause.first.revision}{show_origin(cause.first)}."
+        yield from (f"To take it back: {each}" for each in _revert_commands(plan, cause))
+    elif cause.good:
+        yield (
+            "The last good keys are no longer in the history. Correct the keys, or, if there is an "
+            "archive, take the change back with:"
+        )
+        yield from (f"  {each}" for each in _revert_commands(plan, cause, "--archive", "LOCATION"))
+    else:
+        yield "No earlier keys are known to work. Correct the keys, the template or the command."
+
+
+def _revert_commands(plan: RunSubcommand, cause: Cause, *flags: str) -> list[str]:
+    flags = ("--to", str(cause.good), *flags)
+    return [_command(plan, "revert", prefix, *flags) for prefix in cause.prefixes]
+
+
+def _command(plan: RunSubcommand, subcommand: str, operand: str, *flags: str) -> str:
+    words = (*flags, "--", operand) if operand.startswith("-") else (operand, *flags)
+    return arguments_for(plan, subcommand, *words)
+
+
+def _cause_as_json(plan: RunSubcommand, cause: Cause) -> dict[str, object]:
+    return {
+        "revision": cause.revision,
+        "author": cause.last.author if cause.last else None,
+        "message": cause.last.message if cause.last else None,
+        "commands": _revert_commands(plan, cause) if cause.first else [],
+    }
+
+
+def _check(line: CommandLine) -> Iterator[str]:
+    yield from check_name(line)
+    options = line.flags.options
+    if not line.operands and ("wait" in options or "--retry" in line.flags.switches):
+        yield "rollout: --wait and --retry need a NAME; 'rollout' lists the names"
+    if "min-hosts" in options and "wait" not in options:
+        yield "rollout: --min-hosts needs --wait; use --wait 0 to check once"
+
+
 SUBCOMMANDS = {
     "rollout": Subcommand(
-        run, (1, 1),
-        "Lists each host that runs sync or exec with --rollout NAME, with the revision that it has "
-        "applied, its state and its last error. The states are current, waiting, applying, failed, "
-        "and held (by another host's failure). The next change, such as an undo, resumes a failed "
-        "rollout; to retry the same change, run 'del --prefix NAME/attempts/'. Needs read access "
-        "to NAME/ and to the hosts' prefixes.",
+        run, (0, 1),
+        "Lists each host that runs sync or exec with --rollout NAME, with the revision of its "
+        "keys' last change, its state and its last error. The states are current, waiting, "
+        "applying, failed, held (by another host's failure) and broken (it fails with good keys "
+        "too). After a failure, it names the change and the command that takes it back. Without "
+        "NAME, it lists the rollouts below rollouts/. Needs read access to NAME/ and to the hosts' "
+        "prefixes.",
         options=(
             Option("wait", "TIME", value_types.milliseconds(0, 86_400_000, default_unit_ms=1000),
                    OWN, "exit with 0 once all hosts have the current keys, and with 1 on a failure "
                    "or after this time, such as 10m"),
+            Option("min-hosts", "N", value_types.integer(1, 1_000_000), OWN,
+                   "with --wait, also wait until at least this many hosts are running"),
         ),
-        check=check_name,
+        switches=(switch("retry", "try a failed change again; needs write access to NAME/"),),
+        check=_check,
     ),
 }  # fmt: skip
