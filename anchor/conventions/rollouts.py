@@ -9,7 +9,7 @@
     has an error, or if ``turn/ID`` does not exist.** A host that dies therefore leaves a failure,
     with no assumption about time.
 ``proven/DIGEST``
-    The last ``Version`` that worked on a host, for the prefix whose name has this digest.
+    The last ``Version`` that worked on a host. The digest is that of a prefix and a kind of host.
 
 The values are JSON. They never hold a key's value, to which their readers may have no right.
 """
@@ -119,9 +119,9 @@ def root_of(name: str) -> bytes:
     return os.fsencode(name).rstrip(b"/") + b"/"
 
 
-def proven_key(root: bytes, prefix: str) -> bytes:
+def proven_key(root: bytes, kind: str, prefix: str) -> bytes:
     """Return the key of a prefix's proven version."""
-    return root + PROVEN + hashlib.sha256(os.fsencode(prefix)).hexdigest()[:32].encode()
+    return root + PROVEN + hashlib.sha256(os.fsencode(f"{kind} {prefix}")).hexdigest()[:32].encode()
 
 
 def encode(record: Status | Attempt | Version) -> str:

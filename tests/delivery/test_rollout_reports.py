@@ -50,7 +50,7 @@ class Records:
 
     def prove(self):
         version = Version(self.keys().digests, self.keys().revision)
-        self.client.put(proven_key(self.root, self.app), encode(version))
+        self.client.put(proven_key(self.root, "sync", self.app), encode(version))
 
     def write(self, key, record):
         fields = json.loads(encode(record))

@@ -102,7 +102,7 @@ class Fleet:
         self._client = client
         self._root = root
         self._proven_keys = {
-            each: proven_key(root, f"{kind} {each}") for each in map(os.fsdecode, prefixes)
+            each: proven_key(root, kind, each) for each in map(os.fsdecode, prefixes)
         }
         self._watch: Config[bytes] | None = None
 

@@ -129,7 +129,8 @@ class Rollout:
         """Keep the keys of each attempt, because a compaction may discard them."""
         revisions = {each.revision for each in attempts} & self._earlier.keys()
         seen = {each.revision: keys for each in attempts if each.has_input(keys.digests)}
-        self._earlier = {each: self._earlier[each] for each in revisions} | seen
+        self._earlier = {each: self._earlier[each] for each in revisions}
+        self._earlier.update(seen)
 
     def _keys_of(self, newest: Input, version: Version) -> Input | None:
         """Return an earlier version, with the newest keys of the prefixes that it does not have."""
@@ -218,6 +219,8 @@ class Rollout:
             self._apply(keys)
         except DeliveryError as error:
             self._revert()
+            if isinstance(error, StoppedError):
+                raise
             self._fault = str(error)
             self._fail(None)
 

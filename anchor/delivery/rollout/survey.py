@@ -17,6 +17,7 @@ from anchor.conventions.rollouts import (
     ATTEMPTS,
     CURRENT,
     HOSTS,
+    PROVEN,
     Attempt,
     Status,
     Version,
@@ -24,7 +25,6 @@ from anchor.conventions.rollouts import (
     decode,
     host_states,
     parse_record,
-    proven_key,
 )
 from anchor.delivery.rollout.fleet import last_change, read_attempts, read_hosts
 from anchor.delivery.source import read_input
@@ -158,10 +158,10 @@ class Survey:
 
     def _render_failure(self, host: Status) -> Attempt:
         """Describe keys that a host cannot render, and with which it thus makes no attempt."""
-        values = (self._client.get(proven_key(self._root, each)) for each in host.prefixes)
-        proven = filter(None, (decode(Version, value or b"") for value in values))
+        records = (decode(Version, each.value) for each in self._client.items(self._root + PROVEN))
+        proven = (each for each in records if each and each.prefixes.keys() == host.prefixes.keys())
         earlier = (each for each in proven if not agree(each.prefixes, host.prefixes))
-        good = next(earlier, Version(revision=host.revision))
+        good = max(earlier, key=lambda each: each.revision, default=Version(revision=host.revision))
         has_applied_them = host.revision and host.revision == host.version
         return Attempt(
             revision=self._revision, version=host.version,
