@@ -89,7 +89,7 @@ def test_version_prints_the_name_and_version() -> None:
 def test_help_goes_to_standard_output_even_in_ascii() -> None:
     result = run("--help", PYTHONIOENCODING="ascii")
     assert result.returncode == 0
-    assert result.stdout.startswith(b"anchor: a small")
+    assert result.stdout.startswith(b"anchor: a strongly")
 
 
 def test_no_arguments_suggests_a_local_cluster() -> None:

@@ -9,7 +9,19 @@ from pathlib import Path
 import pytest
 
 SOURCE = Path(__file__).resolve().parents[2] / "anchor"
-PACKAGES = ("api", "cli", "client", "etcd", "node", "replica", "tui")
+PACKAGES = (
+    "api",
+    "cli",
+    "client",
+    "delivery",
+    "discovery",
+    "formats",
+    "runner",
+    "etcd",
+    "node",
+    "replica",
+    "tui",
+)
 
 PHRASE = re.compile(
     r"nothing (\w+ ){0,3}(was|has been) \w+|did nothing|had no effect|outcome is unknown"

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor import delivery, discovery
 from anchor.cli import commands
 from anchor.cli.commands import dispatch
 from anchor.cli.commands.backups import snapshot
@@ -439,10 +438,10 @@ def test_every_subcommand_handler_can_be_loaded() -> None:
 
 
 def test_the_table_lists_every_declared_subcommand_with_its_module() -> None:
+    prefix = f"{commands.__name__}."
     declared = {
-        name: prefix + module.name
-        for package, prefix in ((commands, ""), (delivery, "delivery."), (discovery, "discovery."))
-        for module in pkgutil.iter_modules(package.__path__)
-        for name in getattr(import_module(f"{package.__name__}.{module.name}"), "SUBCOMMANDS", ())
+        name: module.name.removeprefix(prefix)
+        for module in pkgutil.walk_packages(commands.__path__, prefix)
+        for name in getattr(import_module(module.name), "SUBCOMMANDS", ())
     }
     assert declared == {name: entry.module for name, entry in subcommands.ALL_SUBCOMMANDS.items()}
