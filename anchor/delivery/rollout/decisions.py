@@ -175,7 +175,8 @@ class Situation:
     def _may_retry(self, own: Attempt) -> bool:
         if self.host.has_content:
             return own.may_retry and not self._must_revert
-        return not self.last_good
+        # A new process holds once, which lets it start from its cache instead.
+        return bool(self.host.held_by) and not self.last_good
 
     @property
     def _must_revert(self) -> bool:
@@ -278,7 +279,8 @@ class Situation:
         """Return whether a failure was deleted, and its host is about to try again."""
         if not self.host.held_by or self._failures:
             return False
-        failed = (each for each in self.statuses() if each.attempt == self.host.held_by)
+        peers = (each for each in self.statuses() if each.host != self.host.name)
+        failed = (each for each in peers if each.attempt == self.host.held_by)
         return any(each.state == FAILED and each.revision for each in failed)
 
     def _awaits_proof_of_other_prefixes(self) -> bool:

@@ -198,11 +198,12 @@ class Rollout:
         elif action is Action.TAKE_LAST_GOOD:
             if good := situation.last_good and self._keys_of(keys, situation.last_good):
                 revision = self._fleet.last_change(good.revision)
-                self._apply_without_attempt(good)
+                self._apply_without_attempt(replace(good, revision=revision))
                 self._good = Version(good.digests, good.revision)
                 self._status = replace(self._status, revision=revision)
             self._wake()
         else:
+            keys = replace(keys, revision=self._status.version)  # which the target logs
             if action is Action.ATTEMPT:
                 self._attempt(situation, keys, is_retry=failure is not None)
             else:
@@ -246,8 +247,7 @@ class Rollout:
                 is_harmless = isinstance(error, CheckError) and bool(self._fault)
                 if not self._target.has_content:
                     self._fault = failure.error
-                is_in_doubt = bool(self._fault) or not attempt.changed
-                failure = replace(failure, may_retry=is_in_doubt and not is_retry)
+                failure = replace(failure, may_retry=bool(self._fault) and not is_retry)
                 self._outcome = attempt if is_harmless else failure
                 self._replaced = [own] if own and not (is_harmless and is_retry) else []
             self._record_outcome()
@@ -306,7 +306,7 @@ class Rollout:
             self._publish(BROKEN, self._fault)
             raise DeliveryError(f"{self._fault}; this host keeps trying")
         reason = failure.reason if is_own else f"the change failed on {failure.host}"
-        state, self._held_by = (FAILED, "") if is_own else (HELD, failure.id)
+        state, self._held_by = FAILED if is_own else HELD, failure.id
         if self._fault:
             self._fleet.unwatch_attempts()
         if self._fault and self._target.has_content:
