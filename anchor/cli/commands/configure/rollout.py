@@ -166,7 +166,7 @@ def _describe_cause(plan: RunSubcommand, cause: Cause) -> Iterator[str]:
         )
         yield from (f"  {each}" for each in _revert_commands(plan, cause, "--archive", "LOCATION"))
     else:
-        yield "No good keys were found in the history. Correct the keys, the template or the command."
+        yield "The history has no good keys. Correct the keys, the template or the command."
 
 
 def _revert_commands(plan: RunSubcommand, cause: Cause, *flags: str) -> list[str]:
