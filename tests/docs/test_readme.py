@@ -86,7 +86,8 @@ def check_usage(shell: list[str], voters_up: int) -> None:
     assert yaml.safe_load(file) == {"db": {"host": "db1"}}
     assert variable == "db1"
     register, services = commands("Register a service")
-    with Terminal(f"exec {register}", command=shell) as terminal:
+    # Opening the terminal makes it the controlling one, without which Ctrl-C sends no signal.
+    with Terminal(f"exec {register} <$(tty)", command=shell) as terminal:
         terminal.shows("registered 127.0.0.1:8080")
         assert "127.0.0.1:8080" in subprocess.check_output([*shell, services], text=True)
         terminal.type("\x03")
