@@ -230,3 +230,24 @@ def test_only_malformed_values_count_as_no_keys(rendered, tmp_path, source):
         == b""
     )
     assert rendered("{{ keys.pool }}" + source, prefixes | {b"app/": {b"pool": b"5"}}) == "5"
+
+
+@pytest.mark.parametrize(
+    ("prefixes", "count"),
+    [
+        ({b"services/web/": {b"1": at("a")}, b"app/": {b"db/host": b"x"}}, 1),
+        ({b"services/web/": {}}, 1),
+        ({b"services/web-": {b"a/1": at("a")}}, 1),
+        ({b"/skydns/internal/web/": {b"1": at("a")}}, 1),
+        ({b"services/web/": {}, b"services/api/": {}}, 0),
+        ({b"services/": {}}, 0),
+        ({b"services/staging/": {b"web/1": at("a")}}, 0),
+        ({b"/skydns/internal/": {}}, 0),
+    ],
+)
+def test_a_service_that_no_prefix_covers_is_empty_with_one_warning(prefixes, count, tmp_path):
+    warnings = []
+    template = Template(tmp_path / "app.j2", warn_of_skipped, warn=warnings.append)
+    template.path.write_text("{{ services.api }} {{ 'db' in services }}")
+    assert [template.render(Input(1, prefixes)) for _ in range(2)] == [b"[] False"] * 2
+    assert ["services/api/" in each for each in warnings] == [True] * count

@@ -27,6 +27,7 @@ class Services(Mapping[str, list[dict[str, Any]]]):
 
     def __init__(self, keys: Input) -> None:
         self.skipped: dict[bytes, str] = {}  # why each key that was looked at is no instance
+        self.uncovered: set[str] = set()  # the names looked up that no prefix can have
         self._input = keys
         self._parsed: dict[str, list[dict[str, Any]]] = {}
 
@@ -63,6 +64,28 @@ class Services(Mapping[str, list[dict[str, Any]]]):
 
     def __getitem__(self, name: object) -> list[dict[str, Any]]:
         name = str(name)
+        covering = (self._covers(prefix, name) for prefix in self._input.prefixes)
+        if name not in self._values and not any(covering):
+            self.uncovered.add(name)
+        return self._instances_of(name)
+
+    def _covers(self, prefix: bytes, service: str) -> bool:
+        """Return whether a prefix is that of the service, or seems to be a root of services."""
+        *directories, start = f"/{os.fsdecode(prefix)}".split("/")
+        if directories[-1] == service:
+            return True
+        if not service.startswith(start):
+            return False
+        if f"{directories[-1]}/" == instances.PREFIX:
+            return True
+        keys = self._input.prefixes[prefix]
+        for name in (name for name in keys if b"/" in name):
+            with suppress(ValueError):
+                instances.parse(prefix + name, keys[name], prefix)
+                return True
+        return not keys and not prefix.startswith(instances.PREFIX.encode())
+
+    def _instances_of(self, name: str) -> list[dict[str, Any]]:
         if name not in self._parsed:
             found = []
             for key, (value, prefix) in sorted(self._values.get(name, {}).items()):
@@ -78,7 +101,7 @@ class Services(Mapping[str, list[dict[str, Any]]]):
         return self._parsed[name]
 
     def __contains__(self, name: object) -> bool:
-        return bool(self[name])
+        return bool(self._instances_of(str(name)))
 
     def __iter__(self) -> Iterator[str]:
         return iter([name for name in sorted(self._values) if self[name]])  # ``skip`` needs all

@@ -61,7 +61,10 @@ class Template:
         on_skipped: Callable[[dict[bytes, str]], object],
         *,
         allows_empty: bool = False,
+        warn: Callable[[str], object] = lambda _: None,
     ) -> None:
+        self._warn = warn
+        self._uncovered: set[str] = set()  # the services that ``warn`` was told about
         self._on_skipped = on_skipped
         self.path = Path(path)
         self._allows_empty = allows_empty
@@ -79,6 +82,7 @@ class Template:
             if not keys.is_past:
                 self._on_skipped(dict(sorted(services.skipped.items() - self._skipped.items())))
                 self._skipped = services.skipped
+                self._warn_of_uncovered(services)
         names = (prefix + name for prefix, names in keys.prefixes.items() for name in names)
         is_empty = services.skipped and all(name in services.skipped for name in names)
         if is_empty and not texts.is_used and not self._allows_empty:
@@ -87,6 +91,15 @@ class Template:
                 "--allow-empty would write it without any"
             )
         return output
+
+    def _warn_of_uncovered(self, services: Services) -> None:
+        for name in sorted(services.uncovered - self._uncovered):
+            self._uncovered.add(name)
+            shown = printable(name, 80)
+            self._warn(
+                f"the template uses the service {shown}, which no prefix covers, so it is empty; "
+                f"add its prefix, such as services/{shown}/"
+            )
 
     def _render(self, keys: _Keys, services: Services) -> bytes:
         try:
