@@ -13,7 +13,12 @@ from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.operations import TIMEOUT_SECONDS
 from anchor.client.core.operations.factories import Factories
-from anchor.client.discovery.blocking import Registration, Service, close_registrations
+from anchor.client.discovery.blocking import (
+    FloorService,
+    Registration,
+    Service,
+    close_registrations,
+)
 from anchor.client.discovery.handles import TTL_SECONDS
 from anchor.client.endpoints import parse_endpoints
 from anchor.client.entries import Difference, HistoryChange
@@ -181,6 +186,7 @@ class Client(Closing):
         name: str,
         *,
         prefix: str = PREFIX,
+        min_healthy: float | str | None = None,
         on_change: Callable[[tuple[Instance, ...]], object] | None = None,
         on_error: Callable[[ClientError], object] | None = None,
     ) -> Service:
@@ -188,9 +194,15 @@ class Client(Closing):
 
         ``on_change`` is called with the instances after later changes. Malformed values are logged
         and skipped. Raises ClientError if the keys cannot be loaded.
+
+        While less than the share ``min_healthy`` (``"50%"`` or 0.5) is healthy, the instances that
+        failed or were lost most recently stay listed, up to that share.
         """
         reject_async(on_change)
-        return Service(self.config, name, prefix, on_change, on_error)
+        arguments = self.config, name, prefix, on_change, on_error
+        if min_healthy is None:
+            return Service(*arguments)
+        return FloorService(self._operations, min_healthy, *arguments)
 
     def close(self) -> None:
         """Close the registrations, delete the sessions and close idle connections.

@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING
 from anchor.client import ClientError
 from anchor.client.clock import clock
 from anchor.client.core.backoff import OUTAGE_SECONDS, Delays
-from anchor.delivery.source import Source, warn_of_empty
+from anchor.delivery.source import Source, warn_of_empty, warn_of_floor
 from anchor.delivery.target import DeliveryError, StoppedError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
+    from fractions import Fraction
 
     from anchor.client import Client
     from anchor.delivery.rollout.host import Rollout
@@ -40,11 +41,12 @@ class Reconciler:
         *,
         rollout: Rollout | None = None,
         debounce_seconds: float | None = None,
+        min_healthy: Fraction | None = None,
     ) -> None:
         """``reporter`` gets each error that does not repeat the last one."""
         self._client, self._target, self._reporter = client, target, reporter
         self._debounce_seconds = DEBOUNCE_SECONDS if debounce_seconds is None else debounce_seconds
-        self._source = Source(client, prefixes, self._on_change, self._report)
+        self._source = Source(client, prefixes, self._on_change, self._report, min_healthy)
         self._keys: Input | None = None  # of the last step
         self._changed = threading.Event()
         self._woken = threading.Event()
@@ -73,6 +75,7 @@ class Reconciler:
             self._await_quiet()
         previous, self._keys = self._keys, self._source.read()
         warn_of_empty(self._keys, previous, self._reporter.warning)
+        warn_of_floor(self._keys, previous, self._reporter.warning)
         return self._keys
 
     def _deliver(self, keys: Input) -> None:

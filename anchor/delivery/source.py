@@ -9,12 +9,16 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from anchor.client import Refused
+from anchor.client.discovery.listing import Listing, if_permitted, read_listing
+from anchor.client.sync_io import run_sync
+from anchor.conventions.instance_states import state_prefix
 from anchor.conventions.rollouts import digest_of
 from anchor.conventions.text import printable
 from anchor.formats.keys import Keys
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
+    from fractions import Fraction
 
     from anchor.client import Client, ClientError, HistoryChange
     from anchor.client.config.blocking import Config
@@ -30,8 +34,11 @@ class Input(Keys):
 
     @cached_property
     def digests(self) -> dict[str, str]:
-        """For each prefix, a digest of its names and values."""
-        return {os.fsdecode(prefix): digest_of(keys) for prefix, keys in self.prefixes.items()}
+        """For each prefix, a digest of its stored names and values, which no floor changes."""
+        return {
+            os.fsdecode(prefix): digest_of(keys.stored if isinstance(keys, Listing) else keys)
+            for prefix, keys in self.prefixes.items()
+        }
 
     @property
     def empty_prefixes(self) -> set[bytes]:
@@ -48,20 +55,39 @@ def warn_of_empty(keys: Input, previous: Input | None, warn: Callable[[str], obj
         warn(f"the prefix '{printable(os.fsdecode(prefix), 200)}' {state}{consequence}")
 
 
+def warn_of_floor(keys: Input, previous: Input | None, warn: Callable[[str], object]) -> None:
+    """Say when a floor begins or ceases to keep instances, or cannot be applied."""
+    for prefix, listing in keys.prefixes.items():
+        if isinstance(listing, Listing):
+            before = previous and previous.prefixes[prefix]
+            for message in listing.news_since(before if isinstance(before, Listing) else None):
+                warn(message)
+
+
 def last_changes(client: Client, prefixes: Sequence[bytes], revision: int) -> list[HistoryChange]:
     """Return each prefix's last retained change up to a revision. Raises ClientError."""
     return [each for prefix in prefixes for each in client.log(prefix, until=revision, limit=1)]
 
 
-def read_input(client: Client, prefixes: Sequence[bytes], revision: int | None = None) -> Input:
+def read_input(
+    client: Client,
+    prefixes: Sequence[bytes],
+    revision: int | None = None,
+    min_healthy: Fraction | None = None,
+) -> Input:
     """Read the prefixes at a revision, or else at the current one. Raises ClientError."""
     found: dict[bytes, Mapping[bytes, bytes]] = {}
     is_past = revision is not None
     for prefix in prefixes:
-        items = client.items(prefix, revision=revision)
         found.pop(prefix, None)  # The last mention of a prefix counts.
-        found[prefix] = {entry.key[len(prefix) :]: entry.value for entry in items}
-        revision = items.revision
+        if min_healthy:
+            operations = client._operations  # noqa: SLF001 - not for applications
+            listing = run_sync(read_listing(operations, prefix, min_healthy, revision))
+            found[prefix], revision = listing, listing.revision
+        else:
+            items = client.items(prefix, revision=revision)
+            found[prefix] = {entry.key[len(prefix) :]: entry.value for entry in items}
+            revision = items.revision
     return Input(revision or 0, found, is_past)
 
 
@@ -74,6 +100,7 @@ class Source:
         prefixes: Sequence[bytes],
         on_change: Callable[[], object],
         on_error: Callable[[ClientError], object],
+        min_healthy: Fraction | None = None,
     ) -> None:
         self.prefixes = prefixes
         self._client = client
@@ -81,14 +108,17 @@ class Source:
         self._on_error = on_error
         self._mirrors: list[Config[bytes]] = []
         self._last: Input | None = None
+        self._min_healthy = min_healthy
+        self._unopened_records = [*map(state_prefix, prefixes)] if min_healthy else []
+        self._records: list[Config[bytes]] = []
+        self._is_outdated = False  # whether a mirror has changed since the floor was read
 
     def read(self) -> Input:
         """Return the newest keys that are known. Raises ClientError."""
         for prefix in self.prefixes[len(self._mirrors) :]:
-            mirror = self._client.config(
-                prefix, on_change=lambda _: self._on_change(), on_error=self._on_error
-            )
-            self._mirrors.append(mirror)
+            self._mirrors.append(self._open(prefix))
+        if self._min_healthy:
+            return self._read_with_floor()
         snapshots = [mirror.snapshot() for mirror in self._mirrors]
         mirrored = dict(zip(self.prefixes, snapshots, strict=True))
         if len(snapshots) == 1:
@@ -97,6 +127,23 @@ class Source:
         if self._last is None or self._last.prefixes != mirrored:
             self._last = read_input(self._client, self.prefixes)
         return self._last
+
+    def _read_with_floor(self) -> Input:
+        while self._unopened_records:
+            with if_permitted():
+                self._records.append(self._open(self._unopened_records[-1]))
+            self._unopened_records.pop()
+        if self._last is None or self._is_outdated:
+            self._last, self._is_outdated = None, False  # A read that fails is repeated.
+            self._last = read_input(self._client, self.prefixes, min_healthy=self._min_healthy)
+        return self._last
+
+    def _open(self, prefix: bytes) -> Config[bytes]:
+        def on_change(_update: object) -> None:
+            self._is_outdated = True
+            self._on_change()
+
+        return self._client.config(prefix, on_change=on_change, on_error=self._on_error)
 
     def has_changed_within(self, seconds: float) -> bool:
         """Return whether the last change may be this recent, by our clock. Raises ClientError."""
@@ -109,5 +156,5 @@ class Source:
 
     def close(self) -> None:
         """Stop mirroring."""
-        for mirror in self._mirrors:
+        for mirror in self._mirrors + self._records:
             mirror.close()

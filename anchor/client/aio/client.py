@@ -15,7 +15,7 @@ from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.operations import TIMEOUT_SECONDS
 from anchor.client.core.operations.factories import Factories
-from anchor.client.discovery.aio import Registration, Service, close_registrations
+from anchor.client.discovery.aio import FloorService, Registration, Service, close_registrations
 from anchor.client.discovery.handles import TTL_SECONDS
 from anchor.client.endpoints import parse_endpoints
 from anchor.client.entries import Difference, HistoryChange
@@ -115,11 +115,15 @@ class Client(
         name: str,
         *,
         prefix: str = PREFIX,
+        min_healthy: float | str | None = None,
         on_change: Callable[[tuple[Instance, ...]], object] | None = None,
         on_error: Callable[[ClientError], object] | None = None,
     ) -> Service:
         """Return a view for ``async with`` or ``await``; see ``anchor.client.Client.service``."""
-        return Service(self.config, name, prefix, on_change, on_error)
+        arguments = self.config, name, prefix, on_change, on_error
+        if min_healthy is None:
+            return Service(*arguments)
+        return FloorService(self, min_healthy, *arguments)
 
     async def close(self) -> None:
         """See :meth:`anchor.client.Client.close`."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import os
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self
@@ -11,7 +12,9 @@ from typing import TYPE_CHECKING, Any, Self
 from anchor.client.config.aio import Config, TaskRuntime
 from anchor.client.config.mirror import sleep
 from anchor.client.core.awaitable import AsyncClosing, AwaitsToSelf
+from anchor.client.discovery.floor_view import BaseFloorService
 from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
+from anchor.client.discovery.listing import if_permitted
 from anchor.client.discovery.manager import WAIT_SECONDS, RegistrationManager
 
 if TYPE_CHECKING:
@@ -122,3 +125,32 @@ class Service(BaseService[Config[bytes]], AsyncClosing):
     async def close(self) -> None:
         """Stop the updates. The last instances remain readable."""
         await self._config.close()
+
+
+class FloorService(BaseFloorService[Config[bytes]], Service):
+    """A ``Service`` with ``min_healthy``."""
+
+    def __init__(self, *arguments: Any) -> None:  # noqa: ANN401 - those of the base class
+        super().__init__(*arguments)
+        self._loading = asyncio.Lock()
+
+    async def __aenter__(self) -> Self:
+        async with self._loading, contextlib.AsyncExitStack() as on_failure:
+            if self._listing is None:
+                await self._config
+                on_failure.push_async_callback(self.close)
+                with if_permitted():
+                    self._records = await self._open_records()
+                await self._load()
+                on_failure.pop_all()
+        return self
+
+    async def close(self) -> None:
+        await super().close()
+        if self._records is not None:
+            await self._records.close()
+
+    async def _report(self, _update: object) -> None:
+        async with self._loading:
+            if inspect.isawaitable(result := await self._refresh()):
+                await result

@@ -5,12 +5,16 @@ from __future__ import annotations
 import atexit
 import contextlib
 import os
+import threading
 import time
 from typing import TYPE_CHECKING, Any, Self
 
 from anchor.client.clock import clock
 from anchor.client.config.blocking import Config, Stopped, ThreadRuntime, reject_async
+from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.discovery.floor_view import BaseFloorService
 from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
+from anchor.client.discovery.listing import if_permitted
 from anchor.client.discovery.manager import WAIT_SECONDS, RegistrationManager
 from anchor.client.sync_io import Closing, run_sync
 
@@ -139,3 +143,30 @@ class Service(BaseService[Config[bytes]], Closing):
     def close(self) -> None:
         """Stop the updates. The last instances remain readable."""
         self._config.close()
+
+
+class FloorService(BaseFloorService[Config[bytes]], Service):
+    """A ``Service`` with ``min_healthy``."""
+
+    def __init__(self, *arguments: Any) -> None:  # noqa: ANN401 - those of the base class
+        self._loading = threading.Lock()
+        reset_after_fork(self)
+        with contextlib.ExitStack() as on_failure, self._loading:
+            super().__init__(*arguments)
+            on_failure.callback(self.close)
+            with if_permitted():
+                self._records = self._open_records()
+            run_sync(self._load())
+            on_failure.pop_all()
+
+    def forked(self) -> None:
+        self._loading = threading.Lock()
+
+    def close(self) -> None:
+        super().close()
+        if self._records is not None:
+            self._records.close()
+
+    def _report(self, _update: object) -> None:
+        with self._loading, contextlib.suppress(Stopped):
+            run_sync(self._refresh())

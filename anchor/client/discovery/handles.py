@@ -16,7 +16,7 @@ from anchor.conventions import instances
 from anchor.settings import MAX_MESSAGE_BYTES
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
     from anchor.client.core.operations import Operations
@@ -188,10 +188,13 @@ class BaseService(Generic[ConfigT]):
     def _instances_in(self, snapshot: ConfigSnapshot[bytes]) -> tuple[Instance, ...]:
         tree, found = self._latest
         if tree is not tree_of(snapshot):
-            self._parsed = parsed = {item: self._parse_once(item) for item in snapshot.items()}
-            found = tuple(each for each in parsed.values() if not isinstance(each, ValueError))
+            found = self._parse_all(snapshot.items())
             self._latest = tree_of(snapshot), found
         return found
+
+    def _parse_all(self, items: Iterable[tuple[bytes, bytes]]) -> tuple[Instance, ...]:
+        self._parsed = parsed = {item: self._parse_once(item) for item in items}
+        return tuple(each for each in parsed.values() if not isinstance(each, ValueError))
 
     def _parse_once(self, item: tuple[bytes, bytes]) -> Instance | ValueError:
         if (known := self._parsed.get(item)) is not None:

@@ -35,6 +35,7 @@ from anchor.delivery.source import read_input
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
+    from fractions import Fraction
 
     from anchor.client import Client
     from anchor.client.config.blocking import Config
@@ -91,13 +92,14 @@ class Fleet:
         prefixes: Sequence[bytes],
         *,
         kind: str,
+        min_healthy: Fraction | None = None,
     ) -> None:
         """Hosts of one ``kind`` share proofs. Others may ignore a key that breaks this host."""
         self.presence = Presence(client, root, host)
         self.turn = Turn(client, root, host, limit)
         self.read_hosts = partial(read_hosts, client, root)
         self.read_attempts = partial(read_attempts, client, root)
-        self.read_keys = partial(read_input, client, prefixes)
+        self.read_keys = partial(read_input, client, prefixes, min_healthy=min_healthy)
         self.last_change = partial(last_change, client, prefixes)
         self._client = client
         self._root = root

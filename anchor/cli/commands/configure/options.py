@@ -84,6 +84,7 @@ def rollout_of(client: Client, plan: RunSubcommand) -> Rollout | None:
     root, host = root_of(plan.options["rollout"]), f"{socket.gethostname()}:{place}"
     prefixes = [*map(os.fsencode, plan.operands)]
     kind = plan.subcommand + os.path.basename(plan.options.get("template", ""))  # noqa: PTH119 - may be text
-    fleet = Fleet(client, root, host, plan.options.get("parallel", 1), prefixes, kind=kind)
+    limit, share = plan.options.get("parallel", 1), plan.options.get("min-healthy")
+    fleet = Fleet(client, root, host, limit, prefixes, kind=kind, min_healthy=share)
     setup = hashlib.sha256(ascii((plan.command, plan.options.get("check"))).encode()).hexdigest()
     return Rollout(fleet, setup, starts_without_turn=is_exec)

@@ -25,6 +25,7 @@ from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.terminal.errors import fail, warn_of_skipped
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK
+from anchor.conventions.floor import parse_share
 from anchor.conventions.text import printable
 from anchor.delivery.file_target import FileReconciler, FileTarget
 from anchor.delivery.files import Destination, explained, render
@@ -61,7 +62,7 @@ def sync(client: Client, plan: RunSubcommand) -> int:
         with explained(path):
             journal = Journal(Destination(path, options.get("mode"), is_directory=is_directory))
         target = FileTarget(
-            journal=journal, render=_renderer(plan), check=options.get("check", ""),
+            journal=journal, render=_renderer(plan, reporter), check=options.get("check", ""),
             command=command_of(plan), supervisor=supervisor, reporter=reporter,
             timeout_seconds=plan.seconds("command-timeout") or COMMAND_SECONDS,
             allows_empty="--allow-empty" in plan.switches,
@@ -75,6 +76,7 @@ def sync(client: Client, plan: RunSubcommand) -> int:
                 reporter,
                 rollout=rollout,
                 debounce_seconds=plan.seconds("debounce"),
+                min_healthy=options.get("min-healthy"),
             )
             with contextlib.closing(reconciler):
                 reconciler.start(supervisor.finish, once="--once" in plan.switches)
@@ -86,12 +88,17 @@ def sync(client: Client, plan: RunSubcommand) -> int:
     return exit_by_signal(supervisor.stop_signal) if supervisor.stop_signal else OK
 
 
-def _renderer(plan: RunSubcommand) -> Callable[[Input], Content]:
+def _renderer(plan: RunSubcommand, reporter: StderrReporter) -> Callable[[Input], Content]:
     if "template" in plan.options:
         from anchor.delivery.templates.template import Template  # noqa: PLC0415 - it loads Jinja2
 
         allows_empty = "--allow-empty" in plan.switches
-        return Template(plan.options["template"], warn_of_skipped, allows_empty=allows_empty).render
+        return Template(
+            plan.options["template"],
+            warn_of_skipped,
+            allows_empty=allows_empty,
+            warn=reporter.warning,
+        ).render
     return partial(render, plan.options["format"], typed=TYPED_SWITCH.flag in plan.switches)
 
 
@@ -162,6 +169,9 @@ SUBCOMMANDS = {
                    "it checks the installed content, and the old one is put back if it fails"),
             Option("command-timeout", "TIME", value_types.milliseconds(1, 86_400_000, 1000), OWN,
                    "stop the check or COMMAND after this time, as a failure (default: 2m)"),
+            Option("min-healthy", "PERCENT", parse_share, OWN,
+                   "while less than this share of a service is healthy, fill it up with the "
+                   "instances that failed or were lost most recently"),
             DEBOUNCE_OPTION,
             *ROLLOUT_OPTIONS,
         ),

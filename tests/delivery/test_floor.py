@@ -1,0 +1,80 @@
+"""Which instances a floor keeps after a history of arrivals and departures."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+from anchor.conventions.floor import Event, kept_instances, may_keep, parse_share
+from anchor.conventions.instance_states import FAILING, HEALTHY, LOST, MAINTENANCE, InstanceState
+from anchor.conventions.instances import Instance
+
+STATES = {"up": HEALTHY, "lose": LOST, "fail": FAILING, "maintain": MAINTENANCE, "stop": None}
+
+
+def kept(story, share="50%"):
+    """Each letter is an instance. ``wait`` lets an hour pass, and ``compact`` drops the events."""
+    now, events, states, started = 0, [], {}, {}
+    for verb, _, names in (step.partition(" ") for step in story.split(", ")):
+        now += 3600 if verb == "wait" else 1
+        if verb == "compact":
+            events.clear()
+        for name in names:
+            if verb == "up":
+                started[name] = datetime.fromtimestamp(now, UTC)
+            if verb == "up" or states[name].state == HEALTHY:
+                events.append(Event(name.encode(), verb == "up", now))
+            instance = Instance("web", name, name, 80, since=started[name])
+            states[name] = InstanceState(name.encode(), instance, STATES[verb], None)
+    known = [each for each in states.values() if each.state]
+    found = kept_instances(known, events, parse_share(share))
+    assert may_keep(known, parse_share(share)) or not found
+    return "".join(sorted(each.instance.id for each in found))
+
+
+@pytest.mark.parametrize(
+    ("story", "expected"),
+    [
+        ("up abcdef, lose abc", ""),
+        ("up abcdef, wait, lose edcba", "ab"),
+        ("up abcdef, fail abc, lose def", "def"),
+        ("up abcdef, lose abcde, wait, lose f", "def"),
+        ("up abcdef, lose abcde, wait, up a", "e"),
+        ("up abcdef, lose abcde, wait, up ab, fail ab", "ab"),
+        ("up abcdef, lose abcde, stop f, up f, stop f, up f", "de"),
+        ("up abcdef, compact, lose abcde", "de"),
+        ("up abcdef, wait, lose abcde, compact", "de"),
+    ],
+)
+def test_the_most_recent_leavers_fill_the_floor(story, expected):
+    assert kept(story) == expected
+
+
+@pytest.mark.parametrize(
+    ("story", "expected"),
+    [
+        ("up abcdef, stop abc, maintain de", ""),
+        ("up abcdef, fail abcde, stop e, maintain d", "c"),
+        ("up abcdef, lose abcde, up g", "e"),
+        ("up abcdef, lose abcde, up gh", ""),
+        ("up a, lose a, up a, lose a, up a", ""),
+        ("up a, lose a, up b, lose b, up c, lose c, up d", ""),
+        ("up ab, lose a, up c, lose b, up d, lose c", ""),
+        ("up ab, lose ab, up cd, stop cd", ""),
+        ("up abcdef, lose abc, wait, stop de", ""),
+        ("up abcdef, lose ab, wait, lose cd, wait, lose ef", "f"),
+        ("up a, wait, lose a, up b, wait, lose b, up c, compact", ""),
+    ],
+)
+def test_stopped_replaced_and_long_lost_instances_do_not_count(story, expected):
+    assert kept(story) == expected
+
+
+@pytest.mark.parametrize(("share", "count"), [("0%", 0), (0.1, 1), ("10.5%", 2), ("100%", 10)])
+def test_the_floor_is_rounded_up_exactly(share, count):
+    assert len(kept("up abcdefghij, lose abcdefghij", share)) == count
+
+
+@pytest.mark.parametrize("share", ["50", "101%", "-1%", 50, True, float("nan")])
+def test_an_ambiguous_or_impossible_share_is_rejected(share):
+    with pytest.raises(ValueError, match="such as 50%"):
+        parse_share(share)
