@@ -24,13 +24,16 @@ a record                    lost
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.conventions import instances
-from anchor.conventions.instances import Instance
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from anchor.conventions.instances import Instance
 
 PREFIX = b"instance-states/"
 STATES = HEALTHY, FAILING, LOST, MAINTENANCE = "healthy", "failing", "lost", "maintenance"
@@ -146,7 +149,7 @@ def states_of(
     return sorted(filter(None, found), key=lambda each: (each.instance.service, each.instance.id))
 
 
-def _state_of(
+def _state_of(  # noqa: PLR0911 - one for each row of the table
     key: bytes, keys: Mapping[bytes, bytes], root: bytes, left_at: Mapping[bytes, datetime]
 ) -> InstanceState | None:
     if key in keys:

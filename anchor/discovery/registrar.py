@@ -20,6 +20,7 @@ from anchor.client import ClientError
 from anchor.client.clock import clock
 from anchor.client.core.backoff import MAX_BACKOFF_SECONDS, Delays
 from anchor.client.discovery.blocking import close_registrations
+from anchor.client.discovery.manager import WAIT_SECONDS
 from anchor.runner.checks import CheckError, Health, check_of
 from anchor.runner.command import describe_exit
 from anchor.runner.supervisor import SERVER, Signal, Supervisor
@@ -38,6 +39,8 @@ DRAIN_SECONDS = 3.0
 ECHO_SECONDS = 0.02
 """Signals this close count as one: timeout(1) signals its child, and then the whole group."""
 
+# As for systemd, these signals are a clean stop. One may reach the command before this process.
+_CLEAN_EXIT_CODES = {0, -signal.SIGTERM, -signal.SIGINT, 128 + signal.SIGTERM, 128 + signal.SIGINT}
 _FIRST_INTERVAL_SECONDS = 0.1
 _POLL_SECONDS = 0.25
 
@@ -58,7 +61,9 @@ class Registrar:
         self._registration: Registration | None = None  # until the credentials can be read
         self._events: queue.SimpleQueue[Signal | Run] = queue.SimpleQueue()  # a stop, or an exit
         self._started = threading.Event()
+        self._opened = threading.Event()
         self._left = threading.Event()
+        self._maintenance: str | None = None  # as last reported
         self._was_registered = self._is_reported = self._is_unhealthy = False
 
     def _has_key(self) -> bool:
@@ -78,7 +83,8 @@ class Registrar:
             self._leave(f"stopped by {signal.Signals(event.number).name}")
             supervisor.stop(self._drain(event))
         else:
-            self._leave(f"the command {describe_exit(event.exit_code)}")
+            is_crash = event.exit_code not in _CLEAN_EXIT_CODES
+            self._leave(f"the command {describe_exit(event.exit_code)}", is_crash=is_crash)
         if run is not None:
             run.wait()
         if self._has_key():
@@ -107,16 +113,22 @@ class Registrar:
             return self._events.get(timeout=seconds)
         return None
 
-    def _leave(self, reason: str) -> None:
+    def _leave(self, reason: str, *, is_crash: bool = False) -> None:
         self._left.set()
         self.reporter.info(f"deregistering: {reason}")
+        if is_crash:  # A command that fails at once must leave a record too.
+            self._opened.wait(WAIT_SECONDS)
         if self._registration is not None:
+            self._registration._has_crashed = is_crash  # noqa: SLF001 - applications raise instead
             self._registration.close(reason)
 
     def _report(self) -> None:
         """Print a line when the registration has begun, or has recovered from an error."""
         if (registration := self._registration) is not None:
             self._was_registered |= registration.is_registered
+            if (reason := registration.maintenance) not in {None, self._maintenance}:
+                self.reporter.info(f"in maintenance: {reason}")
+            self._maintenance = reason
             if self._is_unhealthy or not registration.is_registered or registration.error:
                 self._is_reported = False
             elif not self._is_reported:
@@ -141,6 +153,7 @@ class Registrar:
                     self._report_error(error)
                 reported = repr(error)
                 time.sleep(delays.next())
+        self._opened.set()
         if self.check:
             self._run_checks(self._registration)
         elif not self._left.is_set():
@@ -169,7 +182,7 @@ class Registrar:
                 reasons.add(reason)
                 self._is_unhealthy = True
                 self._is_reported = False  # ``_report`` may miss a short absence of the key.
-                registration.set_healthy(False, f"unhealthy: {reason}")
+                registration._set_failing(f"unhealthy: {reason}", reason + output)  # noqa: SLF001 - it takes the output
                 state = "unhealthy" if health.has_passed else "not healthy yet"
                 self.reporter.warning(f"{state}: {reason}{output}")
             seconds = health.interval_seconds

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from anchor.client import Client
+from anchor.conventions.instance_states import parse_note, state_keys
 from anchor.discovery.registrar import ECHO_SECONDS
 from tests.api.serving import serving
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
@@ -79,6 +80,10 @@ class Service:
     def wait_for_key(self):
         return eventually("the key exists", lambda: self.client.entry(self.key))
 
+    def record(self):
+        key = self.key.encode()
+        return parse_note(key, self.client.get(state_keys(key).record))
+
     def wait_for_removal(self, message):
         eventually("the key is gone", lambda: self.client.get(self.key) is None)
         log = run("log", self.key, ANCHOR_ENDPOINTS=self.endpoint).stdout.decode()
@@ -112,6 +117,7 @@ def test_sigterm_deregisters_and_drains_while_other_signals_only_reach_the_comma
     os.kill(pid, signal.SIGTERM)
     log.wait_for("draining")
     web.wait_for_removal("stopped by SIGTERM")
+    assert web.record() is None
     os.kill(pid, signal.SIGHUP)
     assert next_line(process) == "SIGHUP"
     time.sleep(ECHO_SECONDS)
@@ -138,6 +144,7 @@ def test_the_key_goes_when_the_command_exits_although_its_children_remain(web):
     web.wait_for_key()
     os.write(process.stdin.fileno(), b"42\n")
     web.wait_for_removal("the command exited with 42")
+    assert (web.record().state, web.record().was_healthy) == ("lost", True)
     assert is_running(child)
     os.kill(child, signal.SIGKILL)
     assert process.wait(60) == 42
@@ -165,6 +172,7 @@ def test_the_key_follows_a_check_command_that_leaks_nothing(web):
         return [*map(min, zip(*samples, strict=True))]
 
     log.wait_for("not healthy yet: the check command exited with 1; its output: secret")
+    eventually("the record has the output", lambda: "secret" in str(web.record()))
     assert web.client.get(web.key) is None
     healthy.touch()
     log.wait_for("registered")

@@ -87,6 +87,7 @@ class Registration(BaseRegistration, AwaitsToSelf):
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._note_exit(kind)
         await self.close(exit_reason(kind))
 
     async def wait_registered(self, timeout: float | None = None) -> None:

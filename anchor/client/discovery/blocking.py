@@ -98,6 +98,7 @@ class Registration(BaseRegistration):
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._note_exit(kind)
         self.close(exit_reason(kind))
 
     def wait_registered(self, timeout: float | None = None) -> None:

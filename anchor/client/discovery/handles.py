@@ -10,9 +10,11 @@ from anchor.client.config.follower import check_callable
 from anchor.client.config.mirror import ConfigView, tree_of
 from anchor.client.core.arguments import check_seconds, wrong_type
 from anchor.client.core.sessions import MAX_TTL_SECONDS
-from anchor.client.discovery.manager import DesiredState, Record, log
+from anchor.client.discovery.manager import log
+from anchor.client.discovery.plan import DesiredState, Record
 from anchor.client.errors import ConfigTimeout
 from anchor.conventions import instances
+from anchor.conventions.instance_states import FAILING, HEALTHY, Note
 from anchor.settings import MAX_MESSAGE_BYTES
 
 if TYPE_CHECKING:
@@ -54,7 +56,9 @@ class BaseRegistration:
             raise ValueError(f"ttl must be from 1 to {MAX_TTL_SECONDS:g} seconds, not {ttl}")
         self._ttl_seconds = float(ttl)
         self._manager: RegistrationManager | None = None
-        desired = self._healthy_state() if healthy else DesiredState(None)
+        self._has_crashed = False
+        starting = Note(self.instance, FAILING, datetime.now(UTC), "not healthy yet")
+        desired = self._healthy_state() if healthy else DesiredState(None, note=starting)
         self._record = Record(self.key.encode(), on_error, desired)
 
     def __repr__(self) -> str:
@@ -72,18 +76,35 @@ class BaseRegistration:
         """Why the key cannot be updated, or None. Its ``code`` is "displaced" after a takeover."""
         return self._record.error
 
+    @property
+    def maintenance(self) -> str | None:
+        """The operator's reason while maintenance keeps the instance out, or None."""
+        note = self._record.maintenance
+        return note.output if note else None
+
     def set_healthy(self, healthy: bool, reason: str = "") -> None:  # noqa: FBT001 - a setter
         """Add or remove the key in the background. ``reason`` is the message of a removal."""
         manager, old = self._started(), self._record.desired
-        message = _message(reason, "the instance is unhealthy")
         if healthy and old.value is None:
             manager.change(self._record, self._healthy_state())
         elif not healthy and not old.message:
-            # If the first verdict is bad, a predecessor's key must not outlive it.
-            manager.change(self._record, DesiredState(None, message, is_forced=old.value is None))
+            self._set_failing(reason)
+
+    def _set_failing(self, reason: object, output: str = "") -> None:
+        """Remove the key, or update why it is absent. ``output`` goes only into the record."""
+        old, message = self._record.desired, _message(reason, "the instance is unhealthy")
+        if old.note is None:  # It is closed.
+            return
+        since = old.note.since if old.value is None else datetime.now(UTC)
+        note = Note(self.instance, FAILING, since, output or message, old.note.was_healthy)
+        # If the first verdict is bad, a predecessor's key must not outlive it.
+        is_first = not old.message or (old.is_forced and old is not self._record.applied)
+        desired = DesiredState(None, message, is_forced=old.value is None and is_first, note=note)
+        self._started().change(self._record, desired)
 
     def _healthy_state(self) -> DesiredState:
-        return DesiredState(instances.encode(self.instance, datetime.now(UTC)), is_forced=True)
+        note = Note(self.instance, HEALTHY, datetime.now(UTC), was_healthy=True)
+        return DesiredState(instances.encode(self.instance, note.since), is_forced=True, note=note)
 
     def _started(self) -> RegistrationManager:
         if self._manager is None:
@@ -111,14 +132,21 @@ class BaseRegistration:
         if is_closed():
             raise self._closed_error()
         if not is_done():
-            error = record.error or ConfigTimeout(f"{self.key} was not registered in {seconds:g} s")
+            text = f"{self.key} was not registered in {seconds:g} s"
+            if (reason := self.maintenance) is not None:
+                text += f", because it is in maintenance: {reason}"
+            error = record.error or ConfigTimeout(text)
             raise error.with_traceback(None)
 
     def _closed_error(self) -> RuntimeError:
         return RuntimeError(f"the registration {self.key} is closed, or belongs to another process")
 
     def _release(self, reason: object) -> None:
-        self._started().release(self._record, _message(reason, CLOSED))
+        self._started().release(self._record, _message(reason, CLOSED), is_crash=self._has_crashed)
+
+    def _note_exit(self, kind: type[BaseException] | None) -> None:
+        """Count an error as a crash, unlike an interrupt, a cancellation or ``sys.exit``."""
+        self._has_crashed = kind is not None and issubclass(kind, Exception)
 
     async def _close(self, reason: object) -> None:
         manager = self._started()

@@ -10,6 +10,7 @@ key has not changed since. Any failure is repaired by a later round.
    delayed request or a restore can bring it back, and it would be renewed with the others.
 3. A session is abandoned if it may hold a key that cannot be removed, or if it may no longer be
    renewed because of one key's permission. The other keys move to a new one before it expires.
+4. If the state keys are refused, for lack of permission or space, the instance's key is kept alone.
 """
 
 from __future__ import annotations
@@ -20,8 +21,9 @@ import math
 import secrets
 import threading
 from collections import defaultdict, deque
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, NamedTuple
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
 from anchor.client.connections import JSON_CONTENT, Request, RetrySafety
@@ -38,9 +40,10 @@ from anchor.client.core.responses import (
 )
 from anchor.client.core.retry import TimeBudget
 from anchor.client.core.sessions import Session, open_session
-from anchor.client.entries import bytes_of
+from anchor.client.discovery.plan import NUMBER_DIGITS, DesiredState, Found, Record, Step
 from anchor.client.errors import BadCredentials, ClientError, Refused
 from anchor.client.transactions import Key, outcome_of
+from anchor.conventions.instance_states import LOST, REFRESH_SECONDS, state_keys, state_prefix
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -54,45 +57,13 @@ WAIT_SECONDS = 2.0
 ROUND_FRACTION, MAX_ROUND_SECONDS = 1 / 3, 5.0
 MIN_ATTEMPT_SECONDS, MAX_ATTEMPT_SECONDS = 1.0, 2.5  # a new leader waits 3 s for overdue renewals
 RETRY_SECONDS, RECHECK_SECONDS = 0.4, 0.05  # after the first error, and after a lost race
-BATCH_KEYS = 128  # the limit of a transaction
+REREAD_SECONDS = 60.0  # finds space in a full cluster, or a maintenance key deleted by hand
+BATCH_STEPS = 32  # each has four keys, and a transaction has up to 128
 MAX_CLOSED_KEYS = 1000  # beyond that, a new session is cheaper than checking them
 
-_NUMBER_DIGITS = 16  # a key shows only this part of its session's ID
+_DISPLACED = "another registration has taken over this address; waiting until it is gone"
 
 log = logging.getLogger("anchor.client")
-
-
-@dataclass(frozen=True, eq=False)
-class DesiredState:
-    """The key's wanted value, or None. ``is_forced`` applies it once to another's key too."""
-
-    value: bytes | None
-    message: str = ""
-    is_forced: bool = False
-    is_last: bool = False
-
-
-@dataclass(eq=False)
-class Record:
-    """The state of a registration. The application sets only ``desired``."""
-
-    key: bytes
-    on_error: Callable[[ClientError], object] | None
-    desired: DesiredState
-    tried: DesiredState | None = None  # the last desired state that was applied or refused
-    applied: DesiredState | None = None
-    session: str = ""  # of the last attempt to put the key
-    is_held: bool = False
-    mod_revision: int = 0  # of the key, when it last had the wanted value
-    error: ClientError | None = None
-
-
-class _Step(NamedTuple):
-    """A record, the state that this round applies, and the revision at which it saw the key."""
-
-    record: Record
-    desired: DesiredState
-    mod_revision: int = 0
 
 
 class _Read(Request):
@@ -121,6 +92,8 @@ class RegistrationManager:
         self._renew_at = self._check_at = -math.inf
         self._has_changes = self._is_overdue = False
         self._unreported: dict[Record, ClientError] = {}
+        self._warnings: deque[str] = deque()
+        self._warned_prefixes: set[bytes] = set()
         reset_after_fork(self)
 
     def forked(self) -> None:
@@ -144,12 +117,15 @@ class RegistrationManager:
             record.desired, self._has_changes = desired, True
             self.runtime.notify()
 
-    def release(self, record: Record, message: str) -> None:
+    def release(self, record: Record, message: str, *, is_crash: bool = False) -> None:
         """Remove a key for good. A removal that is still pending keeps its message."""
-        old = record.desired
+        old, note = record.desired, None
+        if is_crash and old.note:
+            note = replace(old.note, state=LOST, since=datetime.now(UTC), output=message)
         is_pending = old.value is None and old is not record.applied and bool(old.message)
         message = old.message if is_pending else message
-        self.change(record, DesiredState(None, message, is_pending and old.is_forced, is_last=True))
+        is_forced = is_pending and old.is_forced
+        self.change(record, DesiredState(None, message, is_forced, is_last=True, note=note))
 
     def release_all(self, message: str) -> None:
         """Remove all keys for good."""
@@ -210,7 +186,11 @@ class RegistrationManager:
     async def report(self) -> None:
         """Call ``on_error``, apart from ``keep``, so that a slow callback costs no session."""
         while not self.is_ended:
-            await self.runtime.wait_until(lambda: self._unreported or self.is_ended, math.inf)
+            await self.runtime.wait_until(
+                lambda: self._unreported or self._warnings or self.is_ended, math.inf
+            )
+            while self._warnings:
+                log.warning("%s", self._warnings.popleft())
             for record in list(self._unreported):
                 error, name = self._unreported.pop(record), record.key.decode()
                 if record.on_error is None:
@@ -235,14 +215,17 @@ class RegistrationManager:
         else:
             records = [record for record in records if record.desired is not record.tried]
         steps = []
-        for step in [_Step(record, record.desired) for record in records]:
-            if step.desired.value is not None or step.desired.is_forced or step.record.session:
+        for step in [Step(record, record.desired) for record in records]:
+            record, desired = step.record, step.desired
+            if desired is not record.tried or started_at >= record.read_at:
+                record.states_refusal = None
+            if desired.value or desired.note or desired.is_forced or record.session:
                 steps.append(step)
             else:
-                self._finish(step, is_held=False)
+                self._finish(step)
         if is_full:
-            needs_session = any(step.desired.value for step in steps)
-            if needs_session and _are_intact(steps, await self._renew()):
+            needs_session = any(step.needs_session for step in steps)
+            if needs_session and _are_intact(steps, await self._renew(), started_at):
                 for step in steps:
                     step.record.error = None
                 steps, self._is_overdue = [], False
@@ -251,16 +234,17 @@ class RegistrationManager:
         await self._in_batches(self._reconcile, steps)
 
     async def _in_batches(
-        self, send: Callable[[list[_Step]], Awaitable[None]], steps: list[_Step]
+        self, send: Callable[[list[Step]], Awaitable[None]], steps: list[Step]
     ) -> None:
         """Send the steps. A refusal affects only the keys that cause it."""
         alone = [step for step in steps if _concerns_key(step.record.error)]
         others = [step for step in steps if not _concerns_key(step.record.error)]
-        batches = deque(others[n : n + BATCH_KEYS] for n in range(0, len(others), BATCH_KEYS))
+        batches = deque(others[n : n + BATCH_STEPS] for n in range(0, len(others), BATCH_STEPS))
         batches.extend([step] for step in alone)
+        without_states = []
         while batches:
             batch = batches.popleft()
-            if clock() >= self._renew_at and any(step.desired.value for step in batch):
+            if clock() >= self._renew_at and any(step.needs_session for step in batch):
                 await self._renew()
             try:
                 await send(batch)
@@ -271,80 +255,95 @@ class RegistrationManager:
                     raise
                 elif half := len(batch) // 2:
                     batches += batch[:half], batch[half:]
+                elif batch[0].record.states_refusal is None:
+                    batch[0].record.states_refusal = error
+                    without_states += batch
                 else:
                     self._refuse(batch[0], error)
             self._is_overdue = False
+        if without_states:
+            await self._in_batches(self._reconcile, without_states)
 
-    async def _reconcile(self, steps: list[_Step]) -> None:
-        body = json.dumps({"then": [Key(step.record.key).get() for step in steps]}).encode()
+    async def _reconcile(self, steps: list[Step]) -> None:
+        keys = [key for step in steps for key in step.keys]
+        body = json.dumps({"then": [Key(key).get() for key in keys]}).encode()
         request = _Read("POST", "/txn", body, JSON_CONTENT)
         response = await self._caller.call(request, self._budget())
-        writes: dict[tuple[bool, str], list[_Step]] = defaultdict(list)
         with parsing(response):
-            for step, found in zip(steps, json_object(response)["results"], strict=True):
-                if self._needs_write(step, found):
-                    seen = step._replace(mod_revision=found.get("mod_revision", 0))
-                    writes[step.desired.value is not None, step.desired.message].append(seen)
+            found = dict(zip(keys, map(Found.parse, json_object(response)["results"]), strict=True))
+        writes: dict[tuple[bool, str], list[Step]] = defaultdict(list)
+        for step in steps:
+            record, desired = step.record, step.desired
+            own_numbers = self._own_numbers if self._writers.get(record.key) is record else ()
+            step.found = {key: found[key] for key in step.keys}
+            step.plan(self._session_id, own_numbers, clock())
+            if found.get(record.held_key, Found()).value is None:
+                record.held_key = b""
+            if step.writes:
+                writes[desired.value is not None, desired.message].append(step)
+            elif desired.value is not None and not step.held_key:
+                record.held_key = b""
+                self._set_error(record, Refused("displaced", _DISPLACED, 409))
+            else:
+                self._finish(step)
         for kind in sorted(writes):  # removals first
             await self._in_batches(self._write, writes[kind])
 
-    def _needs_write(self, step: _Step, found: dict[str, Any]) -> bool:
-        """Compare the desired state with the result of a get, and finish the step if they agree."""
-        record, desired, _ = step
-        exists, number = found["value"] is not None, (found.get("ends") or {}).get("session")
-        is_own = number in self._own_numbers and self._writers.get(record.key) is record
-        is_forced = desired.is_forced and desired is not record.applied
-        if desired.value is None:
-            if exists and (is_own or is_forced or (record.is_held and not number)):
-                return True
-            self._finish(step, is_held=False)
-        elif is_own and number == self._session_id[:_NUMBER_DIGITS]:
-            if bytes_of(found["value"], found.get("encoding", "utf-8")) != desired.value:
-                return True
-            record.mod_revision = found["mod_revision"]
-            self._finish(step, is_held=True)
-        elif is_own or is_forced or not number:
-            record.is_held &= exists
-            return True
-        else:
-            record.is_held = False
-            detail = "another registration has taken over this address; waiting until it is gone"
-            self._set_error(record, Refused("displaced", detail, 409))
-        return False
-
-    async def _write(self, steps: list[_Step]) -> None:
+    async def _write(self, steps: list[Step]) -> None:
         conditions, operations = [], []
-        for record, desired, mod_revision in steps:
-            key = Key(record.key)
-            conditions.append(key.mod_revision == mod_revision)
-            if desired.value is None:
-                operations.append(key.delete())
-            else:
-                operations.append({**key.put(desired.value), "session": self._session_id})
-                record.session, self._writers[record.key] = self._session_id, record
+        for step in steps:
+            conditions += step.conditions()
+            operations += step.operations(self._session_id)
+            if step.held_key:
+                step.record.session, self._writers[step.record.key] = self._session_id, step.record
         body = json.dumps({"if": conditions, "then": operations}).encode()
         headers = JSON_CONTENT | message_headers(steps[0].desired.message)
         request = Request("POST", "/txn", body, headers | {"Idempotency-Key": secrets.token_hex()})
         outcome = outcome_of(await self._caller.call(request, self._budget()))
         if outcome.succeeded:
             for step in steps:
-                step.record.mod_revision = outcome.revision
-                self._finish(step, is_held=step.desired.value is not None)
+                self._finish(step, outcome.revision)
         else:
             self._check_soon()
 
-    def _finish(self, step: _Step, *, is_held: bool) -> None:
-        record, desired, _ = step
-        record.is_held, record.error = is_held, None
+    def _finish(self, step: Step, written_revision: int = 0) -> None:
+        record, desired, key = step.record, step.desired, step.held_key
+        if key in step.writes:
+            record.mod_revision = written_revision
+        elif key:
+            record.mod_revision = step.found[key].mod_revision
+        if state_keys(record.key).record in step.writes:
+            record.refresh_at = clock() + jittered(REFRESH_SECONDS, 0.5)
+        refusal, now = record.states_refusal, clock()
+        pending_at = record.read_at if record.read_at > now else math.inf
+        if refusal and refusal.status == 403:
+            self._warn_once(record)
+            record.read_at = min(pending_at, now + REFRESH_SECONDS)
+        elif refusal or step.maintenance:
+            record.read_at = min(pending_at, now + REREAD_SECONDS)
+        else:
+            record.read_at = record.refresh_at if key and desired.note else math.inf
+        record.held_key, record.maintenance, record.error = key, step.maintenance, None
         record.tried = record.applied = desired
         if desired.is_last:
             self._records.pop(record, None)
 
-    def _refuse(self, step: _Step, error: Refused) -> None:
-        record, desired, _ = step
+    def _warn_once(self, record: Record) -> None:
+        prefix = state_prefix(record.key.rpartition(b"/")[0] + b"/")
+        if prefix not in self._warned_prefixes:
+            self._warned_prefixes.add(prefix)
+            self._warnings.append(
+                f"this user may not read and write {prefix.decode()}, so a failing or lost "
+                "instance will look stopped, and maintenance and --min-healthy do not apply to it; "
+                "grant that prefix too, and restart"
+            )
+
+    def _refuse(self, step: Step, error: Refused) -> None:
+        record, desired = step.record, step.desired
         self._set_error(record, error)
-        record.tried = desired
-        record.is_held &= record.session == self._session_id and error.status != 403
+        record.tried, record.states_refusal = desired, None  # The state keys were not the cause.
+        if record.session != self._session_id or error.status == 403:
+            record.held_key = b""
         if desired.is_last:
             self._records.pop(record, None)
         if desired.value is None and self._session and record.session == self._session_id:
@@ -366,10 +365,11 @@ class RegistrationManager:
                     raise
                 self._abandon_session()
                 for record in list(self._records):
-                    record.is_held &= error.status == 403 or record.desired.value is None
+                    if error.status != 403 and record.desired.value is not None:
+                        record.held_key = b""
         if not self._session:
             self._session = await open_session(self._caller, self._ttl_seconds, self._budget())
-            self._own_numbers.append(self._session_id[:_NUMBER_DIGITS])
+            self._own_numbers.append(self._session_id[:NUMBER_DIGITS])
         self._renew_at = started_at + self._round_seconds
         self.expires_at = started_at + self._ttl_seconds
         return revisions
@@ -392,13 +392,14 @@ class RegistrationManager:
         return replace(TimeBudget.start(seconds, 0.0), renew_at=renew_at)
 
 
-def _are_intact(steps: list[_Step], revisions: object) -> bool:
+def _are_intact(steps: list[Step], revisions: object, now: float) -> bool:
     """Return whether all steps are applied, and the session has exactly the keys they wrote."""
-    wanted = [step.record for step in steps if step.desired.value]
-    wanted.sort(key=lambda record: record.key)
+    wanted = [step.record for step in steps if step.needs_session]
+    wanted.sort(key=lambda record: record.held_key)
     return (
         all(step.desired is step.record.applied for step in steps)
-        and all(record.is_held for record in wanted)
+        and all(now < step.record.read_at for step in steps)
+        and all(record.held_key for record in wanted)
         and revisions == [record.mod_revision for record in wanted]
     )
 

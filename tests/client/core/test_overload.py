@@ -16,7 +16,8 @@ from anchor.client.connections import NotSent, Request, Response
 from anchor.client.core import backoff
 from anchor.client.core.lock_protocol import LockProtocol, LockQueue
 from anchor.client.core.retry import RetryingCaller, TimeBudget
-from anchor.client.discovery.manager import DesiredState, Record, RegistrationManager
+from anchor.client.discovery.manager import RegistrationManager
+from anchor.client.discovery.plan import DesiredState, Record
 from anchor.client.endpoints import Endpoints
 from anchor.client.errors import Refused
 

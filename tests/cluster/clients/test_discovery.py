@@ -160,6 +160,7 @@ def test_idle_registrations_only_renew(node, web, await_rounds, monkeypatch):
     with Client(node.url) as client, monkeypatch.context() as patch:
         kept, _, closed = (client.register(web, each, ttl=LONG) for each in (B, A, C))
         closed.close()
+        client.register(web, "sick:1", ttl=LONG).set_healthy(False)
         await_rounds(kept)
         patch.setattr(manager, "_Read", reads := Mock(wraps=manager._Read))
         await_rounds(kept)
@@ -448,7 +449,7 @@ def test_an_outage_longer_than_the_ttl_costs_no_registration(tmp_path, web):
 
 
 def test_hundreds_share_a_session_and_a_forbidden_one_harms_none(
-    secure, secure_admin, web, await_rounds
+    secure, secure_admin, web, await_rounds, caplog
 ):
     (node, ca), errors, prefix = secure, queue.Queue(), f"services/{web}/"
     token = new_token(node, web, prefix)["token"]
@@ -476,6 +477,7 @@ def test_hundreds_share_a_session_and_a_forbidden_one_harms_none(
         assert session_of(secure_admin, other.key) not in sessions
         assert all(each.is_registered for each in many)
         assert not other.is_registered
+        assert caplog.text.count(f"may not read and write instance-states/{prefix}") == 1
 
 
 def test_a_full_cluster_refuses_only_new_keys(tmp_path, web, await_rounds):
@@ -496,6 +498,8 @@ def test_a_full_cluster_refuses_only_new_keys(tmp_path, web, await_rounds):
             closed.close()
             assert history(client, closed.key) == ["put", CLOSED]
             assert (kept.is_registered, kept.error) == (True, None)
+            kept.set_healthy(False, "sick")
+            eventually("it leaves without a record", lambda: not client.get(kept.key))
             client.delete_prefix("x")
             new.wait_registered(READY_SECONDS)
 
