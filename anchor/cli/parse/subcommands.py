@@ -72,7 +72,7 @@ SUBCOMMANDS = _by_name(
     Entry("configure.sync", "sync PREFIX... --to PATH [-- COMMAND...]", "keep a file up to date"),
     Entry("configure.rollout", "rollout [NAME] [--wait TIME]", "show, await or retry a rollout"),
     Entry("discover.register", "register NAME ADDRESS [-- COMMAND...]", "announce a service"),
-    Entry("discover.services", "services [NAME]", "list the instances of services"),
+    Entry("discover.services", "services [NAME [ADDRESS]]", "list instances, or take one out"),
     Entry("read_write.txn", "txn [FILE]", "run an atomic, conditional transaction"),
     Entry("import_export", "import FILE", "write many keys from a file or a directory"),
     Entry("import_export", "export [FILE]", "write keys to a file or a directory"),

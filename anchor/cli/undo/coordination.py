@@ -3,7 +3,8 @@
 These keys record what has happened, and are not configuration. An earlier record of a schedule
 lets a scheduled time run again. A lock's key that is written without its session never expires, and
 one that is deleted gives the lock to a second holder. An earlier attempt of a rollout counts as a
-failure, and a deleted failure lets a bad change spread.
+failure, and a deleted failure lets a bad change spread. An earlier state key of an instance
+brings back an address that was stopped, or a maintenance that has ended.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from anchor.client.core.lock_queue import limit_key
 from anchor.client.core.responses import PARSE_ERRORS, UPGRADING, is_transient
 from anchor.client.entries import bytes_of, next_key_in
 from anchor.client.ticks.protocol import KEY_SUFFIX, Record
+from anchor.conventions import instance_states
 from anchor.conventions.rollouts import parse_record
 from anchor.conventions.text import counted
 from anchor.reports.lines import show_key
@@ -32,19 +34,21 @@ if TYPE_CHECKING:
 
 COORDINATION_SWITCH = switch(
     "include-coordination",
-    "also change the records of schedules and rollouts, and with import the keys of locks",
+    "also change the records of instances, schedules and rollouts, and with import lock keys",
 )
 
 _MAX_NAMED_KEYS = 5
 _LOCK_SUFFIX = rb"/[0-9a-f]{1,16}(?:\.limit=[0-9]+)?"
 _LOCK_KEY, _QUOTED_LOCK_KEY = re.compile(_LOCK_SUFFIX + rb"\Z"), re.compile(_LOCK_SUFFIX + b'"')
-_RECORD_MARKS = (KEY_SUFFIX, b"/hosts/", b"/attempts/", b"/proven/")
+_RECORD_MARKS = (KEY_SUFFIX, instance_states.PREFIX, b"/hosts/", b"/attempts/", b"/proven/")
 # Only these are worth a request each. A host of a rollout restores its status itself.
 _PERMANENT_ROLLOUT_KEY = re.compile(rb"/(?:attempts|proven)/[0-9a-f]{16,}\Z")
 
 
 def is_record(key: bytes, *states: Entry | bytes | None) -> bool:
-    """Return whether a key is the record of a schedule or a rollout in any of these states."""
+    """Return whether a key is the record of an instance, a schedule or a rollout in any state."""
+    if instance_states.instance_key(key):
+        return True
     for state in states:
         if state is None:
             continue
@@ -85,7 +89,7 @@ class SkippedKeys:
         names = ", ".join(map(show_key, self._first))
         more = f" and {self.count - _MAX_NAMED_KEYS} more" if self.count > _MAX_NAMED_KEYS else ""
         return (
-            f"skipped {counted(self.count, 'key')} of schedules, locks or rollouts "
+            f"skipped {counted(self.count, 'key')} of instances, schedules, locks or rollouts "
             f"({names}{more}); --include-coordination changes them too"
         )
 

@@ -34,7 +34,7 @@ def test_history_is_rewound_without_the_schedule_unless_asked(anchor, client, ap
         result = anchor(command, *words, "--yes")
         assert client.txn(if_=[lock.condition]).succeeded
     assert (result.code, client.entry(new.key)) == (0, new)
-    assert f"skipped 1 key of schedules, locks or rollouts ({app}invoices.ticks)" in result.err
+    assert f"1 key of instances, schedules, locks or rollouts ({app}invoices.ticks)" in result.err
     assert (client.get(f"{app}setting"), client.get(f"{app}other.ticks")) == (b"good", b"1")
     assert anchor(command, *words, "--yes", "--include-coordination").code == 0
     assert client.get(new.key) == old.value
@@ -72,7 +72,7 @@ def test_import_skips_schedules_and_locks_unless_asked(anchor, client, app, clai
         before = client.keys(f"{app}lock/").entries
         result = anchor("import", file)
         assert (result.code, result.out) == (0, "7 lines are done\n")
-        assert "skipped 5 keys of schedules, locks or rollouts" in result.err
+        assert "skipped 5 keys of instances, schedules, locks or rollouts" in result.err
         assert (client.entry(new.key), client.keys(f"{app}lock/").entries) == (new, before)
     written = [each.key.decode().removeprefix(app) for each in client.keys(app).entries]
     assert written == ["invoices.ticks", "other.ticks", "users/1"]

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import sys
 from base64 import b64encode
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -199,7 +201,26 @@ def delete(client: Client, plan: RunSubcommand) -> int:
         outcome = Effect.NONE.phrase("deleted")
         print_error(f"warning: del {printable(plan.operands[0], 200)}: no such key, so {outcome}")
         suggest_prefix(client, plan)
+    elif re.search(rb"\w/[a-z0-9-]+-[0-9a-f]+\Z", key):  # the form of an instance's ID
+        _warn_if_registered(client, plan, key)
     return OK
+
+
+def _warn_if_registered(client: Client, plan: RunSubcommand, key: bytes) -> None:
+    """Warn if the deleted key was a registered instance's, because it will return."""
+    from anchor.conventions import instances  # noqa: PLC0415 - keeps get and put fast
+
+    with suppress(ClientError, ValueError):
+        for change in client.log(key=key, limit=1, values=True):
+            if (entry := change.previous or change.entry) and entry.expires:
+                instance = instances.parse(key, entry.value)
+                root = os.fsdecode(key).removesuffix(f"{instance.service}/{instance.id}")
+                words = ["services", instance.service, instance.address, "--maintenance", "REASON"]
+                words += [f"--prefix={root}"] * (root != instances.PREFIX)
+                print_error(
+                    "warning: a running registration writes this key again within seconds; "
+                    f"to keep the instance out, run: {arguments_for(plan, *words)}"
+                )
 
 
 def _delete_prefix(client: Client, plan: RunSubcommand) -> int:

@@ -1,0 +1,123 @@
+"""The states of registered instances, and the commands that show and change them."""
+
+import json
+
+import pytest
+
+from anchor.client import ConfigTimeout
+from anchor.client.discovery import manager
+from anchor.conventions.instance_states import parse_note, state_keys
+from tests.cli.undo.conftest import anchor, app, client, endpoint
+from tests.waiting import READY_SECONDS, eventually
+
+__all__ = ["anchor", "app", "client", "endpoint"]
+
+pytestmark = pytest.mark.system
+
+ADDRESS = "10.0.0.7:80"
+
+
+class Web:
+    """One address of a service, below a root of its own."""
+
+    def __init__(self, anchor, client, root):
+        self._anchor, self._client, self._root = anchor, client, root
+        self.key = f"{root}web/10-0-0-7-80".encode()
+        self.record = state_keys(self.key).record
+
+    def register(self, **options):
+        return self._client.register("web", ADDRESS, prefix=self._root, ttl=3600, **options)
+
+    def services(self, *words):
+        return self._anchor("services", "web", *words, f"--prefix={self._root}")
+
+    def listed(self):
+        return json.loads(self.services("--all", "--json").out)["instances"]
+
+    def states(self):
+        return [(each["state"], each["output"]) for each in self.listed()]
+
+    def wait_for(self, state, output=""):
+        eventually(f"it is {state}", lambda: self.states() == [(state, output)])
+
+
+@pytest.fixture
+def web(anchor, client, app, monkeypatch):
+    monkeypatch.setattr(manager, "MAX_ROUND_SECONDS", 0.03)
+    monkeypatch.setattr(manager, "WAIT_SECONDS", READY_SECONDS)
+    monkeypatch.setattr(manager, "REREAD_SECONDS", 3600)
+    return Web(anchor, client, app)
+
+
+def test_a_failing_instance_is_shown_but_not_to_scripts(web, client):
+    with web.register(healthy=False) as one:
+        web.wait_for("failing", "not healthy yet")
+        assert not parse_note(web.key, client.get(web.record)).was_healthy
+        one.set_healthy(True)
+        web.wait_for("healthy")
+        one.set_healthy(False, "no disk")
+        web.wait_for("failing", "no disk")
+        assert "no disk" in web.services("--all").out
+        assert json.loads(web.services("--json").out) == {"instances": []}
+        result = web.services()
+        assert (result.out, "failing: 1" in result.err) == ("", True)
+        assert "still running" in web.services(ADDRESS, "--forget").err
+    assert web.states() == []
+
+
+def test_maintenance_outlasts_a_restart_and_changes_of_health(web, client):
+    with web.register():
+        assert web.services(ADDRESS, "--maintenance=new disk").code == 0
+        assert client.get(web.key) is None
+    with web.register() as one:
+        with pytest.raises(ConfigTimeout, match="in maintenance: new disk"):
+            one.wait_registered(0)
+        one.set_healthy(False, "sick")
+        eventually("it is recorded", lambda: b"sick" in client.get(web.record))
+        assert web.states() == [("maintenance", "new disk")]
+        web.services(ADDRESS, "--resume")
+        web.wait_for("failing", "sick")
+        web.services(ADDRESS, "--maintenance=again")
+        one.set_healthy(True)
+        eventually("it has noticed", lambda: one.maintenance == "again")
+        web.services(ADDRESS, "--resume")
+        web.wait_for("healthy")
+
+
+def test_maintenance_is_refused_if_the_registration_would_ignore_it(web, client):
+    client.put(web.key, json.dumps({"Addr": ADDRESS}))
+    result = web.services(ADDRESS, "--maintenance=why")
+    assert (result.code, "would ignore maintenance" in result.err) == (1, True)
+    assert web.states() == [("healthy", "")]
+
+
+def test_a_crashed_instance_is_lost_until_it_is_forgotten_for_good(web, anchor, client, tmp_path):
+    with pytest.raises(KeyError), web.register():
+        raise KeyError
+    assert web.states() == [("lost", "the program left the registration with KeyError")]
+    line = {"key": web.record.decode(), "value": client.get(web.record).decode()}
+    (tmp_path / "old.jsonl").write_text(json.dumps(line))
+    assert web.services(ADDRESS, "--forget").code == 0
+    anchor("undo", client.keys().revision, "--yes")
+    assert "skipped 1 key" in anchor("import", tmp_path / "old.jsonl").err
+    assert web.states() == []
+
+
+def test_the_history_tells_since_when_an_instance_is_lost(web, client):
+    with web.register():
+        record = client.get(web.record)
+    client.put(web.record, record)
+    (lost,) = web.listed()
+    assert (lost["state"], bool(lost["since"])) == ("lost", True)
+
+
+def test_the_record_is_refreshed_without_the_instances_key(web, client, monkeypatch):
+    monkeypatch.setattr(manager, "REFRESH_SECONDS", 0.01)
+    with web.register():
+        eventually("it is refreshed", lambda: client.entry(web.record).version > 2)
+        assert (client.entry(web.record).expires, client.entry(web.key).version) == (True, 1)
+
+
+def test_del_points_to_maintenance(web, anchor):
+    with web.register() as one:
+        assert f"services web {ADDRESS} --maintenance REASON --prefix" in anchor("del", one.key).err
