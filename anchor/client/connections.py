@@ -26,7 +26,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
 from anchor.client.clock import clock
-from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.core.fork_safety import detect_fork, reset_after_fork
 from anchor.client.core.resolver import LookupPendingError, name_of
 from anchor.client.endpoints import host_and_path, host_and_port
 from anchor.client.errors import ClientError, Unreachable
@@ -339,6 +339,7 @@ class ConnectionPool:
         self._close_idle()
 
     def _close_idle(self) -> None:
+        detect_fork()
         with self._lock:
             idle = [connection for pooled in self._idle.values() for _, connection in pooled]
             self._idle.clear()
@@ -356,6 +357,7 @@ class ConnectionPool:
 
     def _reuse(self, endpoint: str) -> Connection | None:
         """Return the most recently used idle connection that is still open, if any."""
+        detect_fork()
         while True:
             with self._lock:
                 pooled = self._idle.get(endpoint)

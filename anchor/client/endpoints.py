@@ -17,7 +17,7 @@ import threading
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
-from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.core.fork_safety import detect_fork, reset_after_fork
 from anchor.settings import join_address, split_address
 
 if TYPE_CHECKING:
@@ -67,6 +67,7 @@ class Endpoints:
 
         The endpoints in ``last`` come after all others, in that order.
         """
+        detect_fork()
         with self._lock:
             order = self._in_order()
             if last:
@@ -75,6 +76,7 @@ class Endpoints:
 
     def all(self) -> list[str]:
         """Return all endpoints, the configured ones first."""
+        detect_fork()
         with self._lock:
             return [*self.configured, *self._discovered()]
 

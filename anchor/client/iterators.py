@@ -7,7 +7,7 @@ import threading
 from typing import TYPE_CHECKING, Generic, Protocol, Self, TypeVar
 
 from anchor.client.core.elections import Leader
-from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.core.fork_safety import detect_fork, reset_after_fork
 from anchor.client.entries import Change, Entry
 from anchor.client.sync_io import Closing, run_sync
 
@@ -51,6 +51,7 @@ class _Iterator(Generic[T]):
         return self
 
     def __next__(self) -> T:
+        detect_fork()
         with self._reading:
             item = run_sync(self._source.next())
         if item is None:
@@ -83,6 +84,7 @@ class _Events(Closing, _Iterator[T]):
 
     def close(self) -> None:
         """Close the iterator. A thread that waits for the next event stops iterating."""
+        detect_fork()
         self._source.close()
         if self._reading.acquire(blocking=False):  # otherwise the reading thread disconnects
             try:
@@ -110,6 +112,7 @@ class Watch(_Events[Change]):
 
         Waits indefinitely for an unavailable cluster, and raises only permanent errors.
         """
+        detect_fork()
         with self._reading:
             run_sync(self._source.restart())
 
@@ -198,6 +201,7 @@ class Ticks(Closing):
         return self
 
     def __next__(self) -> Tick:
+        detect_fork()
         with self._waiting:
             tick = run_sync(self._protocol.next(self._pause))
         if tick is None:
@@ -206,6 +210,7 @@ class Ticks(Closing):
 
     def close(self) -> None:
         """End the iteration, from any thread or a signal handler. A claim in flight completes."""
+        detect_fork()
         self._protocol.is_closed = True
         with contextlib.suppress(RuntimeError):  # already closed
             self._open.release()

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from anchor.client.core.arguments import to_bytes
 from anchor.client.core.elections import leader_of
-from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.core.fork_safety import detect_fork, prepare_for_threads, reset_after_fork
 from anchor.client.core.lock_protocol import Held
 from anchor.client.iterators import Leaders
 from anchor.client.sync_io import run_sync
@@ -44,6 +44,7 @@ class Lock(Held):
 
     def acquire(self) -> None:
         """Wait for the lock. Raises Locked if ``wait`` expires, or another ClientError."""
+        prepare_for_threads()
         run_sync(self._protocol.acquire(self._wait))
         try:
             self._released = released = threading.Event()
@@ -54,6 +55,7 @@ class Lock(Held):
 
     def release(self) -> None:
         """Release the lock."""
+        detect_fork()
         self._released.set()
         run_sync(self._protocol.release())
 

@@ -12,7 +12,7 @@ from anchor.client.config.follower import Callbacks, Follower, Prober
 from anchor.client.config.mirror import ConfigView, Mirror
 from anchor.client.config.snapshot import K
 from anchor.client.core.awaitable import AsyncClosing
-from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.core.fork_safety import detect_fork, reset_after_fork
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -114,6 +114,7 @@ class Config(ConfigView[K], AsyncClosing):
 
     async def close(self) -> None:
         """Stop the updates, and cancel a running callback. The last values remain readable."""
+        detect_fork()
         if self._runtime.is_forked:  # the tasks and their sockets belong to the parent
             return
         self._mirror.is_closed = True
@@ -128,6 +129,7 @@ class Config(ConfigView[K], AsyncClosing):
         self._runtime.start("config-callbacks", self._callbacks.run(mirror))
 
     def _current_mirror(self) -> Mirror[K]:
+        detect_fork()
         if not self._mirror.snapshot.revision:
             raise RuntimeError("the configuration is not loaded; use `async with` or `await` first")
         if self._runtime.is_forked:

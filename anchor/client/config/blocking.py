@@ -19,15 +19,21 @@ from anchor.client.config.follower import Callbacks, Follower, Prober
 from anchor.client.config.mirror import ConfigView, Mirror, sleep
 from anchor.client.config.snapshot import K
 from anchor.client.connections import ConnectionPool
+from anchor.client.core.fork_safety import (
+    call_after_fork,
+    detect_fork,
+    must_defer_threads,
+    prepare_for_threads,
+)
+from anchor.client.errors import ClientError
 from anchor.client.sync_io import Closing, TimedSocket, connect_async, run_sync
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import Callable, Coroutine, Iterator
 
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
     from anchor.client.core.credentials import Credentials
     from anchor.client.core.operations import Operations
-    from anchor.client.errors import ClientError
     from anchor.client.sync_io import Connection
 
 _open: dict[int, Config[Any]] = {}  # by ID, because a mapping is not hashable
@@ -55,12 +61,10 @@ class Config(ConfigView[K], Closing):
         self._mirror: Mirror[K] = Mirror(prefix, self._runtime)
         run_sync(Follower(operations, self._mirror).load())
         self._callbacks.start_at(self._mirror.snapshot)
+        self._is_started = False
         _open[id(self)] = self
-        try:
-            self._start(self._runtime, self._mirror)
-        except BaseException:  # too many threads, or a signal: the caller will not close it
-            self.close()
-            raise
+        if not must_defer_threads():
+            self._ensure_started()
 
     def wait_for(
         self, revision: int | None = None, *, timeout: float | None = None
@@ -71,6 +75,7 @@ class Config(ConfigView[K], Closing):
         ConfigTimeout after ``timeout`` seconds (by default the client's), or ``error`` if that is
         permanent.
         """
+        self._ensure_started()
         try:
             return run_sync(self._wait_for(revision, timeout))
         except Stopped:
@@ -78,9 +83,26 @@ class Config(ConfigView[K], Closing):
 
     def close(self) -> None:
         """Stop the updates. The last values remain readable."""
+        detect_fork()
         _open.pop(id(self), None)
         self._mirror.is_closed = True
         self._runtime.stop()
+
+    def _current_mirror(self) -> Mirror[K]:
+        if not self._is_started and not must_defer_threads():
+            self._ensure_started()  # Without a master, uWSGI's first process becomes a worker.
+        return super()._current_mirror()
+
+    def _ensure_started(self) -> None:
+        detect_fork()
+        if self._is_started:
+            return
+        self._is_started = True
+        try:
+            self._start(self._runtime, self._mirror)
+        except BaseException:  # too many threads, or a signal: the caller will not close it
+            self.close()
+            raise
 
     def _start(self, runtime: ThreadRuntime, mirror: Mirror[K]) -> None:
         operations = self._operations.reading_through(runtime.connections, runtime.sleep)
@@ -90,11 +112,25 @@ class Config(ConfigView[K], Closing):
         runtime.start("config-callbacks", partial(self._callbacks.run, mirror))
 
     def _continue_in_child(self) -> None:
+        self._is_started = True
         self._runtime.abandon()
         self._runtime = ThreadRuntime(self._credentials)
         self._mirror = self._mirror.copy(self._runtime)
         # ``Thread.start`` waits, which under gevent would run the parent's greenlets within fork().
-        _thread.start_new_thread(self._start, (self._runtime, self._mirror))
+        with self._reporting_thread_failure():
+            _thread.start_new_thread(self._start_in_child, (self._runtime, self._mirror))
+
+    def _start_in_child(self, runtime: ThreadRuntime, mirror: Mirror[K]) -> None:
+        with self._reporting_thread_failure():
+            self._start(runtime, mirror)
+
+    @contextlib.contextmanager
+    def _reporting_thread_failure(self) -> Iterator[None]:
+        try:
+            yield
+        except RuntimeError as error:  # too many threads, or the interpreter is exiting
+            self._runtime.stop()
+            self._mirror.record_error(ClientError(f"updates stopped after a fork: {error}"))
 
 
 def reject_async(*callbacks: object) -> None:
@@ -117,8 +153,7 @@ def _continue_all_in_child() -> None:
 
 # A thread that waits in gevent can crash the interpreter's shutdown, so the threads end before it.
 atexit.register(close_all_of, None)
-# Registered after the hook of ``fork_safety``, so the client's locks are reset before this runs.
-os.register_at_fork(after_in_child=_continue_all_in_child)
+call_after_fork(_continue_all_in_child)
 
 
 # --------------------------------------------------------------------- threads
@@ -153,6 +188,7 @@ class ThreadRuntime:
     """See :class:`anchor.client.config.mirror.Runtime`. It has its own ``connections``."""
 
     def __init__(self, credentials: Credentials | None) -> None:
+        prepare_for_threads()
         self.connections = ConnectionPool(self._connect)
         self._credentials = credentials
         self._is_stopped = False

@@ -2,33 +2,119 @@
 
 Only the forking thread survives in the child, so a lock that another thread held would never be
 released. Objects with locks or connections register here, and replace them in ``forked``.
+
+A fork is detected by the process ID, because a server written in C, such as uWSGI, forks without
+running Python's hooks. Call ``detect_fork`` before using anything that ``forked`` replaces. Hooks
+call it too, so that background threads continue even in a child that has not used the client yet.
 """
 
 from __future__ import annotations
 
 import os
+import sys
+import threading
 import weakref
-from typing import Protocol
+from typing import TYPE_CHECKING, Any, Protocol
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 
 class ForkAware(Protocol):
     """An object that resets itself in a forked child."""
 
     def forked(self) -> None:
-        """Reset locks and shared state. Runs in the child, which has no other threads."""
+        """Reset locks and shared state. Runs in the child, before any thread there uses them."""
 
 
 _registered: weakref.WeakSet[ForkAware] = weakref.WeakSet()
+_callbacks: list[Callable[[], None]] = []
+_reset_locks: dict[int, threading.RLock] = {}  # by process ID, because the parent's may be held
+_started_pid = _finished_pid = os.getpid()  # the last processes that started and finished a reset
 
 
 def reset_after_fork(owner: ForkAware) -> None:
     """Call ``owner.forked()`` in every forked child, for as long as ``owner`` is alive."""
+    detect_fork()  # An earlier fork must not reset the new object.
     _registered.add(owner)
 
 
-def _reset_all() -> None:
-    for owner in list(_registered):
-        owner.forked()
+def call_after_fork(callback: Callable[[], None]) -> None:
+    """Call a function in every forked child, after all objects were reset."""
+    _callbacks.append(callback)
 
 
-os.register_at_fork(after_in_child=_reset_all)
+def detect_fork() -> None:
+    """Reset all state if it belongs to another process. Other threads wait until that is done."""
+    global _started_pid, _finished_pid  # noqa: PLW0603 - the state of the process
+    if (pid := os.getpid()) == _finished_pid:
+        return
+    with _reset_locks.setdefault(pid, threading.RLock()):
+        if pid == _started_pid:  # another thread was first, or the reset itself is the caller
+            return
+        _started_pid = pid
+        try:
+            for owner in list(_registered):
+                owner.forked()
+            for callback in _callbacks:
+                callback()
+        finally:
+            _finished_pid = pid
+
+
+os.register_at_fork(after_in_child=detect_fork)
+
+
+# --------------------------------------------------------------------- uWSGI
+
+
+_uwsgi: Any = sys.modules.get("uwsgi")  # uWSGI adds it before it loads the application
+_IS_UWSGI = hasattr(_uwsgi, "has_threads")
+
+
+def must_defer_threads() -> bool:
+    """Return whether uWSGI is going to fork this process, and will never release its GIL.
+
+    A thread could not run there, and a worker that inherits its request for the GIL would hang.
+    """
+    return _IS_UWSGI and not _uwsgi.has_threads and _is_before_fork()
+
+
+def _is_before_fork() -> bool:
+    return not (_uwsgi.worker_id() or _uwsgi.mule_id())
+
+
+def prepare_for_threads() -> None:
+    """Call this before starting a background thread. It warns about unsafe options of uWSGI."""
+    if not _IS_UWSGI:
+        return
+    import warnings  # noqa: PLC0415 - only needed under uWSGI
+
+    if not _uwsgi.has_threads:
+        message = (
+            "uWSGI stops anchor's threads between requests, so configurations and services fall "
+            "behind, and locks and registrations expire; start uWSGI with --enable-threads"
+        )
+        warnings.warn(message, RuntimeWarning, stacklevel=1)
+    if _is_before_fork():
+        message = (
+            "anchor needs threads before uWSGI has forked, and a worker can hang if it is forked "
+            "while a thread runs; start uWSGI with --lazy-apps"
+        )
+        warnings.warn(message, RuntimeWarning, stacklevel=1)
+
+
+def _add_uwsgi_hook() -> None:
+    """Extend uWSGI's only hook. If the application replaces it, the first use detects the fork."""
+    previous = getattr(_uwsgi, "post_fork_hook", None)
+
+    def after_fork() -> None:
+        detect_fork()
+        if previous is not None:
+            previous()
+
+    _uwsgi.post_fork_hook = after_fork
+
+
+if _IS_UWSGI:
+    _add_uwsgi_hook()

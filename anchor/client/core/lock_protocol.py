@@ -32,7 +32,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.client.clock import clock
 from anchor.client.connections import JSON_CONTENT, Request
 from anchor.client.core.arguments import check_seconds, to_bytes
-from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.core.fork_safety import detect_fork, reset_after_fork
 from anchor.client.core.lock_queue import GONE, HOLDING, WAITING, LockQueue, check_limit, limit_key
 from anchor.client.core.responses import SessionLost, is_session_lost, is_transient
 from anchor.client.core.retry import TimeBudget
@@ -143,6 +143,7 @@ class LockProtocol:
 
     def _seconds_until(self, fraction: float) -> float:
         """Return the seconds until this fraction of the session's TTL has elapsed."""
+        detect_fork()
         session = self._session
         if session is None:
             return 0.0
@@ -150,6 +151,7 @@ class LockProtocol:
 
     async def acquire(self, wait_seconds: float | None, pace: Pace = _unpaced) -> None:
         """Wait for the lock. Raises Locked after ``wait_seconds``, or another ClientError."""
+        detect_fork()
         acquiring = self._acquiring
         if self._session is not None or self.token or not acquiring.acquire(blocking=False):
             raise RuntimeError(
@@ -369,6 +371,7 @@ class LockProtocol:
 
     async def release(self) -> None:
         """Release the lock or leave the queue. If the request fails, the session expires."""
+        detect_fork()
         session, self._session = self._session, None
         self.token = 0
         if session is not None:

@@ -18,7 +18,7 @@ import threading
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.client.clock import clock
-from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.core.fork_safety import detect_fork, reset_after_fork
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -125,6 +125,7 @@ _names: dict[tuple[str, int, object], Name] = {}
 
 def name_of(host: str, port: int) -> Name:
     """Return the shared lookups of a host and port."""
+    detect_fork()
     key = host, port, socket.getaddrinfo  # gevent and the tests of applications replace it
     if (name := _names.get(key)) is None:
         if len(_names) >= _MAX_NAMES:

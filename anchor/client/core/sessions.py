@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
 from anchor.client.connections import JSON_CONTENT, Request
-from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.core.fork_safety import detect_fork, reset_after_fork
 from anchor.client.core.responses import (
     UPGRADING,
     SessionLost,
@@ -252,6 +252,7 @@ class SessionPool:
 
         Returns None while the cluster's session limit is reached.
         """
+        detect_fork()
         with self._lock:
             self._drop_stale()
             if self._idle:
@@ -273,6 +274,7 @@ class SessionPool:
 
     async def close(self) -> None:
         """Delete the idle sessions, within ``CLOSE_SECONDS``. Sessions in use expire later."""
+        detect_fork()
         with self._lock:
             self.closed = True
             self._drop_stale()

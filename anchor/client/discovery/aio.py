@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
-import os
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self
 
 from anchor.client.config.aio import Config, TaskRuntime
 from anchor.client.config.mirror import sleep
 from anchor.client.core.awaitable import AsyncClosing, AwaitsToSelf
+from anchor.client.core.fork_safety import call_after_fork, detect_fork
 from anchor.client.discovery.floor_view import BaseFloorService
 from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
 from anchor.client.discovery.listing import if_permitted
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from anchor.client.core.operations import Operations
 
 _managers: set[_TaskManager] = set()  # also keeps their tasks alive
-os.register_at_fork(after_in_child=_managers.clear)
+call_after_fork(_managers.clear)
 
 
 class _TaskManager(RegistrationManager):
@@ -57,6 +57,7 @@ class _TaskManager(RegistrationManager):
 
 
 def _managers_of(operations: Operations[Any]) -> list[_TaskManager]:
+    detect_fork()
     loop = asyncio.get_running_loop()
     return [each for each in list(_managers) if each.owner == (operations, loop)]
 
@@ -96,6 +97,7 @@ class Registration(BaseRegistration, AwaitsToSelf):
 
     async def close(self, reason: str = CLOSED) -> None:
         """See :meth:`anchor.client.Registration.close`. Canceling it does not stop the removal."""
+        detect_fork()
         if (manager := self._manager) is not None and not manager.is_ended:
             await self._close(reason)
             if manager.is_ended:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import atexit
 import contextlib
-import os
 import threading
 import time
 from typing import TYPE_CHECKING, Any, Self
 
 from anchor.client.clock import clock
 from anchor.client.config.blocking import Config, Stopped, ThreadRuntime, reject_async
-from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.core.fork_safety import call_after_fork, detect_fork, reset_after_fork
 from anchor.client.discovery.floor_view import BaseFloorService
 from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
 from anchor.client.discovery.listing import if_permitted
@@ -72,6 +71,7 @@ class Registration(BaseRegistration):
     """
 
     def _start(self, operations: Operations[Any], credentials: Credentials | None) -> Self:
+        detect_fork()
         reject_async(self._record.on_error)
         self._operations, place = operations, (operations, self._ttl_seconds)
         try:
@@ -121,6 +121,7 @@ def close_registrations(
     operations: Operations[Any] | None, reason: str, seconds: float = WAIT_SECONDS
 ) -> None:
     """Close the registrations of one client, or of all. A key that remains will expire."""
+    detect_fork()
     managers = [each for each in list(_managers.values()) if operations in {None, each.place[0]}]
     deadline = clock() + seconds
     for manager in managers:
@@ -132,7 +133,7 @@ def close_registrations(
 
 
 atexit.register(close_registrations, None, "the process exited")
-os.register_at_fork(after_in_child=_managers.clear)
+call_after_fork(_managers.clear)
 
 
 class Service(BaseService[Config[bytes]], Closing):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
@@ -9,6 +10,7 @@ from anchor.client.clock import clock
 from anchor.client.config.follower import check_callable
 from anchor.client.config.mirror import ConfigView, tree_of
 from anchor.client.core.arguments import check_seconds, wrong_type
+from anchor.client.core.fork_safety import detect_fork
 from anchor.client.core.sessions import MAX_TTL_SECONDS
 from anchor.client.discovery.manager import log
 from anchor.client.discovery.plan import DesiredState, Record
@@ -67,6 +69,7 @@ class BaseRegistration:
     @property
     def is_registered(self) -> bool:
         """Whether the key was this registration's at the last check, and its TTL has not passed."""
+        detect_fork()
         if (manager := self._manager) is None or manager.is_ended:
             return False
         return self._record.is_held and clock() < manager.expires_at
@@ -85,6 +88,13 @@ class BaseRegistration:
     def set_healthy(self, healthy: bool, reason: str = "") -> None:  # noqa: FBT001 - a setter
         """Add or remove the key in the background. ``reason`` is the message of a removal."""
         manager, old = self._started(), self._record.desired
+        if manager.is_forked:
+            warning = (
+                f"set_healthy({healthy}) has no effect after a fork, because {self.key} belongs to "
+                "the parent process; call it there, or use `anchor register` with a health check"
+            )
+            warnings.warn(warning, RuntimeWarning, stacklevel=2)
+            return
         if healthy and old.value is None:
             manager.change(self._record, self._healthy_state())
         elif not healthy and not old.message:
@@ -107,6 +117,7 @@ class BaseRegistration:
         return DesiredState(instances.encode(self.instance, note.since), is_forced=True, note=note)
 
     def _started(self) -> RegistrationManager:
+        detect_fork()
         if self._manager is None:
             raise RuntimeError("the registration has not started; use `async with` or `await`")
         return self._manager

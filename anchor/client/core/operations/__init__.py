@@ -143,7 +143,7 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
         discovers_members: bool = True,
     ) -> RetryingCaller:
         """Return a caller for background work, by default on the client's connections."""
-        rng, pool = random.Random(), connections or self._connections  # noqa: S311 - jitter
+        rng, pool = random.SystemRandom(), connections or self._connections  # no state to fork
         return RetryingCaller(
             self._endpoints, pool, rng, sleep, discovers_members=discovers_members
         )
