@@ -1,0 +1,135 @@
+"""The client in servers that fork their workers, with or without Python's hooks."""
+
+import json
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import urllib.request
+from contextlib import contextmanager, suppress
+
+import pytest
+
+from anchor.client import Client
+from tests import conda, debian
+from tests.cluster.processes import ROOT, running_cluster
+from tests.ports import free_ports
+from tests.waiting import READY_SECONDS, eventually
+
+APP = """
+import json, os, sys
+from anchor.client import Client
+
+client = Client(os.environ["ANCHOR_ENDPOINTS"], timeout=240)
+config, service = client.config("flags/"), client.service("db")
+registration = "gunicorn" in sys.modules and client.register("app", "host:1")
+
+def application(environ, start_response):
+    if registration:
+        registration.set_healthy(False)
+    start_response("200 OK", [])
+    state = [config.get("a", b"").decode(), [each.address for each in service.instances]]
+    return [json.dumps([os.getpid(), state]).encode()]
+"""
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with running_cluster(tmp_path_factory.mktemp("prefork"), 1) as running:
+        yield running.nodes[0]
+
+
+@pytest.fixture
+def address():
+    return f"127.0.0.1:{free_ports(1)[0]}"
+
+
+@pytest.fixture(params=["old", "new"])
+def uwsgi(request):
+    """The command of a version that disables threads by default, or of one that enables them."""
+    if request.param == "new":
+        # The program contains this interpreter, and crashes with the modules of another.
+        return [conda.require_package("uwsgi=2.0.31", "python=3.13.11") / "uwsgi"]
+    packages = "uwsgi-core", "uwsgi-plugin-python3"
+    try:
+        root = debian.unpack_packages("bookworm", *packages, with_libraries=True)
+    except debian.NotFoundError as error:
+        pytest.skip(str(error))
+    libraries = ":".join(map(str, root.glob("**/lib/*-linux-gnu")))
+    environment = [f"LD_LIBRARY_PATH={libraries}", f"PYTHONHOME={root}/usr"]
+    plugin = root / "usr/lib/uwsgi/plugins/python311_plugin.so"
+    return ["env", *environment, root / "usr/bin/uwsgi-core", "--plugin", plugin]
+
+
+@contextmanager
+def serving(command, node, directory, stop_signal=signal.SIGKILL):
+    """Run a server of ``APP``, and yield the path of its log."""
+    (directory / "app.py").write_text(APP)
+    log = directory / "log"
+    environment = os.environ | {"PYTHONPATH": str(ROOT), "ANCHOR_ENDPOINTS": node.url}
+    with (
+        log.open("w") as output,
+        subprocess.Popen(
+            command, cwd=directory, env=environment, stderr=output, start_new_session=True
+        ) as server,
+    ):
+        try:
+            yield log
+        finally:
+            os.killpg(server.pid, stop_signal)
+
+
+def check_that_both_workers_follow(node, address):
+    states = {}
+
+    def poll():
+        with suppress(OSError), urllib.request.urlopen(f"http://{address}", timeout=5) as response:
+            states.update([json.load(response)])
+        return list(states.values())
+
+    eventually("a worker responds", poll)
+    with Client(node.url, timeout=READY_SECONDS) as client, client.register("db", address):
+        client.put("flags/a", address)
+        expected = [[address, [address]]] * 2
+        eventually("both workers are current", lambda: poll() == expected, poll_seconds=0.005)
+
+
+def test_the_first_use_of_anything_detects_a_fork_that_ran_no_hook(node):
+    command = [sys.executable, "-Wignore", "-m", "tests.cluster.clients.forking_program", node.url]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("master", [[], ["--master"]], ids=["no master", "master"])
+def test_workers_follow_changes_under_the_defaults_of_uwsgi(uwsgi, master, node, address, tmp_path):
+    command = [*uwsgi, "--http-socket", address, "--module", "app", *master, "--processes", "2"]
+    with serving(command, node, tmp_path) as log:
+        check_that_both_workers_follow(node, address)
+    text = log.read_text()
+    assert "start uWSGI with --lazy-apps" in text
+    assert ("start uWSGI with --enable-threads" in text) == ("threads support is disabled" in text)
+
+
+@pytest.mark.extended
+def test_preloaded_workers_of_gunicorn_follow_changes(node, address, tmp_path):
+    command = [sys.executable, "-m", "gunicorn", "--preload", "--workers=2", "-b", address, "app"]
+    with serving(command, node, tmp_path) as log:
+        check_that_both_workers_follow(node, address)
+    assert "set_healthy(False) has no effect" in log.read_text()
+
+
+@pytest.mark.extended
+def test_the_recipe_of_the_manual_works_without_warnings(uwsgi, node, address, tmp_path):
+    manual = (ROOT / "anchor/manual/python.md").read_text().replace("\\\n", "")
+    recipe = re.search(r"anchor.pyz (.*) uwsgi (.*)", manual.replace("10.0.0.7:8080", address))
+    register, options = map(shlex.split, recipe.groups())
+    command = [sys.executable, "-m", "anchor", *register, *uwsgi, *options]
+    with Client(node.url, timeout=READY_SECONDS) as client, client.service("web") as web:
+        with serving(command, node, tmp_path, signal.SIGTERM) as log:
+            check_that_both_workers_follow(node, address)
+            eventually("the server is registered", lambda: web.instances)
+        eventually("the server has left", lambda: not web.instances)
+    assert "RuntimeWarning" not in log.read_text()
