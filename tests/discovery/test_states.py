@@ -7,7 +7,7 @@ import pytest
 from anchor.client import ConfigTimeout
 from anchor.client.discovery import manager
 from anchor.conventions.instance_states import parse_note, state_keys
-from tests.cli.undo.conftest import anchor, app, client, endpoint
+from tests.cli.in_process import anchor, app, client, endpoint
 from tests.waiting import READY_SECONDS, eventually
 
 __all__ = ["anchor", "app", "client", "endpoint"]
