@@ -21,8 +21,9 @@ from anchor.client.config.snapshot import K
 from anchor.client.connections import ConnectionPool
 from anchor.client.core.fork_safety import (
     call_after_fork,
+    call_in_uwsgi_worker,
     detect_fork,
-    must_defer_threads,
+    is_uwsgi_parent,
     prepare_for_threads,
 )
 from anchor.client.errors import ClientError
@@ -35,6 +36,9 @@ if TYPE_CHECKING:
     from anchor.client.core.credentials import Credentials
     from anchor.client.core.operations import Operations
     from anchor.client.sync_io import Connection
+
+CATCH_UP_SECONDS = 1.0
+"""How long a new worker of uWSGI waits for current values."""
 
 _open: dict[int, Config[Any]] = {}  # by ID, because a mapping is not hashable
 
@@ -62,8 +66,9 @@ class Config(ConfigView[K], Closing):
         run_sync(Follower(operations, self._mirror).load())
         self._callbacks.start_at(self._mirror.snapshot)
         self._is_started = False
+        self._is_deferred = is_uwsgi_parent()  # until a worker has caught up
         _open[id(self)] = self
-        if not must_defer_threads():
+        if not self._is_deferred:
             self._ensure_started()
 
     def wait_for(
@@ -85,13 +90,20 @@ class Config(ConfigView[K], Closing):
         """Stop the updates. The last values remain readable."""
         detect_fork()
         _open.pop(id(self), None)
+        self._is_deferred = False
         self._mirror.is_closed = True
         self._runtime.stop()
 
     def _current_mirror(self) -> Mirror[K]:
-        if not self._is_started and not must_defer_threads():
-            self._ensure_started()  # Without a master, uWSGI's first process becomes a worker.
+        if self._is_deferred and not is_uwsgi_parent():
+            _start_deferred()
         return super()._current_mirror()
+
+    def _catch_up(self, deadline: float) -> None:
+        self._ensure_started()  # Without a master, the parent itself becomes a worker.
+        with contextlib.suppress(ClientError, RuntimeError, Stopped):  # ``staleness`` shows it
+            run_sync(self._mirror.wait_for(None, deadline - clock()))
+        self._is_deferred = False
 
     def _ensure_started(self) -> None:
         detect_fork()
@@ -151,9 +163,17 @@ def _continue_all_in_child() -> None:
         config._continue_in_child()  # noqa: SLF001 - not for applications
 
 
+def _start_deferred() -> None:
+    """Start the updates in a worker of uWSGI, whose values are as old as its parent process."""
+    deadline = clock() + CATCH_UP_SECONDS
+    for config in list(_open.values()):
+        config._catch_up(deadline)  # noqa: SLF001 - not for applications
+
+
 # A thread that waits in gevent can crash the interpreter's shutdown, so the threads end before it.
 atexit.register(close_all_of, None)
 call_after_fork(_continue_all_in_child)
+call_in_uwsgi_worker(_start_deferred)
 
 
 # --------------------------------------------------------------------- threads

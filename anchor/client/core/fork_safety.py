@@ -72,16 +72,14 @@ _uwsgi: Any = sys.modules.get("uwsgi")  # uWSGI adds it before it loads the appl
 _IS_UWSGI = hasattr(_uwsgi, "has_threads")
 
 
-def must_defer_threads() -> bool:
-    """Return whether uWSGI is going to fork this process, and will never release its GIL.
+def is_uwsgi_parent() -> bool:
+    """Return whether uWSGI forks its workers from this process, which should then have no threads.
 
-    A thread could not run there, and a worker that inherits its request for the GIL would hang.
+    uWSGI does not reset the GIL, so a worker hangs if a thread wanted the GIL during the fork.
     """
-    return _IS_UWSGI and not _uwsgi.has_threads and _is_before_fork()
-
-
-def _is_before_fork() -> bool:
-    return not (_uwsgi.worker_id() or _uwsgi.mule_id())
+    if not _IS_UWSGI or _uwsgi.worker_id():
+        return False
+    return _uwsgi.masterpid() in {0, os.getpid()}  # 0 without a master
 
 
 def prepare_for_threads() -> None:
@@ -96,25 +94,24 @@ def prepare_for_threads() -> None:
             "behind, and locks and registrations expire; start uWSGI with --enable-threads"
         )
         warnings.warn(message, RuntimeWarning, stacklevel=1)
-    if _is_before_fork():
+    if is_uwsgi_parent():
         message = (
-            "anchor needs threads before uWSGI has forked, and a worker can hang if it is forked "
-            "while a thread runs; start uWSGI with --lazy-apps"
+            "anchor is used before uWSGI forks: configurations and services update only in the "
+            "workers, and a lock, a registration or wait_for here can make a worker hang; "
+            "start uWSGI with --lazy-apps"
         )
         warnings.warn(message, RuntimeWarning, stacklevel=1)
 
 
-def _add_uwsgi_hook() -> None:
-    """Extend uWSGI's only hook. If the application replaces it, the first use detects the fork."""
+def call_in_uwsgi_worker(callback: Callable[[], None]) -> None:
+    """Call a function when a worker starts, unless the application replaces uWSGI's only hook."""
+    if not _IS_UWSGI:
+        return
     previous = getattr(_uwsgi, "post_fork_hook", None)
 
     def after_fork() -> None:
-        detect_fork()
+        callback()
         if previous is not None:
             previous()
 
     _uwsgi.post_fork_hook = after_fork
-
-
-if _IS_UWSGI:
-    _add_uwsgi_hook()

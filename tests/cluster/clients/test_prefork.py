@@ -19,12 +19,13 @@ from tests.ports import free_ports
 from tests.waiting import READY_SECONDS, eventually
 
 APP = """
-import json, os, sys
+import json, os, sys, threading
 from anchor.client import Client
 
 client = Client(os.environ["ANCHOR_ENDPOINTS"], timeout=240)
 config, service = client.config("flags/"), client.service("db")
 registration = "gunicorn" in sys.modules and client.register("app", "host:1")
+print("threads on import:", threading.active_count(), file=sys.stderr, flush=True)
 
 def application(environ, start_response):
     if registration:
@@ -109,6 +110,7 @@ def test_workers_follow_changes_under_the_defaults_of_uwsgi(uwsgi, master, node,
     with serving(command, node, tmp_path) as log:
         check_that_both_workers_follow(node, address)
     text = log.read_text()
+    assert "threads on import: 1\n" in text
     assert "start uWSGI with --lazy-apps" in text
     assert ("start uWSGI with --enable-threads" in text) == ("threads support is disabled" in text)
 
