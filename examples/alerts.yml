@@ -289,6 +289,22 @@ groups:
           description: >-
             Leases and light clients are still served. See what this client does with `top`.
 
+      # With --secure, the scrape's token must also read services/ and instance-states/services/.
+      - alert: AnchorServiceInstancesDown
+        expr: |
+          max by (job, service, exported_service) (  # the latter if the target has a service label
+            sum without (state) (anchor_service_instances{state=~"failing|lost"})
+            and on (job, instance) anchor_server_has_leader == 1  # others may be out of date
+          ) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Failing or lost instances of {{ or $labels.exported_service $labels.service }}:
+            {{ $value }}.
+          description: The console and `anchor.pyz services` show which, and why.
+
       - alert: AnchorFilesRunOut
         expr: process_open_fds{job="anchor"} > 0.9 * process_max_fds{job="anchor"}
         for: 5m

@@ -45,6 +45,7 @@ from anchor.api.admin.membership import (
     transfer_leadership,
 )
 from anchor.api.admin.metrics import MetricsHandler
+from anchor.api.admin.service_counts import ServiceCounter
 from anchor.api.admin.sessions import list_sessions
 from anchor.api.admin.slow import list_slow_requests
 from anchor.api.admin.top import get_top
@@ -63,6 +64,7 @@ from anchor.api.kv.collection import BulkImporter, delete_keys, get_keys, import
 from anchor.api.kv.history import compact, erase, list_changes, list_differences, resolve_point
 from anchor.api.kv.locks import get_holders, list_locks, wait_for_lock
 from anchor.api.kv.queries import KeyHandler, KeyQueries
+from anchor.api.kv.service_states import list_states
 from anchor.api.kv.services import list_services
 from anchor.api.kv.transactions import apply_transaction
 from anchor.api.kv.watch import WatchHandler
@@ -103,7 +105,10 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
     sessions = Sessions(store, limits)
     readiness = partial(report_checks, store.admin.health)
     subscribers = Subscribers(store.admin.events, store.authorizer.permissions)
-    metrics = MetricsHandler(store, accounting, subscribers, store.authorizer.audit.denials)
+    services = ServiceCounter(store)
+    metrics = MetricsHandler(
+        store, accounting, subscribers, store.authorizer.audit.denials, services
+    )
     session_use = partial(store.state.session_use, limits.max_sessions)
     store.admin.limits.register(session_use, watch_limit.use, subscribers.use)
     unary_gateway = UnaryGateway(etcd, key_values.error_response, store.admin.load_meter)
@@ -119,6 +124,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("DELETE", "/kv", _USER, partial(delete_keys, store, limits), _KEYS),
         Route("POST", "/txn", _USER, partial(apply_transaction, store, limits), _PROMPT),
         Route("GET", "/services", _USER, partial(list_services, store, limits), _PROMPT),
+        Route("GET", "/services/states", _USER, partial(list_states, store, limits), _PROMPT),
         # History
         Route("GET", "/watch", _USER, WatchHandler(store, limits, watch_limit).start, _LONG),
         Route("GET", "/history", _USER, partial(list_changes, store, limits), _KEYS),
@@ -161,7 +167,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("GET", "/metrics", _STATE, metrics.scrape, is_probe=True),
         # Diagnostics
         Route("GET", "/cluster", _STATE, partial(get_cluster, store), is_probe=True),
-        Route("GET", "/doctor", _STATE, partial(get_findings, store), is_probe=True),
+        Route("GET", "/doctor", _STATE, partial(get_findings, store, services), is_probe=True),
         Route("GET", "/slow", _STATE, partial(list_slow_requests, store)),
         Route("GET", "/top", _USER, partial(get_top, store), is_probe=True),
         Route("GET", "/du", _USER, partial(get_usage, store, limits), _LONG),

@@ -21,7 +21,7 @@ from anchor.diagnostics.short_history import hide_unreadable_key
 from anchor.node.inspection import missing_members
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
     from anchor.diagnostics.findings import Finding
     from anchor.node.inspection import Inspection
@@ -34,20 +34,20 @@ def examine(
     inspection: Inspection,
     node_id: str,
     may_read: Callable[[bytes], bool],
-    rollouts: dict[str, object],
+    searches: Mapping[str, object],
     *,
     with_reports: bool,
 ) -> dict[str, object]:
     """Return the findings as a JSON object. Blocks the greenlet, for 8.5 s at worst.
 
-    The result names only keys for which ``may_read`` is true. ``rollouts`` is the result of
-    ``find_failed_rollouts``.
+    The result names only keys for which ``may_read`` is true. ``searches`` has what was found in
+    the caller's keys, by the name of the check.
     """
-    cluster = _collect(inspection, node_id, may_read, rollouts)
+    cluster = _collect(inspection, node_id, may_read, searches)
     findings = run_checks(cluster)
     if any(finding.is_provisional for _, finding in findings):
         gevent.sleep(CONFIRMATION_SECONDS)
-        cluster = _collect(inspection, node_id, may_read, rollouts)
+        cluster = _collect(inspection, node_id, may_read, searches)
         findings = run_checks(cluster)
     document: dict[str, object] = {
         "result": max(finding.result for _, finding in findings).name.lower(),
@@ -67,10 +67,10 @@ def _collect(
     inspection: Inspection,
     node_id: str,
     may_read: Callable[[bytes], bool],
-    rollouts: dict[str, object],
+    searches: Mapping[str, object],
 ) -> Cluster:
     cluster = Cluster(node_id, inspection.collect(TOPIC, None, REPORT_TIMEOUT_SECONDS))
     for document in cluster.documents.values():
         hide_unreadable_key(document.get("history"), may_read)
-    cluster.local = {**cluster.local, "rollouts": rollouts}
+    cluster.local = {**cluster.local, **searches}
     return cluster

@@ -12,6 +12,7 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from anchor.conventions.rollouts import (
+    BROKEN,
     TURN,
     USUAL_PREFIX,
     Attempt,
@@ -35,7 +36,10 @@ _TIMEOUT_SECONDS = 1.0
 
 
 def find_failed_rollouts(store: Store) -> dict[str, object]:
-    """Return the ``failed`` rollouts, and whether the search ``is_complete``."""
+    """Return the ``failed`` rollouts, and whether the search ``is_complete``.
+
+    ``broken`` has the other rollouts that have a broken host.
+    """
     query = ListQuery(USUAL_PREFIX, with_values=True, within=(prefix_range(USUAL_PREFIX),))
     values, end = _read_page(store, query)
     statuses: dict[bytes, list[Status]] = defaultdict(list)
@@ -50,9 +54,9 @@ def find_failed_rollouts(store: Store) -> dict[str, object]:
             if record.error or (turn not in values and store.reads.may_read(turn)):
                 failures[root].append(record.ended())
 
-    reported = (root for root, hosts in statuses.items() if any(each.is_obstacle for each in hosts))
+    reported = (root for root, hosts in statuses.items() if any(map(_has_problem, hosts)))
     current: dict[str, str | None] = {}
-    failed = []
+    failed, broken = [], []
     for root in sorted({*failures, *reported}):
         # For a prefix that cannot be read here, the newest status has the best digest.
         records: list[Attempt | Status] = [*failures[root]]
@@ -62,9 +66,20 @@ def find_failed_rollouts(store: Store) -> dict[str, object]:
             current[prefix] = _current_digest(store, os.fsencode(prefix))
         digests = {prefix: current.get(prefix) or digest for prefix, digest in digests.items()}
         hosts = host_states(statuses[root], failures[root], digests)
+        name = os.fsdecode(root[:-1])
         if host := next((each for each in hosts if each.is_obstacle), None):
-            failed.append({"name": os.fsdecode(root[:-1]), "host": host.host, "state": host.state})
-    return {"failed": failed[:_MAX_ROLLOUTS], "is_complete": end is None}
+            failed.append({"name": name, "host": host.host, "state": host.state})
+        elif names := [each.host for each in hosts if each.state == BROKEN]:
+            broken.append({"name": name, "host": names[0], "others": len(names) - 1})
+    return {
+        "failed": failed[:_MAX_ROLLOUTS],
+        "broken": broken[:_MAX_ROLLOUTS],
+        "is_complete": end is None,
+    }
+
+
+def _has_problem(host: Status) -> bool:
+    return host.is_obstacle or host.state == BROKEN
 
 
 def _current_digest(store: Store, prefix: bytes) -> str | None:

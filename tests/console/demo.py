@@ -13,6 +13,7 @@ from datetime import UTC, datetime, timedelta
 from urllib.parse import quote
 
 from anchor.conventions import instances
+from tests.api.kv.instance_keys import keys_of
 from tests.cluster.harness.secure import new_token
 
 SERVICES = ("checkout", "catalog", "payments", "search", "shipping", "accounts")
@@ -125,6 +126,14 @@ def _register_services(node, token):
     for host, service in enumerate((*SERVICES, "checkout", "checkout", "catalog"), 11):
         register(service, host)
     register("search", 31, ttl="1s")
+    for down in (
+        ("search", "10.0.3.31:8080", "lost"),
+        ("payments", "10.0.3.33:8080", "failing", "status 503: the connection pool is exhausted"),
+        ("mail", "10.0.3.34:25", "failing", "connection refused"),
+        ("catalog", "10.0.3.35:8080", "maintenance", "Replacing a disk"),
+    ):
+        for key, value in keys_of(*down).items():
+            _send(node, "PUT", f"/kv/{key}?ttl=900s", value, node.token)
     for service, host, reason in (
         ("checkout", 32, "stopped by SIGTERM"),
         ("payments", 33, "the check failed 3 times: status 503"),

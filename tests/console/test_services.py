@@ -8,6 +8,7 @@ from playwright.sync_api import expect
 
 from anchor.client import Client
 from anchor.conventions import instances
+from tests.api.kv.instance_keys import keys_of
 from tests.cluster.processes import running_cluster
 from tests.console.clusters import post
 from tests.console.tabs import MARKUP, assert_fits
@@ -32,7 +33,7 @@ def column(page, table, number):
 
 def test_the_view_follows_the_instances_that_a_user_may_read(tabs, secure_cluster):
     node = secure_cluster.nodes[0]
-    grants = [{"prefix": "services/web/"}, {"prefix": "canary/"}]
+    grants = [{"prefix": "services/web/"}, {"prefix": "instance-states/"}, {"prefix": "canary/"}]
     token = post(node, "/users/discovery/tokens", {"read": grants})["token"]
     page = tabs.open(node, "services", token=token)
     expect(page.get_by_text("anchor.pyz register web")).to_be_visible()
@@ -42,13 +43,24 @@ def test_the_view_follows_the_instances_that_a_user_may_read(tabs, secure_cluste
     hidden = put_operation("services/", "db", "10.0.0.9:5432")
     post(node, "/txn", {"then": [web, hidden, {"put": "services/web/bad", "value": MARKUP}]})
     cells = page.get_by_role("table", name="Instances").get_by_role("cell")
-    expect(cells).to_have_text(["web", "10.0.0.7:8080", f"note={MARKUP}", "2 d 1 h"])
+    expect(cells).to_have_text(["web", "10.0.0.7:8080", "healthy", f"note={MARKUP}", "2 d 1 h ago"])
 
     for each in (web, hidden):
         assert node.request("DELETE", f"/kv/{each['put']}", None, {"X-Message": MARKUP})[0] == 200
     expect(column(page, "Removals", 3)).to_have_text([MARKUP])
     expect(column(page, "Removals", 2)).to_have_text(["10-0-0-7-8080"])
     expect(page.get_by_text("No instances")).to_be_visible()
+
+    keys = keys_of("web", "a:1", "maintenance", "new disk") | keys_of("db", "c:1", "lost")
+    keys |= keys_of("web", "b:1", "failing", MARKUP)
+    post(node, "/txn", {"then": [{"put": key, "value": value} for key, value in keys.items()]})
+    expect(column(page, "Services", 3).locator(".badge")).to_have_text(
+        ["1 failing", "1 maintenance"]
+    )
+    page.get_by_role("link", name="web", exact=True).click()
+    expect(page.get_by_role("link", name="All services")).to_be_visible()
+    expect(column(page, "Instances", 3)).to_have_text(["failing", "maintenance"])
+    expect(column(page, "Instances", 4)).to_have_text([MARKUP, "new disk"])
 
     status = {"host": "web1:/a", "state": "current", "revision": 7, "error": "", "attempt": ""}
     value = json.dumps(status | {"prefixes": {}})
@@ -95,7 +107,7 @@ def test_thousands_of_instances_can_be_searched_and_are_read_only_after_a_change
     expect(page.get_by_text("The first 200 of 2,000")).to_be_visible()
     expect(column(page, "Removals", 2)).to_have_text(["10-1-0-0-80"])
 
-    scroller = page.locator(".table-scroll").first
+    scroller = page.locator(".table-scroll").nth(1)
     scroller.evaluate("each => { each.scrollTop = 3000 }")
     client.put(puts[0]["put"], puts[0]["value"])
     expect(page.get_by_text("The first 200 of 2,001")).to_be_visible()
@@ -103,17 +115,18 @@ def test_thousands_of_instances_can_be_searched_and_are_read_only_after_a_change
 
     urls = []
     page.on("request", lambda request: urls.append(request.url))
-    page.get_by_role("button", name="s19 100").click()
+    page.get_by_role("link", name="s19").click()
     expect(column(page, "Instances", 1)).to_have_text(["s19"] * 100)
     page.get_by_role("searchbox").fill("RACK=r1999.")
     expect(column(page, "Instances", 2)).to_have_text(["10.1.19.99:80"])
-    page.get_by_role("button", name="All 2,001").click()
+    page.get_by_role("link", name="All services").click()
+    expect(column(page, "Services", 1)).to_have_count(20)
     page.get_by_role("searchbox").fill("10.1.0.0:80")
     expect(column(page, "Instances", 2)).to_have_text(["10.1.0.0:80"])
     expect(column(page, "Removals", 2)).to_have_text(["10-1-0-0-80"])
     for _ in range(2):
         page.wait_for_event("request", lambda request: "/history?" in request.url)
-    assert not [url for url in urls if "/services?" in url]
+    assert not [url for url in urls if "/services/states?" in url]
 
 
 @pytest.mark.extended
@@ -143,4 +156,17 @@ def test_the_longest_names_fit_a_phone(tabs, cluster, client):
     expect(column(page, "Removals", 1)).to_have_text(["\\xff", "s" * 250])
     assert_fits(page)
     overflows = "all => all.map(each => each.scrollWidth > each.clientWidth)"
-    assert page.locator(".table-scroll, nav").evaluate_all(overflows) == [False] * 3
+    assert page.locator(".table-scroll, nav").evaluate_all(overflows) == [False] * 4
+
+
+@pytest.mark.extended
+def test_a_lost_instance_has_a_time_and_its_record_is_not_undone(tabs, cluster, client):
+    (name, record), (key, value) = keys_of("gone", "a:1", "healthy").items()
+    revision = client.put(name, record, ttl=600).revision
+    client.put(key, value, ttl=1)
+    page = tabs.open(cluster.nodes[0], "services?service=gone")
+    expect(column(page, "Instances", 3)).to_have_text(["lost"])
+    expect(column(page, "Instances", 5)).to_contain_text(["s ago"])
+    page = tabs.open(cluster.nodes[0], f"history?revision={revision}")
+    page.get_by_role("button", name="Undo…").click()
+    expect(page.get_by_role("dialog")).to_contain_text("nothing left to undo")

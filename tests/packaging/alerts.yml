@@ -338,3 +338,27 @@ tests:
                 user ci.
               description: >-
                 Leases and light clients are still served. See what this client does with `top`.
+  - name: a service gives one alert, and maintenance or a partitioned node gives none
+    interval: 15s
+    input_series:
+      - {series: 'anchor_server_has_leader{job="anchor", instance="a"}', values: "1x12"}
+      - {series: 'anchor_server_has_leader{job="anchor", instance="b"}', values: "1x12"}
+      - {series: 'anchor_server_has_leader{job="anchor", instance="c"}', values: "1x6 0x5"}
+      - series: 'anchor_service_instances{job="anchor", instance="a", service="web", state="failing"}'
+        values: "2x8 0x3"
+      - series: 'anchor_service_instances{job="anchor", instance="b", service="web", state="lost"}'
+        values: "2x8 0x3"
+      - series: 'anchor_service_instances{job="anchor", instance="c", service="web", state="lost"}'
+        values: "2x12"
+      - series: 'anchor_service_instances{job="anchor", instance="a", service="db", state="maintenance"}'
+        values: "1x12"
+    alert_rule_test:
+      - {eval_time: 30s, alertname: AnchorServiceInstancesDown}
+      - eval_time: 90s
+        alertname: AnchorServiceInstancesDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: anchor, service: web}
+            exp_annotations:
+              summary: "Failing or lost instances of web: 2."
+              description: The console and `anchor.pyz services` show which, and why.
+      - {eval_time: 3m, alertname: AnchorServiceInstancesDown}

@@ -20,6 +20,7 @@ from anchor.security.permissions import single_key_range
 if TYPE_CHECKING:
     import falcon
 
+    from anchor.api.admin.service_counts import ServiceCounter
     from anchor.api.store import ApiStore
     from anchor.node.store import Store
 
@@ -34,7 +35,9 @@ def get_cluster(store: Store, _req: falcon.Request, resp: falcon.Response) -> No
     send(json_response(describe_cluster(store.admin.membership.members(), reports)), resp)
 
 
-def get_findings(store: ApiStore, req: falcon.Request, resp: falcon.Response) -> None:
+def get_findings(
+    store: ApiStore, services: ServiceCounter, req: falcon.Request, resp: falcon.Response
+) -> None:
     """Run the checks. With ``reports=true``, also return what they were given."""
     from anchor.diagnostics.doctor import examine  # noqa: PLC0415 - rare
     from anchor.diagnostics.failed_rollouts import find_failed_rollouts  # noqa: PLC0415 - rare
@@ -43,11 +46,16 @@ def get_findings(store: ApiStore, req: falcon.Request, resp: falcon.Response) ->
     reports = query.get("reports", b"false")
     if reports not in {b"true", b"false"}:
         raise bad_request("reports is neither true nor false")
+    counts, is_complete = services.count()
+    searches = {
+        "rollouts": find_failed_rollouts(store),
+        "services": {"counts": counts, "is_complete": is_complete},
+    }
     document = examine(
         store.admin.inspection,
         store.state.member_id,
         lambda key: caller_permissions(store).may_read(single_key_range(key)),
-        find_failed_rollouts(store),
+        searches,
         with_reports=reports == b"true",
     )
     send(json_response(document), resp)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import gevent
 
+from anchor.conventions.instance_states import STATES
 from anchor.conventions.numeric_id import numeric_id
 from anchor.etcd.errors import Code
 from anchor.etcd.services.cluster import ETCD_VERSION
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
     from prometheus_client import Metric as Samples
 
+    from anchor.api.admin.service_counts import ServiceCounter
     from anchor.api.net.accounting import HttpAccounting
     from anchor.api.net.subscribers import Subscribers
     from anchor.etcd.grpc import GrpcServer
@@ -42,9 +44,11 @@ class MetricsHandler:
         accounting: HttpAccounting,
         subscribers: Subscribers,
         denials: Mapping[str, int],
+        services: ServiceCounter,
     ) -> None:
         self._store = store
         self._denials = denials
+        self._services = services
         self._accounting = accounting
         self._subscribers = subscribers
         self._registry: CollectorRegistry | None = None
@@ -61,9 +65,16 @@ class MetricsHandler:
 
     def collect(self) -> Iterator[Samples]:
         """Return the current value of every metric."""
+        services = self._service_metric()  # first, because it may wait
         node, grpc_server = self._store.admin.metrics(), self._accounting.grpc_server
         grpc = () if grpc_server is None else grpc_families(grpc_server)
-        return map(_to_prometheus, [*node, *self._http_metrics(), *aliased_families(node), *grpc])
+        own = [*node, services, *self._http_metrics()]
+        return map(_to_prometheus, [*own, *aliased_families(node), *grpc])
+
+    def _service_metric(self) -> Family:
+        counts, _ = self._services.count()
+        samples = {(name, state): counts[name][state] for name in counts for state in STATES}
+        return family("service_instances", samples)
 
     def _http_metrics(self) -> Iterator[Family]:
         accounting = self._accounting

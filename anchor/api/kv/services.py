@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
     from anchor.api.limits import Limits
     from anchor.fsm import KeyRange
+    from anchor.node.consistency import Consistency
     from anchor.node.reads.scanner import Cursor
     from anchor.node.store import Store
 
@@ -36,9 +37,7 @@ _NEEDS_PREFIX = re.compile(r"[0-9]|__|(service|job|instance)$")  # The last two 
 
 def list_services(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
     """Stream a target group for each instance that the caller may read; raises NodeError."""
-    consistency = request_consistency(req)
-    prefix = parse_query(raw_query(req), ("prefix",)).get("prefix", instances.PREFIX.encode())
-    prefix += b"/" if prefix and not prefix.endswith(b"/") else b""
+    consistency, prefix = request_consistency(req), requested_prefix(req)
     require_revisions(store, limits.request_timeout)
     revision, ranges = store.reads.readable_ranges(
         prefix_range(prefix), consistency, limits.request_timeout
@@ -50,6 +49,17 @@ def list_services(store: Store, limits: Limits, req: falcon.Request, resp: falco
         resp.stream = ResponseStream(
             context, [b"[", partial(_groups, scan, prefix, ranges), b"]\n"]
         )
+    set_list_headers(resp, consistency, revision)
+
+
+def requested_prefix(req: falcon.Request) -> bytes:
+    """Return the prefix in the query, which is empty or ends with a slash."""
+    prefix = parse_query(raw_query(req), ("prefix",)).get("prefix", instances.PREFIX.encode())
+    return prefix + b"/" if prefix and not prefix.endswith(b"/") else prefix
+
+
+def set_list_headers(resp: falcon.Response, consistency: Consistency, revision: int) -> None:
+    """Set the headers of a list of instances."""
     resp.content_type = "application/json"
     resp.set_header("Cache-Control", "no-store")
     resp.set_header("X-Consistency", consistency.value)

@@ -23,6 +23,7 @@ from anchor.api.openapi.common import (
     text,
 )
 from anchor.api.sessions import DEFAULT_TTL_SECONDS, MAX_TTL_SECONDS
+from anchor.conventions.instance_states import STATES
 
 _ID = "0000000000500000c5a1d0e79b3f2a41"
 _SESSION = parameter("path", "session", common.session_id("The session's id."), _ID)
@@ -45,6 +46,20 @@ _LABELS = record(
     "`service`, `job`, `instance`, a digit or `__`.",
     additionalProperties=text(),
 )
+_ROOT = query("prefix", text("The root, or one service's prefix.", default="services/"))
+_INSTANCE_STATE = record(
+    {
+        "service": text(),
+        "id": text(),
+        "host": text(),
+        "port": count(),
+        "address": text(),
+        "meta": record({}, additionalProperties=text()),
+        "state": common.choice("A lost instance no longer reports to the cluster.", *STATES),
+        "since": nullable(common.timestamp("When the state began, if that is known.")),
+        "output": text("The start of the check's output, or the reason for the maintenance."),
+    }
+)
 
 PATHS = {
     "/services": {
@@ -60,10 +75,23 @@ PATHS = {
                 ),
                 **common.CLUSTER_ERRORS,
             },
-            (
-                query("prefix", text("The root, or one service's prefix.", default="services/")),
-                common.CONSISTENCY,
-            ),
+            (_ROOT, common.CONSISTENCY),
+        )
+    },
+    "/services/states": {
+        "get": operation(
+            "listInstanceStates",
+            "List instances with their states. One that is down is included if the caller may "
+            "read both its key and its keys below `instance-states/`.",
+            {
+                200: response(
+                    "The instances at one revision, in no particular order.",
+                    content(array(_INSTANCE_STATE)),
+                    *("X-Revision", "X-Consistency"),
+                ),
+                **common.CLUSTER_ERRORS,
+            },
+            (_ROOT, common.CONSISTENCY),
         )
     },
     "/sessions": {

@@ -13,6 +13,7 @@ from anchor.diagnostics.checks import (
     history,
     rollouts,
     security,
+    services,
     timing,
     witness,
 )
@@ -45,5 +46,6 @@ CHECKS: Mapping[str, Callable[[Cluster], list[Finding]]] = {
     "archive": backups.check_archive,
     "restore": backups.check_restore,
     "rollouts": rollouts.check_rollouts,
+    "services": services.check_services,
 }
 """The checks in the order of their findings. Scripts rely on the names."""

@@ -1,4 +1,4 @@
-"""Checks that no rollout below ``rollouts/`` has failed."""
+"""Checks that no rollout below ``rollouts/`` has failed or has a broken host."""
 
 from __future__ import annotations
 
@@ -25,6 +25,12 @@ def check_rollouts(cluster: Cluster) -> list[Finding]:
         command = client_command(cluster, "rollout", each["name"])
         fix = Fix("See the error, the change and how to take it back", command)
         message = f"the rollout '{name}' has failed on {kind}{host}"
+        findings.append(Finding(Result.WARN, message, fix=fix))
+    for each in search.get("broken", ()):
+        name, host = (printable(each[field], _SHOWN_CHARACTERS) for field in ("name", "host"))
+        others = f" and {each['others']} more" if each["others"] else ""
+        fix = Fix("See the error", client_command(cluster, "rollout", each["name"]))
+        message = f"the rollout '{name}' continues without the broken host {host}{others}"
         findings.append(Finding(Result.WARN, message, fix=fix))
     caveat = "" if search.get("is_complete") else ", but could not read all; 'rollout' lists them"
     return findings or passed(f"found no failed rollout below rollouts/{caveat}")

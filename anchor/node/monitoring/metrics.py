@@ -214,7 +214,8 @@ def _archive(node: NodeView) -> Iterator[Family]:
 # The name, type, labels and help text of every metric.
 #
 # Both ``/metrics`` and the manual's metrics reference are generated from this table. A metric that
-# also exists in etcd has etcd's name, with the prefix ``anchor_``. No label contains a key name.
+# also exists in etcd has etcd's name, with the prefix ``anchor_``. No label contains a part of a
+# key that the caller may not read.
 
 PREFIX = "anchor_"
 
@@ -429,6 +430,15 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
             "overload_heaviest_client",
             "The refusals of the client that got the most; present for 5 minutes after the last.",
             "client",
+        ),
+    ),
+    "Services": (
+        _gauge(
+            "service_instances",
+            "Instances that the caller may read. 100 services are named, problems first; the "
+            "rest are (others).",
+            "service",
+            "state",
         ),
     ),
     "HTTP": (

@@ -52,6 +52,11 @@ class HistoryRequest(NamedTuple):
     readable_only: bool = False
     with_expiring: bool = True
 
+    @classmethod
+    def first_change(cls, key_ranges: tuple[KeyRange, ...], start: int, end: int) -> HistoryRequest:
+        """Ask for one change between two revisions, without the slow import of ``Point``."""
+        return cls(key_ranges, limit=1, cursor=Cursor(start, end, (start + 1, b"")))
+
     @property
     def highest_revision(self) -> int:
         """The highest revision that the request names, or 0."""

@@ -107,6 +107,7 @@ PROBLEMS = [
     ("restore", "WARN", {"*.status.archive": checked(age_seconds=90_001)}),
     ("restore", "WARN", {"*.status.archive": checked(), "*.status.uptime_seconds": 3601}),
     ("rollouts", "WARN", {"node1.rollouts": {"failed": [FAILED_ROLLOUT]}}),
+    ("services", "WARN", {"node1.services": {"counts": {"web": {"lost": 1}}}}),
 ]
 
 

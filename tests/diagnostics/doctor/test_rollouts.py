@@ -1,10 +1,11 @@
-"""``doctor`` names a failed rollout to those who may read its records."""
+"""``doctor`` names failed rollouts and services to those who may read their records."""
 
 from dataclasses import replace
 
 import pytest
 
-from anchor.conventions.rollouts import Attempt, digest_of, encode
+from anchor.conventions.rollouts import BROKEN, Attempt, Status, digest_of, encode
+from tests.api.kv.instance_keys import keys_of
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.diagnostics.doctor.fixing import failing, wait_for
 from tests.security.pki import create_pki
@@ -36,6 +37,15 @@ def test_a_rollout_has_failed_from_the_death_of_a_host_until_the_keys_change(tmp
             wait_for(node, "rollouts", "warn", "'rollouts/eu/shop' has failed on web1")
         put("app/v", "good")
         assert "rollouts" not in failing(node)
+        put("rollouts/eu/shop/hosts/web2:/a", encode(Status("web2:/a", state=BROKEN)))
+        wait_for(node, "rollouts", "warn", "continues without the broken host web2:/a")
+        node.request("DELETE", "/kv/rollouts/eu/shop/hosts/web2:/a")
         for name in "abc":
             put(f"rollouts/{name}", "x" * 600_000)
         wait_for(node, "rollouts", "pass", "could not read all")
+
+        for key, value in keys_of("db", "db1:1", "failing").items():
+            put(key, value)
+        wait_for(node, "services", "warn", "'db' has instances that are down: 1 failing, 0 healthy")
+        node.token = other
+        wait_for(node, "services", "pass", "could not read all")

@@ -12,7 +12,7 @@ def test_node_exports_every_metric_that_is_not_the_apis() -> None:
     expected = [
         metric
         for title, section in SECTIONS.items()
-        if not title.startswith(("Limits", "HTTP", "TLS"))
+        if not title.startswith(("Limits", "Services", "HTTP", "TLS"))
         for metric in section
     ]
     node = FakeNode()

@@ -1,6 +1,6 @@
-// The Services view: the registered instances, and why others have left.
+// The Services view: the services, the states of their instances, and why others have left.
 
-import { button, input, searchInput } from "../../components/controls.js";
+import { input, searchInput } from "../../components/controls.js";
 import { badge, card, command, notice, timestamp } from "../../components/display.js";
 import { emptyState, live } from "../../components/states.js";
 import { table } from "../../components/table.js";
@@ -9,7 +9,8 @@ import { h } from "../../lib/dom.js";
 import { formatCount, formatDuration } from "../../lib/format.js";
 import { bytesOf, parseSpelling, shellWord, spell } from "../../lib/keys.js";
 import { href } from "../../lib/links.js";
-import { readServices } from "./requests.js";
+import { servicesCard, TONES } from "./overview.js";
+import { readServices, STATES_PREFIX } from "./requests.js";
 
 const PREFIX = "services/";
 const RELOAD_MS = 1000;
@@ -18,9 +19,9 @@ const SERVICE = { label: "Service", cell: ({ service }) => h("strong", service) 
 const INSTANCE_COLUMNS = [
   SERVICE,
   { label: "Address", cell: ({ address }) => h("span.mono", address) },
-  { label: "Metadata", grow: true,
-    cell: ({ meta }) => h(".row", meta.map((pair) => badge(printable(pair)))) },
-  { label: "Age", numeric: true, cell: ({ since }) => formatDuration((Date.now() - since) / 1000) },
+  { label: "State", cell: ({ state }) => badge(state, TONES[state]) },
+  { label: "Details", grow: true, cell: detailsOf },
+  { label: "Since", numeric: true, cell: ({ since }) => (since ? timestamp(since, ago) : "–") },
 ];
 const REMOVAL_COLUMNS = [
   SERVICE,
@@ -49,13 +50,16 @@ export function mount(root, context) {
   function render({ prefix, instances, removals }) {
     const [service, text] = [parameter("service"), parameter("filter").toLowerCase().trim()];
     const matches = (row) => (!service || row.service === service) && contains(row, text);
-    const caveat = `You may not read all of “${spell(prefix)}”, so instances may be missing.`;
-    const choices = serviceButtons(instances, service, (name) => change({ service: name }));
-    const isPartial = !context.user.mayReadPrefix(bytesOf(prefix));
+    const hidden = [prefix, STATES_PREFIX + prefix].find((each) => {
+      return !context.user.mayReadPrefix(bytesOf(each));
+    });
+    const linkTo = (name) => href("services", { prefix: parameter("prefix") || null, service: name });
+    const matching = instances.filter(matches);
     return [
-      isPartial && h("div", { key: "caveat" }, notice("info", caveat)),
+      hidden && h("div", { key: "caveat" }, notice("info", caveat(hidden))),
+      service && h("div", { key: "back" }, h("a", { href: linkTo(null) }, "← All services")),
       instances.length
-        ? instancesCard(instances.filter(matches), choices)
+        ? [servicesCard(instances, matching, linkTo), instancesCard(matching)]
         : card({ key: "none" }, noInstances(prefix)),
       removals.length > 0 && removalsCard(removals.filter(matches), prefix),
     ];
@@ -79,32 +83,36 @@ export function mount(root, context) {
 }
 
 /** A removal has only an ID, which is the address with hyphens. */
-function contains({ service, id, address, meta = [], message }, text) {
+function contains({ service, id, address, meta = [], state, output, message }, text) {
   const isInId = id.includes(text.replace(/[.:]/g, "-"));
-  return isInId || [service, id, address, ...meta, message].join("\n").toLowerCase().includes(text);
+  const fields = [service, id, address, ...meta, state, output, message];
+  return isInId || fields.join("\n").toLowerCase().includes(text);
 }
 
-function serviceButtons(instances, selected, onSelect) {
-  const counts = new Map([["", instances.length]]);
-  for (const { service } of instances) counts.set(service, (counts.get(service) ?? 0) + 1);
-  if (!counts.has(selected)) counts.set(selected, 0);
-  const buttons = [...counts].map(([name, count]) => {
-    const props = { key: name, small: true, "aria-pressed": name === selected };
-    const title = h("span.truncate", printable(name) || "All");
-    const label = [title, " ", h("span.muted", formatCount(count))];
-    return button(label, { ...props, onclick: () => onSelect(name) });
-  });
-  return h(".row.services-choices", { role: "group", "aria-label": "Services" }, buttons);
+function caveat(prefix) {
+  const missing = prefix.startsWith(STATES_PREFIX) ? "instances that are down" : "instances";
+  return `You may not read all of “${spell(prefix)}”, so ${missing} may be missing.`;
 }
 
-function instancesCard(instances, choices) {
+function ago(time) {
+  return `${formatDuration(Math.max(0, Date.now() - Date.parse(time)) / 1000)} ago`;
+}
+
+function detailsOf({ state, output, meta }) {
+  return h(".row",
+    state === "lost" && !output && h("span.muted", "It no longer reports to the cluster."),
+    output && h("span.mono", printable(output)),
+    meta.map((pair) => badge(printable(pair))));
+}
+
+function instancesCard(instances) {
   const rows = instances.slice(0, MAX_INSTANCES);
   const rest = `The first ${rows.length} of ${formatCount(instances.length)}; filter to see more`;
   const subtitle = rows.length < instances.length && rest;
   const empty = emptyState({ icon: "search", title: "No matching instances" });
   const key = ({ service, id }) => `${service}/${id}`;
   const list = table({ label: "Instances", columns: INSTANCE_COLUMNS, rows, key, empty });
-  return card({ key: "instances", title: "Instances", subtitle, flush: true }, choices, list);
+  return card({ key: "instances", title: "Instances", subtitle, flush: true }, list);
 }
 
 function removalsCard(removals, prefix) {

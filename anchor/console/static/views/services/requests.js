@@ -2,32 +2,42 @@
 
 import { getJson } from "../../lib/api.js";
 import { bytesOf, fromJson, spell } from "../../lib/keys.js";
+import { STATES } from "./overview.js";
 
+export const STATES_PREFIX = "instance-states/";
 const PAGE_CHANGES = 1000;
 const MAX_PAGES = 5;
 const MAX_REMOVALS = 1000;
 
 /**
  * Return the `instances` and `removals` below a prefix, which is a byte string. With the `known`
- * result of the previous call, it costs one small request while nothing changes.
+ * result of the previous call, it costs two small requests while nothing changes.
  */
 export async function readServices(prefix, known, signal) {
   const since = known?.prefix === prefix ? known.until : null;
-  const news = await readChanges(prefix, since, signal).catch((error) => {
+  const news = await readNews(prefix, since, signal).catch((error) => {
     if (since === null || !error.status || error.isTransient) throw error;
     return null; // that revision is compacted, or the cluster has lost its data
   });
   if (!news) return readServices(prefix, null, signal);
-  const { changes, until, isComplete } = news;
+  const { changes, until, isComplete, hasNewStates } = news;
   const continues = since !== null && isComplete;
-  if (continues && !changes.length) return { ...known, until };
-  const groups = await getJson("/services", { query: { prefix: bytesOf(prefix) }, signal });
+  if (continues && !changes.length && !hasNewStates) return { ...known, until };
+  const states = await getJson("/services/states", { query: { prefix: bytesOf(prefix) }, signal });
   const maxParts = prefix.split("/").length + 1; // deeper keys belong to another root
   const removals = changes.filter(({ type }) => type !== "put").map(toRemoval)
     .filter(({ name }) => name.split("/").length <= maxParts);
   if (continues) removals.push(...known.removals);
   removals.splice(MAX_REMOVALS);
-  return { prefix, until, instances: groups.map(toInstance), removals };
+  return { prefix, until, instances: states.map(toInstance).sort(problemsFirst), removals };
+}
+
+async function readNews(prefix, since, signal) {
+  const news = await readChanges(prefix, since, signal);
+  if (since === null || since === news.until) return news;
+  const query = { prefix: bytesOf(STATES_PREFIX + prefix), since, limit: 1, readable: true };
+  const { changes, next } = await getJson("/history", { query, signal });
+  return { ...news, hasNewStates: changes.length > 0 || next !== null };
 }
 
 async function readChanges(prefix, since, signal) {
@@ -42,11 +52,12 @@ async function readChanges(prefix, since, signal) {
   }
 }
 
-function toInstance({ targets: [address], labels: { service, ...labels } }) {
-  const pairs = Object.entries(labels).map((pair) => pair.join("="));
-  const meta = pairs.filter((pair) => !pair.startsWith("__"));
-  const since = Date.parse(labels.__meta_anchor_since);
-  return { service, id: labels.__meta_anchor_id, address, since, meta };
+function toInstance({ meta, ...fields }) {
+  return { ...fields, meta: Object.entries(meta).map((pair) => pair.join("=")) };
+}
+
+function problemsFirst(first, second) {
+  return STATES.indexOf(first.state) - STATES.indexOf(second.state);
 }
 
 function toRemoval({ key, key_encoding, revision, time, type, message }) {

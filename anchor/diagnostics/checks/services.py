@@ -1,0 +1,28 @@
+"""Checks that no instance below ``services/`` is failing or lost."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from anchor.conventions.instance_states import FAILING, HEALTHY, LOST
+from anchor.diagnostics.deployments import client_command
+from anchor.diagnostics.findings import Finding, Fix, Result, passed
+
+if TYPE_CHECKING:
+    from anchor.diagnostics.findings import Cluster
+
+_CAVEAT = ", but could not read all of services/ and instance-states/services/"
+
+
+def check_services(cluster: Cluster) -> list[Finding]:
+    """Name each affected service. That is a warning, because the cluster itself is well."""
+    search = cluster.local.get("services", {})
+    findings = []
+    for name, counts in search.get("counts", {}).items():
+        if down := [f"{counts[state]} {state}" for state in (FAILING, LOST) if counts.get(state)]:
+            numbers = ", ".join([*down, f"{counts.get(HEALTHY, 0)} {HEALTHY}"])
+            message = f"the service '{name}' has instances that are down: {numbers}"
+            fix = Fix("See which instances, and why", client_command(cluster, "services"))
+            findings.append(Finding(Result.WARN, message, fix=fix))
+    caveat = "" if search.get("is_complete") else _CAVEAT
+    return findings or passed(f"found no failing or lost instance{caveat}")
