@@ -162,7 +162,7 @@ def test_the_longest_names_fit_a_phone(tabs, cluster, client):
 @pytest.mark.extended
 def test_a_lost_instance_has_a_time_and_its_record_is_not_undone(tabs, cluster, client):
     (name, record), (key, value) = keys_of("gone", "a:1", "healthy").items()
-    revision = client.put(name, record, ttl=600).revision
+    revision = client.put(name, record).revision
     client.put(key, value, ttl=1)
     page = tabs.open(cluster.nodes[0], "services?service=gone")
     expect(column(page, "Instances", 3)).to_have_text(["lost"])

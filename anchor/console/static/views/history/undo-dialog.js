@@ -129,12 +129,13 @@ function stepView(step, index) {
       step.after?.ends && h("span.small.muted", "removes its TTL or session")));
 }
 
-function footnotes({ steps, skipped, schedules, rollouts, isRestricted, isTooLarge }) {
+function footnotes({ steps, skipped, schedules, rollouts, states, isRestricted, isTooLarge }) {
   const done = steps.filter((step) => step.state === "done").length;
   return [
     skipped && !isTooLarge && `Skipped because of a TTL or session: ${plural(skipped, "key")}.`,
     schedules && `Skipped so that no job runs twice: ${plural(schedules, "schedule")}.`,
     rollouts && `Skipped because only hosts write them: ${plural(rollouts, "rollout record")}.`,
+    states && `Skipped because they hold the states of instances: ${plural(states, "key")}.`,
     done && `Already back in the earlier state: ${plural(done, "key")}.`,
     isRestricted && "Only the keys that you may read are included; others may have changed too.",
   ].filter(Boolean).map((text) => h("p.small.muted", text));

@@ -9,6 +9,7 @@ const MAX_BYTES = (3 << 20) - 128; // the limits of one transaction, less its en
 const STEP_BYTES = 40;
 const MAX_PAGES = 20;
 const PARALLEL_REQUESTS = 3;
+const INSTANCE_STATE = /^instance-states\/.*\/(record|standby|maintenance)$/s;
 
 /**
  * @typedef {object} Step Returns a key from `after` to `before`. Both are JSON entries, or null.
@@ -19,11 +20,11 @@ const PARALLEL_REQUESTS = 3;
 
 /**
  * Return the `steps`, the numbers of expiring keys `skipped`, of `schedules` and of the records of
- * `rollouts`, and whether the plan `isRestricted` to the readable keys or `isTooLarge` for one
- * transaction. `scope` has `key`, `prefix` or neither.
+ * `rollouts` and of instances' `states`, and whether the plan `isRestricted` to the readable keys
+ * or `isTooLarge` for one transaction. `scope` has `key`, `prefix` or neither.
  */
 export async function planUndo(revision, scope, signal) {
-  const counts = { skipped: 0, schedules: 0, rollouts: 0 };
+  const counts = { skipped: 0, schedules: 0, rollouts: 0, states: 0 };
   const plan = { revision, steps: [], ...counts, isRestricted: false, isTooLarge: false };
   const query = { ...scope, from: revision - 1, to: revision, readable: true };
   let bytes = 0;
@@ -39,6 +40,10 @@ export async function planUndo(revision, scope, signal) {
       const key = fromJson(name, key_encoding);
       if (isSchedule(key, before) || isSchedule(key, after)) {
         plan.schedules++;
+        continue;
+      }
+      if (INSTANCE_STATE.test(key)) {
+        plan.states++;
         continue;
       }
       if (isRolloutRecord(key, before) || isRolloutRecord(key, after)) {
