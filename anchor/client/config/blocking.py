@@ -97,7 +97,8 @@ class Config(ConfigView[K], Closing):
     def _current_mirror(self) -> Mirror[K]:
         if self._is_deferred and not is_uwsgi_parent():
             _start_deferred()
-        return super()._current_mirror()
+        detect_fork()
+        return self._mirror
 
     def _catch_up(self, deadline: float) -> None:
         self._ensure_started()  # Without a master, the parent itself becomes a worker.

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 from anchor.client.clock import clock
 from anchor.client.config.snapshot import EMPTY, ConfigSnapshot, K
 from anchor.client.core.arguments import check_seconds, to_bytes, to_revision
-from anchor.client.core.fork_safety import detect_fork
 from anchor.client.core.responses import is_transient
 from anchor.client.errors import BadCredentials, ConfigTimeout
 
@@ -217,7 +216,6 @@ class ConfigView(Mapping[K, bytes]):
         return f"<Config of {self._mirror.prefix!r} at revision {self._mirror.snapshot.revision}>"
 
     def _current_mirror(self) -> Mirror[K]:
-        detect_fork()
         return self._mirror
 
     def snapshot(self) -> ConfigSnapshot[K]:
