@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import atexit
 import contextlib
 import threading
@@ -162,7 +163,9 @@ class FloorService(BaseFloorService[Config[bytes]], Service):
             on_failure.pop_all()
 
     def forked(self) -> None:
-        self._loading = threading.Lock()
+        was_loading, self._loading = self._loading.locked(), threading.Lock()
+        if was_loading and self._listing is not None:  # No mirror reports that change again.
+            _thread.start_new_thread(self._report, (None,))  # ``Thread.start`` would wait.
 
     def close(self) -> None:
         super().close()

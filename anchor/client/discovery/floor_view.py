@@ -51,7 +51,9 @@ class BaseFloorService(BaseService[ConfigT]):
     @property
     def instances(self) -> tuple[Instance, ...]:
         """The healthy instances and those that the floor keeps, sorted by ID."""
-        self._config.snapshot()  # notices a fork, or that the view is not loaded
+        for mirror in (self._config, self._records):
+            if mirror is not None:
+                mirror.snapshot()  # notices a fork, and starts any threads that were deferred
         return self._listed
 
     @property
@@ -83,7 +85,7 @@ class BaseFloorService(BaseService[ConfigT]):
 
     async def _refresh(self) -> object:
         """Load through any error. Return the result of ``on_change`` if instances have changed."""
-        mirror, before = self._config._mirror, self._listed  # noqa: SLF001 - not for applications
+        mirror, before = self._config._current_mirror(), self._listed  # noqa: SLF001 - not for applications
         while not mirror.is_closed:
             try:
                 await self._load()

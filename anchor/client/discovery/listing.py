@@ -64,10 +64,11 @@ async def read_listing(
     """Read a prefix at a revision, or else at the current one. Raises ClientError."""
     keys, revision = await _read_keys(operations, prefix, revision)
     listing = Listing({key[len(prefix) :]: value for key, value in keys.items()}, revision)
-    records = None
-    with if_permitted():
+    try:
         records, _ = await _read_keys(operations, state_prefix(prefix), revision)
-    if records is None:
+    except Refused as error:
+        if error.code != "forbidden":
+            raise
         listing.denial = (
             f"the minimum of healthy instances does not apply to {os.fsdecode(prefix)!r}; "
             f"grant read access to {os.fsdecode(state_prefix(prefix))!r}, and restart"
