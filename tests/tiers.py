@@ -37,6 +37,7 @@ PATHS = {  # the longest path that matches decides
     "tests/console/test_serving.py": SYSTEM,
     "tests/discovery/test_proxies.py": SYSTEM,
     "tests/discovery/test_readers.py": EXTENDED,
+    "tests/discovery/test_recipes.py": EXTENDED,
     "tests/etcd/control_plane": EXTENDED,
     "tests/etcd/control_plane/test_checks.py": SYSTEM,
     "tests/etcd/control_plane/test_faults.py": SYSTEM,

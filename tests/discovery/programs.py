@@ -8,7 +8,8 @@ import subprocess
 import sys
 import threading
 from collections import Counter, deque
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
 from itertools import count
 from pathlib import Path
 
@@ -50,10 +51,11 @@ def register_command(part, address, *flags):
 class Proxy:
     """nginx or HAProxy with the manual's template and command.
 
-    Retries are off, because they would hide a server that stops before it is deregistered.
+    Retries are off by default: they would hide a server that stops before it is deregistered.
     """
 
-    def __init__(self, kind, directory, endpoints):
+    def __init__(self, kind, directory, endpoints, *, retries=False):
+        self._retries = retries
         self.kind, self.directory = kind, directory / kind
         (self.port,) = free_ports(1)
         self.file = self.directory / "web.conf"
@@ -62,7 +64,8 @@ class Proxy:
         (self._prepare_nginx if kind == "nginx" else self._prepare_haproxy)()
 
     def _prepare_nginx(self):
-        site = "location / { proxy_pass http://web; proxy_next_upstream off; }"
+        retries = "" if self._retries else "proxy_next_upstream off;"
+        site = f"location / {{ proxy_pass http://web; {retries} }}"
         block = f"include web.conf; server {{ listen 127.0.0.1:{self.port}; {site} }}"
         main = NGINX.replace("master_process off;", "") % block
         (self.directory / "nginx.conf").write_text(main)
@@ -74,10 +77,12 @@ class Proxy:
             "nginx -t": f"{nginx} -qt",
             "nginx -s reload": self._counted(f"{nginx} -s reload"),
         }
-        self._sync = page.command_with("upstream.j2", changes)
+        self._sync = page.command_with("nginx -t", changes)
 
     def _prepare_haproxy(self):
-        changes = {"bind :80": f"bind 127.0.0.1:{self.port}", "option redispatch": "retries 0"}
+        changes = {"bind :80": f"bind 127.0.0.1:{self.port}"}
+        if not self._retries:
+            changes["option redispatch 1"] = "retries 0"
         (self.directory / "haproxy.j2").write_text(page.file_text("haproxy.j2", changes))
         program, libraries = haproxy_program()
         self._variables |= libraries
@@ -104,8 +109,14 @@ class Proxy:
             (self.directory / "pid").write_text(str(proxy.pid))
             eventually("the proxy listens", lambda: is_listening(self.port))
             sync = [*COMMAND, *words, *flags, *self._sync[len(words) :]]
-            with running(sync, self.directory, **self._variables):
+            self._running_sync = partial(running, sync, self.directory, **self._variables)
+            with ExitStack() as self._syncs:
+                self.restart_sync()
                 yield self
+
+    def restart_sync(self):
+        self._syncs.close()
+        self._syncs.enter_context(self._running_sync())
 
     @property
     def reloads(self):

@@ -31,6 +31,9 @@ class _Handler(BaseHTTPRequestHandler):
 class _Server(ThreadingHTTPServer):
     request_queue_size = 128
 
+    def handle_error(self, *_):
+        """HAProxy's checks reset their connections."""
+
 
 if __name__ == "__main__":
     host, port = sys.argv[1].split(":")

@@ -133,6 +133,21 @@ def test_an_unhealthy_server_gets_no_requests_until_it_recovers(site):
     assert site.failures == []
 
 
+def test_a_check_that_fails_everywhere_leaves_half_of_the_servers_in_use(site):
+    markers = [site.directory / f"{site.pids[address]}.sick" for address in site.addresses]
+    with site.under_load():
+        for left, marker in zip((2, 1, 0), markers, strict=True):
+            marker.touch()
+            eventually(
+                "it has left", lambda n=left: len(site.client.keys("services/").entries) == n
+            )
+        site.wait_until_served(without=site.addresses[0])
+        for marker in markers:
+            marker.unlink()
+        site.wait_until_served()
+    assert site.failures == []
+
+
 def test_a_dead_server_fails_requests_only_until_it_is_deregistered(site):
     """This also shows that the other tests would notice a server that stops too early."""
     address = site.addresses[1]

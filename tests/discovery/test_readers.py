@@ -90,6 +90,8 @@ def test_coredns_serves_the_healthy_instances_with_a_short_ttl(url, tmp_path, st
         return records(port, "web.internal.", A)
 
     eventually("both have a record", lambda: hosts().keys() == {"127.0.0.2", "127.0.0.3"})
+    leading = next(iter(hosts()))
+    eventually("the order changes", lambda: next(iter(hosts())) != leading)
     services = records(port, "web.internal.", SRV)
     assert {*hosts().values(), *services.values()} == {5}
     resolved = {f"{ip}:{each}" for name, each in services for ip in records(port, name, A)}
