@@ -46,6 +46,7 @@ NOT_EXERCISED = {
     "anchor_server_quota_backend_bytes",
     "anchor_server_quota_exceeded",
     "anchor_server_version",
+    "anchor_service_instances",  # tests/api/kv/test_service_states.py
     "etcd_server_version",
     "process_max_fds",
     "process_start_time_seconds",
