@@ -102,6 +102,9 @@ class Watch(_Events[Change]):
 
     _source: ResumingWatch
 
+    def __init__(self, following: ResumingWatch) -> None:  # The name is released.
+        super().__init__(following)
+
     @property
     def revision(self) -> int:
         """The revision up to which all changes were delivered."""
@@ -155,6 +158,9 @@ class Items(_Iterator[Entry]):
 
     _source: ItemReader
 
+    def __init__(self, reader: ItemReader) -> None:  # The name is released.
+        super().__init__(reader)
+
     @property
     def revision(self) -> int:
         """The revision of the snapshot. A watch with this ``since`` yields every later change."""
@@ -169,6 +175,9 @@ class History(BaseHistory[T], _Iterator[T]):
     """
 
     _source: PageReader[T]
+
+    def __init__(self, reader: PageReader[T]) -> None:  # The name is released.
+        super().__init__(reader)
 
 
 # --------------------------------------------------------------------- ticks

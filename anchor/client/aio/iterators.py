@@ -81,6 +81,9 @@ class Watch(_Events[Change]):
 
     _source: ResumingWatch
 
+    def __init__(self, following: ResumingWatch) -> None:  # The name is released.
+        super().__init__(following)
+
     @property
     def revision(self) -> int:
         """The revision up to which all changes were delivered; 0 before the watch starts."""
@@ -109,6 +112,9 @@ class Items(_Iterator[Entry]):
 
     _source: ItemReader
 
+    def __init__(self, reader: ItemReader) -> None:  # The name is released.
+        super().__init__(reader)
+
     @property
     def revision(self) -> int:
         """The revision of the snapshot. Raises RuntimeError before the start has determined it."""
@@ -119,6 +125,9 @@ class History(BaseHistory[T], _Iterator[T]):
     """See :class:`anchor.client.History`. It starts when it is awaited, entered or iterated."""
 
     _source: PageReader[T]
+
+    def __init__(self, reader: PageReader[T]) -> None:  # The name is released.
+        super().__init__(reader)
 
 
 # --------------------------------------------------------------------- ticks
