@@ -93,7 +93,7 @@ class Session:
 async def open_session(
     caller: Caller, ttl_seconds: float, budget: TimeBudget, *, has_fallback: bool = False
 ) -> Session:
-    """Open a session. Without a fallback, wait for room at the limit. Raises ClientError."""
+    """Open a session. Without a fallback, wait at the session limit. Raises ClientError."""
     sent_at = clock()
     body = json.dumps({"ttl_seconds": ttl_seconds}).encode()
     request = Request("POST", "/sessions", body, JSON_CONTENT, has_fallback=has_fallback)

@@ -64,7 +64,7 @@ class Template:
         warn: Callable[[str], object] = lambda _: None,
     ) -> None:
         self._warn = warn
-        self._uncovered: set[str] = set()  # the services that ``warn`` was told about
+        self._uncovered: set[str] = set()  # the services that were warned of
         self._on_skipped = on_skipped
         self.path = Path(path)
         self._allows_empty = allows_empty
