@@ -41,6 +41,12 @@ class Input(Keys):
         }
 
     @property
+    def is_in_maintenance(self) -> bool:
+        """Whether an operator has taken all instances out. Only a reader with a floor knows."""
+        listings = self.prefixes.values()
+        return all(isinstance(each, Listing) and each.is_in_maintenance for each in listings)
+
+    @property
     def empty_prefixes(self) -> set[bytes]:
         """The prefixes that have no keys."""
         return {prefix for prefix, keys in self.prefixes.items() if not keys}

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.client.errors import Refused
 from anchor.client.history.reader import log_reader
 from anchor.conventions import floor, instances
-from anchor.conventions.instance_states import HEALTHY, state_prefix, states_of
+from anchor.conventions.instance_states import HEALTHY, MAINTENANCE, state_prefix, states_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -34,6 +34,7 @@ class Listing(dict[bytes, bytes]):
         super().__init__(stored)
         self.stored, self.revision = stored, revision
         self.shortages: dict[str, str] = {}  # a message for each service that is below the floor
+        self.is_in_maintenance = False  # whether all instances are
         self.denial = ""  # a message if the records may not be read
 
     def news_since(self, previous: Listing | None) -> Iterator[str]:
@@ -45,7 +46,7 @@ class Listing(dict[bytes, bytes]):
         for _, message in sorted(self.shortages.items() - previous.shortages.items()):
             yield message
         for service in sorted(previous.shortages.keys() - self.shortages.keys()):
-            yield f"the service {service} lists only healthy instances again"
+            yield f"the service {service} has no failing or lost instance to keep any more"
 
 
 @contextmanager
@@ -78,6 +79,8 @@ async def read_listing(
     services = defaultdict(list)
     for each in states_of(keys | records, prefix):
         services[each.key.removesuffix(each.instance.id.encode())].append(each)
+    found = {each.state for states in services.values() for each in states}
+    listing.is_in_maintenance = found == {MAINTENANCE}
     for directory, states in services.items():
         if not floor.may_keep(states, share):
             continue
