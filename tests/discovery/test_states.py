@@ -8,6 +8,7 @@ from anchor.client import ConfigTimeout
 from anchor.client.discovery import manager
 from anchor.conventions.instance_states import parse_note, state_keys
 from tests.cli.in_process import anchor, app, client, endpoint
+from tests.cli.processes import run
 from tests.waiting import READY_SECONDS, eventually
 
 __all__ = ["anchor", "app", "client", "endpoint"]
@@ -121,3 +122,13 @@ def test_the_record_is_refreshed_without_the_instances_key(web, client, monkeypa
 def test_del_points_to_maintenance(web, anchor):
     with web.register() as one:
         assert f"services web {ADDRESS} --maintenance REASON --prefix" in anchor("del", one.key).err
+
+
+def test_sync_with_a_minimum_drops_the_last_instance_for_maintenance(web, endpoint, tmp_path):
+    prefix, path = web.key.decode().rpartition("/")[0] + "/", tmp_path / "web.json"
+    with web.register():
+        web.services(ADDRESS, "--maintenance=new disk")
+        run(
+            "sync", prefix, f"--to={path}", "--once", "--min-healthy=50%", ANCHOR_ENDPOINTS=endpoint
+        )
+    assert json.loads(path.read_text()) == {}
