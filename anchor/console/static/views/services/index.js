@@ -53,7 +53,7 @@ export function mount(root, context) {
     const hidden = [prefix, STATES_PREFIX + prefix].find((each) => {
       return !context.user.mayReadPrefix(bytesOf(each));
     });
-    const linkTo = (name) => href("services", { prefix: parameter("prefix") || null, service: name });
+    const linkTo = (service) => href("services", { prefix: parameter("prefix") || null, service });
     const matching = instances.filter(matches);
     return [
       hidden && h("div", { key: "caveat" }, notice("info", caveat(hidden))),
