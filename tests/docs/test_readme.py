@@ -140,7 +140,7 @@ def test_the_commands_of_the_page_on_delivery_work(shell: list[str]) -> None:
     page = README.parent / "anchor/manual/delivery.md"
     check_transcripts(shell, page)
     blocks = re.findall(r"^```sh\n(.*?)\n```$", page.read_text(), re.MULTILINE | re.DOTALL)
-    _, hosts, deployment, retry = (block.splitlines() for block in blocks)
+    *_, hosts, deployment, retry = (block.splitlines() for block in blocks)
     for name, line in (("restart-and-probe.sh", "true"), ("server", "exec sleep 600")):
         script = f"printf '#!/bin/sh\\n{line}\\n' > {name} && chmod +x {name}"
         subprocess.run([*shell, script], check=True)
@@ -157,4 +157,4 @@ def test_the_commands_of_the_page_on_delivery_work(shell: list[str]) -> None:
         eventually("both hosts have started", lambda: output(listing).count("current") == 2)
         assert output(" && ".join(deployment)).count("current") == 2
         assert yaml.safe_load(output("cat shop.yaml"))["pool"] == "50"
-        output(f"./anchor.pyz put rollouts/shop/attempts/0 x && {retry[0]}")
+        assert output(retry[0]).count("current") == 2

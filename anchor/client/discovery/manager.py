@@ -58,7 +58,8 @@ ROUND_FRACTION, MAX_ROUND_SECONDS = 1 / 3, 5.0
 MIN_ATTEMPT_SECONDS, MAX_ATTEMPT_SECONDS = 1.0, 2.5  # a new leader waits 3 s for overdue renewals
 RETRY_SECONDS, RECHECK_SECONDS = 0.4, 0.05  # after the first error, and after a lost race
 REREAD_SECONDS = 60.0  # finds space in a full cluster, or a maintenance key deleted by hand
-BATCH_STEPS = 32  # each has four keys, and a transaction has up to 128
+BATCH_KEYS = 128  # the limit of a transaction
+BATCH_STEPS = BATCH_KEYS // 4  # each has four keys
 MAX_CLOSED_KEYS = 1000  # beyond that, a new session is cheaper than checking them
 
 _DISPLACED = "another registration has taken over this address; waiting until it is gone"
