@@ -198,7 +198,7 @@ class Rollout:
         elif action is Action.TAKE_LAST_GOOD:
             if good := situation.last_good and self._keys_of(keys, situation.last_good):
                 revision = self._fleet.last_change(good.revision)
-                self._apply_without_attempt(replace(good, revision=revision))
+                self._apply_without_attempt(replace(good, revision=revision), failure)
                 self._good = Version(good.digests, good.revision)
                 self._status = replace(self._status, revision=revision)
             self._wake()
@@ -215,7 +215,7 @@ class Rollout:
             change()
         self._fault = ""
 
-    def _apply_without_attempt(self, keys: Input) -> None:
+    def _apply_without_attempt(self, keys: Input, failure: Attempt | None = None) -> None:
         try:
             self._apply(keys)
         except DeliveryError as error:
@@ -223,7 +223,7 @@ class Rollout:
             if isinstance(error, StoppedError):
                 raise
             self._fault = str(error)
-            self._fail(None)
+            self._fail(failure)
 
     def _attempt(self, situation: Situation, keys: Input, *, is_retry: bool) -> None:
         attempt = situation.new_attempt()

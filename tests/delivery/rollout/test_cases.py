@@ -178,3 +178,13 @@ def test_a_host_starts_with_what_others_run_if_the_version_before_a_death_is_los
     world.add(is_exec=True)
     world.settle()
     assert world.contents() == ["two"] * 3
+
+
+def test_a_failed_host_that_cannot_start_again_is_still_named_as_the_obstacle(world):
+    change(world, "fatal")
+    failed = world.machines[min(world.reached)]
+    failed.is_exec = True
+    failed.kill()
+    failed.start()
+    world.settle()
+    assert world.statuses[failed.name].is_obstacle

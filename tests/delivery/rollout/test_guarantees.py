@@ -74,6 +74,8 @@ class Episode:
     def break_host(self):
         machine = self.choice([*self.world.machines.values()])
         setattr(machine, self.choice(["is_broken", "fails_check"]), True)
+        if machine.fails_check and machine.name in self.world.reached:  # It can try nothing more.
+            self.allowed += self.world.parallel
 
     def run(self):
         faults = [self.revert, self.restore, self.compact, self.stop, self.crash, self.partition]
@@ -124,6 +126,8 @@ class Episode:
             each.is_broken = each.fails_check = False
         self.world.put(f"good{next(self.world.ids)}")
         self.world.settle()
+        if any(each.is_broken for each in self.world.running):  # by an attempt that had begun
+            self.recover()
         assert set(self.world.contents()) == {self.value}
         assert state_of(self.report()) == "current"
 
