@@ -31,7 +31,7 @@ from anchor.conventions.rollouts import (
     encode,
     proven_key,
 )
-from anchor.delivery.source import read_input
+from anchor.delivery.source import last_changes, read_input
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -70,7 +70,7 @@ def last_change(client: Client, prefixes: Sequence[bytes], revision: int) -> int
     for prefix in prefixes:
         revisions = []
         try:
-            revisions = [each.revision for each in client.log(prefix, until=revision, limit=1)]
+            revisions = [each.revision for each in last_changes(client, [prefix], revision)]
         except Refused as error:
             if is_transient(error) and error.code != UPGRADING:
                 raise

@@ -27,7 +27,7 @@ from anchor.conventions.rollouts import (
     parse_record,
 )
 from anchor.delivery.rollout.fleet import last_change, read_attempts, read_hosts
-from anchor.delivery.source import read_input
+from anchor.delivery.source import last_changes, read_input
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -139,8 +139,7 @@ class Survey:
             failure.version or failure.revision, None, None, failure.changed, failure.good
         )
         with if_available():
-            logs = (self._client.log(each, until=cause.revision, limit=1) for each in prefixes)
-            if writes := [write for log in logs for write in log]:
+            if writes := last_changes(self._client, prefixes, cause.revision):
                 last = max(writes, key=lambda each: each.revision)
                 cause = cause._replace(revision=last.revision, last=last)
             if good := self._retained_good_revision(failure):
