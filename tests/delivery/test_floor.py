@@ -14,17 +14,17 @@ STATES = {"up": HEALTHY, "lose": LOST, "fail": FAILING, "maintain": MAINTENANCE,
 def kept(story, share="50%"):
     """Each letter is an instance. ``wait`` lets an hour pass, and ``compact`` drops the events."""
     now, events, states, started = 0, [], {}, {}
-    for verb, _, names in (step.partition(" ") for step in story.split(", ")):
-        now += 3600 if verb == "wait" else 1
-        if verb == "compact":
+    for action, _, names in (step.partition(" ") for step in story.split(", ")):
+        now += 3600 if action == "wait" else 1
+        if action == "compact":
             events.clear()
         for name in names:
-            if verb == "up":
+            if action == "up":
                 started[name] = datetime.fromtimestamp(now, UTC)
-            if verb == "up" or states[name].state == HEALTHY:
-                events.append(Event(name.encode(), verb == "up", now))
+            if action == "up" or states[name].state == HEALTHY:
+                events.append(Event(name.encode(), action == "up", now))
             instance = Instance("web", name, name, 80, since=started[name])
-            states[name] = InstanceState(name.encode(), instance, STATES[verb], None)
+            states[name] = InstanceState(name.encode(), instance, STATES[action], None)
     known = [each for each in states.values() if each.state]
     found = kept_instances(known, events, parse_share(share))
     assert may_keep(known, parse_share(share)) or not found

@@ -60,7 +60,6 @@ def test_a_view_keeps_failing_instances_if_it_may_read_their_records(secure, sta
     assert (view.error, plain.error) == (None, None)
 
 
-@pytest.mark.extended
 def test_sync_without_access_to_the_records_warns_and_writes(secure, tmp_path):
     node, ca = secure
     (tmp_path / "token").write_text(new_token(node, "proxy", "services/")["token"])
