@@ -123,7 +123,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         _RESTORE_ADVICE,
     ),
     "6a110e1": (Correction("node2: GET /", "The index names the version and /services.", "/body"),),
-    "1d8676c": (),
+    "1d8676c": (Correction("node2: GET /", "The index names the version.", "/body"),),
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""
 
