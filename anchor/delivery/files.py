@@ -51,10 +51,10 @@ class File(NamedTuple):
     group: int = -1
 
 
-def render(kind: str, keys: Keys, *, typed: bool = False) -> Content:
+def render(kind: str, keys: Keys, *, typed: bool = False, keep_case: bool = False) -> Content:
     """Return the keys in one of the writers' formats. Raises DeliveryError."""
     try:
-        return content_of(kind, keys, typed=typed)
+        return content_of(kind, keys, typed=typed, keep_case=keep_case)
     except RenderError as error:
         raise DeliveryError(str(error)) from None
 

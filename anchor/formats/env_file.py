@@ -170,13 +170,13 @@ class _Expander:
         return value
 
 
-def write_env(keys: Keys) -> list[str]:
+def write_env(keys: Keys, *, keep_case: bool = False) -> list[str]:
     """Return the lines of a file. Raises RenderError."""
-    variables = variables_of(keys).items()
+    variables = variables_of(keys, keep_case=keep_case).items()
     return [f"{variable}={_shell_word(keys.text_of(name))}" for variable, name in variables]
 
 
-def variables_of(keys: Keys) -> dict[str, bytes]:
+def variables_of(keys: Keys, *, keep_case: bool = False) -> dict[str, bytes]:
     """Return the relative name that sets each variable. Raises RenderError.
 
     A later prefix overrides a variable of an earlier one, also if it spells the name differently.
@@ -185,7 +185,7 @@ def variables_of(keys: Keys) -> dict[str, bytes]:
     for prefix, names in keys.prefixes.items():
         own: dict[str, bytes] = {}
         for name in sorted(names):
-            variable = re.sub(rb"[^A-Z0-9]", b"_", name.upper()).decode()  # db/host is DB_HOST
+            variable = re.sub(rb"\W", b"_", name if keep_case else name.upper()).decode()
             if (other := own.setdefault(variable, name)) != name:
                 both = " and ".join(
                     f"'{printable(os.fsdecode(prefix + each), 300)}'" for each in (other, name)

@@ -29,8 +29,9 @@ if TYPE_CHECKING:
     from anchor.formats.keys import Keys
 
 TYPED_FORMATS = {"json": write_json, "yaml": write_yaml}
-_FLAT_FORMATS = {"env": write_env, "properties": write_properties}
-FORMATS = (*TYPED_FORMATS, *_FLAT_FORMATS, "dir")
+VARIABLE_FORMATS = {"env": write_env}
+_FLAT_FORMATS = {"properties": write_properties}
+FORMATS = (*TYPED_FORMATS, *VARIABLE_FORMATS, *_FLAT_FORMATS, "dir")
 
 _SUFFIXES = {each: each for each in FORMATS if each != "dir"} | {"yml": "yaml"}
 
@@ -44,12 +45,16 @@ def format_of(path: str | os.PathLike[str]) -> str | None:
     return (_SUFFIXES.get(suffix) if dot else None) or ("env" if name[:5] == ".env." else None)
 
 
-def content_of(kind: str, keys: Keys, *, typed: bool = False) -> bytes | dict[str, bytes]:
+def content_of(
+    kind: str, keys: Keys, *, typed: bool = False, keep_case: bool = False
+) -> bytes | dict[str, bytes]:
     """Return a file's content, or for ``dir`` the files by relative path. Raises RenderError."""
     if kind == "dir":
         return write_directory(keys)
     if kind in TYPED_FORMATS:
         lines = TYPED_FORMATS[kind](keys, typed=typed)
+    elif kind in VARIABLE_FORMATS:
+        lines = VARIABLE_FORMATS[kind](keys, keep_case=keep_case)
     else:
         lines = _FLAT_FORMATS[kind](keys)
     return "".join(f"{line}\n" for line in lines).encode()

@@ -23,7 +23,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli.archive import open_source
-from anchor.cli.commands.configure.options import FORMAT_OPTION, TYPED_SWITCH, check_prefixes
+from anchor.cli.commands.configure.options import (
+    FORMAT_OPTION,
+    KEEP_CASE_SWITCH,
+    TYPED_SWITCH,
+    check_keep_case,
+    check_prefixes,
+)
 from anchor.cli.options import value_types
 from anchor.cli.options.options import (
     DRY_RUN_SWITCH,
@@ -335,7 +341,12 @@ def _export_format(client: Client, plan: RunSubcommand, name: str) -> int:
     """Render all keys, and only then write. Return their number."""
     with _exported_chunks(client, plan) as chunks:
         keys = read_export(os.fsencode(plan.options.get("prefix", "")), chunks)
-    content = render(plan.options["format"], keys, typed="--typed" in plan.switches)
+    content = render(
+        plan.options["format"],
+        keys,
+        typed="--typed" in plan.switches,
+        keep_case="--keep-case" in plan.switches,
+    )
     if isinstance(content, dict):
         write_files(Path(name), content)
     else:
@@ -439,6 +450,7 @@ def _check_export(line: CommandLine) -> Iterator[str]:
         yield from check_prefixes("--prefix", prefix or "")
     if "--typed" in line.flags.switches and kind not in TYPED_FORMATS:
         yield "--typed: requires --format json or --format yaml"
+    yield from check_keep_case(line, kind)
     if kind == "dir" and (not line.operands or line.operands[0] in {STDIO, ""}):
         yield "--format dir: cannot write to standard output; name a directory"
     for name in filter(looks_like_prefix, line.operands[: kind != "dir"]):
@@ -469,7 +481,7 @@ SUBCOMMANDS = {
         "Values stay text, and nothing is written if the format cannot hold a key. To read such "
         "a file back, give import --prefix, and --flatten (json, yaml) or --format env-expand.",
         options=(PREFIX_OPTION, FORMAT_OPTION, AT_OPTION, REVISION_OPTION, *ARCHIVE_OPTIONS),
-        switches=(TYPED_SWITCH,),
+        switches=(TYPED_SWITCH, KEEP_CASE_SWITCH),
         check=_check_export, is_read=True,
     ),
 }  # fmt: skip

@@ -14,7 +14,7 @@ from anchor.conventions.rollouts import PARTS, root_of
 from anchor.conventions.text import printable
 from anchor.delivery.rollout.fleet import Fleet
 from anchor.delivery.rollout.host import Rollout
-from anchor.formats.writers import FORMATS
+from anchor.formats.writers import FORMATS, VARIABLE_FORMATS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -29,6 +29,9 @@ FORMAT_OPTION = Option(
 )  # fmt: skip
 TYPED_SWITCH = switch(
     "typed", "in json and yaml, write values that are valid JSON, such as 5 or true, unquoted"
+)
+KEEP_CASE_SWITCH = switch(
+    "keep-case", "do not convert the names of variables to upper case, as for http_proxy"
 )
 DEBOUNCE_OPTION = Option(
     "debounce", "TIME", value_types.milliseconds(0, 3_600_000, default_unit_ms=1000), OWN,
@@ -49,6 +52,13 @@ def check_prefixes(label: str, *prefixes: str) -> Iterator[str]:
     for shown in (printable(prefix, 80) for prefix in prefixes if prefix[-1:].isalnum()):
         reason = f"names are relative to the prefix, which would also match {shown}2/x"
         yield f"{label}: {reason}; write {label} {shown}/"
+
+
+def check_keep_case(line: CommandLine, kind: object) -> Iterator[str]:
+    """Yield a usage error if ``--keep-case`` comes with a format that has no variables."""
+    if KEEP_CASE_SWITCH.flag in line.flags.switches and kind not in VARIABLE_FORMATS:
+        formats = " or ".join(VARIABLE_FORMATS)
+        yield f"--keep-case: requires --format {formats}; all other output keeps the case anyway"
 
 
 def check_rollout(line: CommandLine) -> Iterator[str]:
