@@ -7,7 +7,7 @@ import re
 import shutil
 import signal
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -41,28 +41,45 @@ def commands(heading: str) -> list[str]:
     return "\n".join(blocks).splitlines()
 
 
+@contextmanager
+def running(shell: list[str], line: str, log_path: Path) -> Iterator[None]:
+    """Run a line in the background, and stop it as Ctrl-C does."""
+    command = [*shell, f"exec {line}"]
+    with log_path.open("wb") as log:
+        server = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
+    try:
+        yield
+    finally:
+        server.send_signal(signal.SIGINT)
+        server.wait(60)
+        print(log_path.read_text())
+
+
 @pytest.fixture
-def shell(pyz: Path, tmp_path: Path) -> Iterator[list[str]]:
-    """Start the README's cluster in its own network, and return the prefix to run a line there."""
-    build, start = commands("Quick start")[0].split(" && ")
-    assert build == "python3 build_zipapp.py"  # the fixture has done that
+def empty_shell(pyz: Path, tmp_path: Path) -> Iterator[list[str]]:
+    """Return the prefix to run a line beside ``anchor.pyz``, in a network without any node."""
     shutil.copy(pyz, tmp_path / "anchor.pyz")
     programs = Path(program("etcdctl")).parent
     environment = [
         *("env", "--ignore-environment", f"--chdir={tmp_path}", f"HOME={tmp_path}"),
         *(f"PATH={os.environ['PATH']}:{programs}", "TERM=xterm-256color", "LANG=C.UTF-8"),
     ]
+    holder = [*OFFLINE, "sh", "-c", "echo up && exec cat"]  # ends when its input is closed
+    with subprocess.Popen(holder, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as network:
+        assert network.stdout
+        assert network.stdout.readline() == b"up\n"
+        yield ["nsenter", f"--target={network.pid}", "--net", *environment, "sh", "-c"]
+
+
+@pytest.fixture
+def shell(empty_shell: list[str], tmp_path: Path) -> Iterator[list[str]]:
+    """Start the README's cluster, and return the prefix to run a line in its network."""
+    build, start = commands("Quick start")[0].split(" && ")
+    assert build == "python3 build_zipapp.py"  # the fixture has done that
     log_path = tmp_path / "cluster.log"
-    with log_path.open("wb") as log:
-        command = [*OFFLINE, *environment, "sh", "-c", f"exec {start}"]
-        cluster = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
-    try:
+    with running(empty_shell, start, log_path):
         eventually("the nodes are ready", lambda: "nodes are ready" in log_path.read_text())
-        yield ["nsenter", f"--target={cluster.pid}", "--net", *environment, "sh", "-c"]
-    finally:
-        cluster.send_signal(signal.SIGINT)
-        cluster.wait(60)
-        print(log_path.read_text())
+        yield empty_shell
 
 
 def run_all(shell: list[str], heading: str) -> list[str]:
@@ -93,7 +110,7 @@ def check_usage(shell: list[str], voters_up: int) -> None:
         terminal.type("\x03")
         terminal.end()
     assert "127.0.0.1:8080" not in subprocess.check_output([*shell, services], text=True)
-    (line,) = commands("Open the dashboard")
+    (line,) = commands("Open the console or the dashboard")
     with Terminal(f"exec {line}", command=shell) as terminal:
         terminal.shows(f"{voters_up} of 3 voters up")
         terminal.type("q")
@@ -133,6 +150,18 @@ def test_every_command_works_before_and_after_the_leader_is_killed(shell: list[s
     assert value == "myvalue"
     assert re.search(r"^node[12] +leader ", members, re.MULTILINE), members
     check_usage(shell, voters_up=2)
+
+
+def test_nodes_started_one_by_one_form_one_cluster(empty_shell: list[str], tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        for port, line in enumerate(commands("Start the nodes one by one"), start=8001):
+            stack.enter_context(running(empty_shell, line, tmp_path / f"{port}.log"))
+            ready = f"./anchor.pyz ready --wait 1m --endpoints localhost:{port}"
+            subprocess.run([*empty_shell, ready], check=True)
+        members = subprocess.check_output([*empty_shell, "./anchor.pyz members"], text=True)
+        roles = re.findall(r"^n\d +(\w+)", members, re.MULTILINE)
+        assert sorted(roles) == ["follower", "follower", "leader"], members
+        check_transcripts(empty_shell, README)
 
 
 def test_the_commands_of_the_page_on_delivery_work(shell: list[str]) -> None:
