@@ -35,6 +35,7 @@ PATHS = {  # the longest path that matches decides
     "tests/console": EXTENDED,
     "tests/console/test_services.py": SYSTEM,
     "tests/console/test_serving.py": SYSTEM,
+    "tests/console/test_views.py": SYSTEM,
     "tests/discovery/test_proxies.py": SYSTEM,
     "tests/discovery/test_readers.py": EXTENDED,
     "tests/discovery/test_recipes.py": EXTENDED,
