@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+
 import pytest
 
 from anchor.cli.terminal.errors import warn_of_skipped
@@ -35,6 +37,8 @@ def rendered(tmp_path):
         ("{{ keys.keys | to_json }} {{ 'no' | to_yaml }}", '"<no>" "no"'),
         ("{{ 'a: [1, 2026-01-01]' | from_yaml | to_json }}", '{"a": [1, "2026-01-01"]}'),
         ("{{ keys | to_json | from_json | length }} {{ keys.keys.upper().strip('<') }}", "4 NO>"),
+        ("{{ ['False\\n', 'ON', 0, true] | map('bool') | list }}", "[False, True, False, True]"),
+        ("{{ 'é?' | b64encode }} {{ 'w6\\nk/\\n' | b64decode }}", "w6k/ é?"),
     ],
 )
 def test_output(rendered, source, expected):
@@ -61,6 +65,27 @@ def test_output(rendered, source, expected):
         ("{{ {'a': 1}[keys.y] }}", "a computed name"),
         ("{{ [1][keys.y] }}", "a computed name"),
         ("{{ {'a': 1}.port }}", "'port'"),
+        *((f"{{{{ keys.z | {name} }}}}", "'app/z'") for name in ("bool", "b64encode", "b64decode")),
+        ("{{ keys.y | bool }}", "one of true"),
+        ("{{ keys.y | b64decode }}", "not valid Base64"),
+        ("{{ '/w==' | b64decode }}", "--format raw"),
+        ("{{ keys[keys.y] }} [secret", "a computed name"),
+        ("{{ keys[keys.y[1:] ~ '/a'] }}", "a computed name"),
+        ("{{ env[keys.y] }}", "a computed name"),
+        ("{{ env.NOT_SET }}", "no environment variable NOT_SET"),
+        ("{% include keys.y %}", "a computed name"),
+        ("{% include [keys.y, keys.z] %}", "a computed name"),
+        ("{{ 1 | attr(keys.y) }}", "a computed name"),
+        ("{{ [1] | map(keys.y[1:]) | list }}", "a computed name"),
+        ("{{ [1] | select(keys.y) | list }}", "TemplateRuntimeError"),
+        ("{{ 'a' | center(**{keys.y: 1}) }}", "TypeError"),
+        ("{{ ('{0.' ~ keys.y[1:] ~ '}').format(1) }}", "AttributeError"),
+        ("{{ keys.y + 1 }}", "convert text with int"),
+        ("{% if keys.y %}{{ 1 | nothing }}{% endif %}", "no filter nothing"),
+        ("{{ db.host }}", "'db' is undefined; .*'db/host'"),
+        ('{{getv "/db/host"}}', "Go template"),
+        ('{{- range service "web" }}', "Go template"),
+        ("{{ .Name }}", "Go template"),
         ("{{ 1 | nothing }}", "No filter named"),
         ("{% if %}", "Expected an expression"),
         ("{% include 'other' %}", "no template other"),
@@ -70,6 +95,19 @@ def test_an_error_names_the_line_and_no_value(rendered, source, reason):
     with pytest.raises(DeliveryError, match=f"app.j2, line 2: .*{reason}") as caught:
         rendered(f"first\n{source}\n")
     assert "secret" not in str(caught.value)
+
+
+def test_a_warning_names_no_value(tmp_path):
+    warnings = []
+    (tmp_path / "t").write_text("{{ services[keys.y] }}")
+    Template(tmp_path / "t", warn_of_skipped, warn=warnings.append).render(KEYS)
+    assert ["secret" in each for each in warnings] == [False]
+
+
+def test_a_template_gets_the_name_and_environment_of_its_host(rendered, monkeypatch):
+    monkeypatch.setenv("ZONE", "a")
+    source = "{{ hostname }} {{ env.ZONE }} {{ env.NOT_SET | default('b') }}"
+    assert rendered(source) == f"{socket.gethostname()} a b"
 
 
 def test_numbers_are_converted_and_may_have_a_default(rendered):

@@ -1,7 +1,7 @@
 """Renders a Jinja2 template. Import this module only if there is one, because it loads Jinja2.
 
-A template gets ``keys``, which maps relative names to text, and the filters ``from_json``,
-``from_yaml``, ``to_json`` and ``to_yaml``. It may include the files in and below its directory.
+A template gets ``keys``, which maps relative names to text, ``hostname``, ``env`` and the filters
+of ``_Environment``. It may include the files in and below its directory.
 It also gets ``services`` (:mod:`anchor.delivery.templates.services`), and all of their
 ``instances``.
 
@@ -12,9 +12,10 @@ Jinja2 confuses the members of a mapping with its methods: ``keys.items`` is nev
 
 from __future__ import annotations
 
+import base64
 import json
 import os
-import traceback
+import socket
 from collections.abc import Mapping
 from datetime import date
 from functools import partial
@@ -23,9 +24,11 @@ from typing import TYPE_CHECKING, Any
 
 import jinja2
 from jinja2 import nodes, runtime
+from jinja2.utils import missing
 
 from anchor.conventions.text import printable
 from anchor.delivery.target import DeliveryError, NoKeysError
+from anchor.delivery.templates.errors import KEY_EXAMPLES, Literals, describe
 from anchor.delivery.templates.metadata import (
     Metadata,
     MetadataError,
@@ -39,7 +42,6 @@ from anchor.delivery.templates.metadata import (
 )
 from anchor.delivery.templates.services import Services
 from anchor.formats.documents import yaml_text
-from anchor.formats.keys import RenderError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -49,7 +51,17 @@ if TYPE_CHECKING:
 # ruff: noqa: ANN401 - a template can pass any value
 
 _METHOD_FILTER = "_method"
-_TEXT_FILTERS = "from_json", "from_yaml", "lower", "replace", "trim", "upper"
+_TRUE, _FALSE = ("true", "yes", "on", "1"), ("false", "no", "off", "0")
+_TEXT_FILTERS = (
+    "b64decode",
+    "b64encode",
+    "from_json",
+    "from_yaml",
+    "lower",
+    "replace",
+    "trim",
+    "upper",
+)
 
 
 class Template:
@@ -75,14 +87,14 @@ class Template:
 
         ``on_skipped`` gets a malformed instance and its fault once, until that has been corrected.
         """
-        texts, services = _Keys(keys), Services(keys)
+        texts, services, literals = _Keys(keys), Services(keys), Literals()
         try:
-            output = self._render(texts, services)
+            output = self._render(texts, services, literals)
         finally:
             if not keys.is_past:
                 self._on_skipped(dict(sorted(services.skipped.items() - self._skipped.items())))
                 self._skipped = services.skipped
-                self._warn_of_uncovered(services)
+                self._warn_of_uncovered(services, literals)
         names = (prefix + name for prefix, names in keys.prefixes.items() for name in names)
         is_empty = services.skipped and all(name in services.skipped for name in names)
         if is_empty and not texts.is_used and not self._allows_empty:
@@ -92,22 +104,22 @@ class Template:
             )
         return output
 
-    def _warn_of_uncovered(self, services: Services) -> None:
+    def _warn_of_uncovered(self, services: Services, literals: Literals) -> None:
         for name in sorted(services.uncovered - self._uncovered):
             self._uncovered.add(name)
-            shown = printable(name, 80)
+            shown = printable(literals.shown(name), 80)
             self._warn(
                 f"the template uses the service {shown}, which no prefix covers, so it is empty; "
                 f"add its prefix, such as services/{shown}/"
             )
 
-    def _render(self, keys: _Keys, services: Services) -> bytes:
+    def _render(self, keys: _Keys, services: Services, literals: Literals) -> bytes:
         try:
             source = self.path.read_bytes().decode()
         except (OSError, UnicodeDecodeError) as error:
             reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8"
             raise DeliveryError(f"cannot read the template {self.path}: {reason}") from None
-        environment = _Environment(self.path.parent, "\r\n" if "\r\n" in source else "\n")
+        environment = _Environment(self.path.parent, "\r\n" if "\r\n" in source else "\n", literals)
         try:
             code = environment.compile(source, self.path.name, str(self.path))
             template = jinja2.Template.from_code(environment, code, environment.make_globals(None))
@@ -120,28 +132,7 @@ class Template:
                     if not services.skip(error):
                         raise
         except Exception as error:  # noqa: BLE001 - an expression can raise anything
-            place = f"the template {self.path}"
-            for frame, line in traceback.walk_tb(error.__traceback__):
-                if "__jinja_exception__" in frame.f_globals:
-                    place = f"{frame.f_code.co_filename}, line {line}"
-            if isinstance(error, jinja2.TemplateSyntaxError):
-                place = f"{error.filename or self.path}, line {error.lineno}"
-            raise DeliveryError(printable(f"{place}: {_reason(error)}", 1000)) from None
-
-
-def _reason(error: Exception) -> str:
-    """Describe an error. The text of those that may quote a value is left out."""
-    if isinstance(error, jinja2.TemplateNotFound):
-        return f"there is no template {error.name} in the directory of the main template"
-    if isinstance(error, jinja2.TemplateError):
-        return error.message or type(error).__name__
-    if isinstance(
-        error, DeliveryError | RenderError | TypeError | AttributeError | ZeroDivisionError
-    ):
-        return str(error)
-    return (
-        f"the expression failed with {type(error).__name__}; check it and the values that it uses"
-    )
+            raise DeliveryError(describe(error, self.path, literals)) from None
 
 
 class _Keys(Mapping[str, str]):
@@ -189,16 +180,20 @@ class _Context(runtime.Context):
 class _Environment(jinja2.Environment):
     context_class = _Context
 
-    def __init__(self, directory: Path, newline: Any) -> None:
+    def __init__(self, directory: Path, newline: Any, literals: Literals) -> None:
         super().__init__(
             loader=jinja2.FileSystemLoader(directory),
-            undefined=jinja2.StrictUndefined,
             keep_trailing_newline=True,
             newline_sequence=newline,
             finalize=_defined,
         )
-        self._sources = ""
+        self._literals = literals
+        self.undefined = self._undefined  # type: ignore[assignment]  # Jinja2 only calls it
+        self.globals |= {"hostname": socket.gethostname(), "env": dict(os.environ)}
         self.filters |= {
+            "bool": _bool,
+            "b64encode": lambda value: base64.b64encode(str(_defined(value)).encode()).decode(),
+            "b64decode": _b64decode,
             "from_json": _from_json,
             "from_yaml": _from_yaml,
             "to_json": _to_json,
@@ -212,8 +207,8 @@ class _Environment(jinja2.Environment):
 
     def compile(self, source: Any, name: Any = None, filename: Any = None, *rest: Any) -> Any:
         """Compile a template, in which ``a.b()`` prefers the method ``b`` to the member."""
-        self._sources += source
         tree = self.parse(source, name, filename)
+        self._literals.add(tree)
         for call in [*tree.find_all(nodes.Call)]:
             if isinstance(callee := call.node, nodes.Getattr):
                 arguments = [nodes.Const(callee.attr)]
@@ -221,6 +216,19 @@ class _Environment(jinja2.Environment):
                 call.node.set_lineno(callee.lineno)
         tree.set_environment(self)
         return super().compile(tree, name, filename, *rest)
+
+    def _undefined(
+        self, hint: str | None = None, obj: Any = missing, name: Any = None, **options: Any
+    ) -> jinja2.Undefined:
+        """Return the result of a failed lookup. Its error never has a computed name."""
+        shown = self._literals.shown(name)
+        if isinstance(obj, _Keys):
+            hint = obj.describe_missing(shown)
+        elif obj is self.globals["env"]:
+            hint = f"there is no environment variable {shown}; set it, or use the filter default"
+        elif obj is missing and not hint:
+            hint = f"'{name}' is undefined; write a key as {KEY_EXAMPLES}"
+        return jinja2.StrictUndefined(hint, obj, shown, **options)
 
     def _method(self, owner: Any, name: str) -> Any:
         if isinstance(owner, MetadataText):
@@ -239,16 +247,14 @@ class _Environment(jinja2.Environment):
                 return found
         elif isinstance(obj, Services) or argument in obj:
             return obj[argument]
-        hint = obj.describe_missing(argument) if isinstance(obj, _Keys) else None
-        is_literal = str(argument) in self._sources  # Any other may be a secret value.
-        name = argument if is_literal else "(a computed name)"
         if isinstance(obj, Metadata):
-            member = str(name) if obj.name else ""
+            name = self._literals.shown(argument)
+            member = name if obj.name else ""
             error: Any = partial(MetadataError, Origin(obj.key, obj.name or name), member=member)
             subject = f"its member {name}" if obj.name else "it"
             hint = f"{subject} is missing; set it, or use the filter default"
             return self.undefined(hint, exc=error)
-        return self.undefined(hint, obj, name)
+        return self.undefined(None, obj, argument)
 
 
 def _defined(value: Any) -> Any:
@@ -269,6 +275,23 @@ def _number(convert: Any, value: Any, default: Any = None, *rest: Any, **options
             value, "the value is not a number; correct it, or give the filter a default"
         )
     return number
+
+
+def _bool(value: Any) -> bool:
+    word = str(value).strip().lower()
+    if word not in _TRUE + _FALSE:
+        raise error_about(value, f"bool: the value must be one of {', '.join(_TRUE + _FALSE)}")
+    return word in _TRUE
+
+
+def _b64decode(value: Any) -> str:
+    try:
+        return base64.b64decode("".join(str(value).split()), validate=True).decode()
+    except UnicodeDecodeError:
+        reason = "the result is not UTF-8; deliver binary data with --format raw"
+    except ValueError:
+        reason = "the value is not valid Base64"
+    raise DeliveryError(f"b64decode: {reason}")
 
 
 def _from_json(text: Any) -> Any:
