@@ -77,8 +77,10 @@ class Cache:
         prefixes: Sequence[bytes],
         render: Callable[[Input], dict[str, bytes]],
         warn: Callable[[str], object],
+        *,
+        keep_case: bool = False,
     ) -> None:
-        self.path, self._warn = path, warn
+        self.path, self._warn, self._keep_case = path, warn, keep_case
         self._prefixes = [*map(os.fsdecode, prefixes)]
         self.variables: Mapping[str, bytes] | None = None
         """Those in the file, if the command may have them."""
@@ -95,9 +97,10 @@ class Cache:
         if variables == self.variables:
             return
         texts = {name: value.decode(errors="surrogateescape") for name, value in variables.items()}
+        fields = {"prefixes": self._prefixes, "keep_case": self._keep_case, "variables": texts}
         try:
             with explained(self.path):
-                self._write(json.dumps({"prefixes": self._prefixes, "variables": texts}))
+                self._write(json.dumps(fields))
             self.variables = variables
         except DeliveryError as error:
             self._warn(f"the cache is not up to date: {error}")
@@ -112,6 +115,8 @@ class Cache:
             fields = json.loads(self.path.read_bytes())
             if fields["prefixes"] != self._prefixes:
                 raise DeliveryError("it is for other prefixes; give each exec its own file")
+            if fields.get("keep_case", False) != self._keep_case:
+                raise DeliveryError("--keep-case was added or removed since it was written")
             texts = fields["variables"].items()
             keys = {name.encode(): text.encode(errors="surrogateescape") for name, text in texts}
         except (ValueError, LookupError, TypeError, AttributeError):

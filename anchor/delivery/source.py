@@ -14,13 +14,14 @@ from anchor.client.sync_io import run_sync
 from anchor.conventions.instance_states import state_prefix
 from anchor.conventions.rollouts import digest_of
 from anchor.conventions.text import printable
+from anchor.delivery.single_key import KeyWatch, read_key, single_key_of
 from anchor.formats.keys import Keys
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
     from fractions import Fraction
 
-    from anchor.client import Client, ClientError, HistoryChange
+    from anchor.client import Client, ClientError, Entry, HistoryChange
     from anchor.client.config.blocking import Config
 
 
@@ -58,7 +59,8 @@ def warn_of_empty(keys: Input, previous: Input | None, warn: Callable[[str], obj
     state = "has lost all its keys" if previous else "has no keys"
     consequence = ", so only the other prefixes give values" if keys.keys else ""
     for prefix in sorted(keys.empty_prefixes - known):
-        warn(f"the prefix '{printable(os.fsdecode(prefix), 200)}' {state}{consequence}")
+        if not single_key_of(prefix):  # A missing key is an error.
+            warn(f"the prefix '{printable(os.fsdecode(prefix), 200)}' {state}{consequence}")
 
 
 def warn_of_floor(keys: Input, previous: Input | None, warn: Callable[[str], object]) -> None:
@@ -70,9 +72,27 @@ def warn_of_floor(keys: Input, previous: Input | None, warn: Callable[[str], obj
                 warn(message)
 
 
+def read_log(
+    client: Client, prefix: bytes, until: int, *, since: int | None = None, limit: int | None = None
+) -> Iterator[HistoryChange]:
+    """Return the changes of a prefix or a single key, as ``Client.log`` does."""
+    key = single_key_of(prefix)
+    return client.log(b"" if key else prefix, key=key, since=since, until=until, limit=limit)
+
+
+def read_entries(
+    client: Client, prefix: bytes, revision: int | None
+) -> tuple[Iterable[Entry], int]:
+    """Return the entries of a prefix or a single key, and their revision. Raises ClientError."""
+    if key := single_key_of(prefix):
+        return read_key(client, key, revision)
+    items = client.items(prefix, revision=revision)
+    return items, items.revision
+
+
 def last_changes(client: Client, prefixes: Sequence[bytes], revision: int) -> list[HistoryChange]:
     """Return each prefix's last retained change up to a revision. Raises ClientError."""
-    return [each for prefix in prefixes for each in client.log(prefix, until=revision, limit=1)]
+    return [each for prefix in prefixes for each in read_log(client, prefix, revision, limit=1)]
 
 
 def read_input(
@@ -91,9 +111,8 @@ def read_input(
             listing = run_sync(read_listing(operations, prefix, min_healthy, revision))
             found[prefix], revision = listing, listing.revision
         else:
-            items = client.items(prefix, revision=revision)
-            found[prefix] = {entry.key[len(prefix) :]: entry.value for entry in items}
-            revision = items.revision
+            entries, revision = read_entries(client, prefix, revision)
+            found[prefix] = {entry.key[len(prefix) :]: entry.value for entry in entries}
     return Input(revision or 0, found, is_past)
 
 
@@ -113,6 +132,7 @@ class Source:
         self._on_change = on_change
         self._on_error = on_error
         self._mirrors: list[Config[bytes]] = []
+        self._watch: KeyWatch | None = None
         self._last: Input | None = None
         self._min_healthy = min_healthy
         self._unopened_records = [*map(state_prefix, prefixes)] if min_healthy else []
@@ -121,6 +141,8 @@ class Source:
 
     def read(self) -> Input:
         """Return the newest keys that are known. Raises ClientError."""
+        if key := single_key_of(self.prefixes[0]):
+            return self._read_single(key)
         for prefix in self.prefixes[len(self._mirrors) :]:
             self._mirrors.append(self._open(prefix))
         if self._min_healthy:
@@ -133,6 +155,14 @@ class Source:
         if self._last is None or self._last.prefixes != mirrored:
             self._last = read_input(self._client, self.prefixes)
         return self._last
+
+    def _read_single(self, key: bytes) -> Input:
+        """Read from the cluster, because a mirror needs access to a whole prefix."""
+        keys = read_input(self._client, self.prefixes)
+        if not (self._watch and self._watch.covers(keys.revision)):
+            self.close()
+            self._watch = KeyWatch(self._client, key, keys.revision, self._on_change)
+        return keys
 
     def _read_with_floor(self) -> Input:
         while self._unopened_records:
@@ -162,5 +192,7 @@ class Source:
 
     def close(self) -> None:
         """Stop mirroring."""
+        if self._watch:
+            self._watch.close()
         for mirror in self._mirrors + self._records:
             mirror.close()

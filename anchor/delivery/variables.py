@@ -42,25 +42,41 @@ _PROTECTED = """
     GTK_MODULES GTK_PATH GIO_*MODULE* QT_*PLUGIN_PATH GST_PLUGIN_* LIBGL_DRIVERS_PATH
 """.split()  # noqa: SIM905 - a list would take twice the lines
 
+# Common names that those patterns match, but that select no code. LD_ is also LaunchDarkly's
+# prefix. PYTHONWARNINGS and PYTHONBREAKPOINT do not belong here, because they import modules.
+_HARMLESS = """
+    PYTHONUNBUFFERED PYTHONDONTWRITEBYTECODE PYTHONFAULTHANDLER PYTHONHASHSEED PYTHONIOENCODING
+    PYTHONUTF8 PYTHONASYNCIODEBUG PYTHONTRACEMALLOC PYTHON_COLORS PYTHON_ENV
+    LD_SDK_KEY LD_MOBILE_KEY LD_CLIENT_ID LD_CLIENT_SIDE_ID LD_API_KEY LD_ACCESS_TOKEN
+    LD_PROJECT_KEY NPM_CONFIG_LOGLEVEL NPM_CONFIG_COLOR NPM_CONFIG_FUND NPM_CONFIG_UPDATE_NOTIFIER
+""".split()  # noqa: SIM905 - as above
+
 _POINTER_BYTES = 8
 _MAX_TOTAL_BYTES = 6 * 2**20  # Linux's limit, however large the stack may be
 _RESERVED_BYTES = 8192  # for the program's path, and the interpreter of a script
 
 
-def variables_of(keys: Input, allowed: Container[str], command: Sequence[str]) -> dict[str, bytes]:
+def variables_of(
+    keys: Input, allowed: Container[str], command: Sequence[str], *, keep_case: bool = False
+) -> dict[str, bytes]:
     """Return the variables. Raises DeliveryError if the command cannot or may not get them."""
     try:
-        names = env_file.variables_of(keys)
+        names = env_file.variables_of(keys, keep_case=keep_case)
     except RenderError as error:
         raise DeliveryError(str(error)) from None
     sources = {name: keys.key_of(relative) for name, relative in names.items()}
     variables = {name: keys.keys[relative] for name, relative in names.items()}
     for name in variables:
-        if name not in allowed and any(fnmatchcase(name, each) for each in _PROTECTED):
+        if name not in allowed and _is_protected(name):
             reason = f"sets {name}, which chooses the code that runs; --allow {name} permits that"
             raise _error(sources[name], reason)
     _check_sizes(variables, sources, command)
     return variables
+
+
+def _is_protected(name: str) -> bool:
+    name = name.upper()  # Some programs ignore the case, as npm does in npm_config_script_shell.
+    return name not in _HARMLESS and any(fnmatchcase(name, each) for each in _PROTECTED)
 
 
 def _check_sizes(

@@ -9,10 +9,12 @@ import signal
 import socket
 import subprocess
 import sys
+from functools import partial
 
 import pytest
 
 from anchor.client import Client, Key
+from anchor.delivery.fallback import Cache
 from anchor.delivery.source import Input
 from anchor.delivery.target import DeliveryError
 from anchor.delivery.variables import variables_of
@@ -100,7 +102,7 @@ def variables(keys, allowed=()):
     "name",
     ["path", "ld/preload", "ld-audit", "dyld.x", "bash/env", "env", "bash/func/ls", "pythonpath",
      "node/options", "java/tool/options", "_java_options", "perl5opt", "rubyopt", "gconv/path",
-     "git/ssh/command", "anchor/token"],
+     "git/ssh/command", "anchor/token", "pythonwarnings", "pythonbreakpoint"],
 )  # fmt: skip
 def test_a_variable_that_chooses_code_needs_permission(name):
     keys = {name.encode(): b"secret"}
@@ -108,6 +110,25 @@ def test_a_variable_that_chooses_code_needs_permission(name):
         variables(keys, ["OTHER"])
     allowed = str(refusal.value).split()[-3]
     assert variables(keys, [allowed]) == {allowed: b"secret"}
+    with pytest.raises(DeliveryError, match="--allow"):
+        variables_of(Input(1, {b"app/": keys}), (), ["true"], keep_case=True)
+
+
+@pytest.mark.parametrize("name", ["PYTHONUNBUFFERED", "LD_SDK_KEY"])
+def test_a_harmless_variable_needs_no_permission(name):
+    assert variables({name.encode(): b"1"}) == {name: b"1"}
+
+
+def test_the_case_is_kept_also_in_the_cache(app, tmp_path):
+    options = "--keep-case", f"--cache={tmp_path}/cache"
+    for value in ("kept", "no\0variable"):
+        app.put("TF_VAR_region", value)
+        assert line_of(app.start(*options, command=("printenv", "TF_VAR_region"))) == "kept"
+    render, warnings = partial(variables_of, allowed=(), command=(), keep_case=True), []
+    cache = partial(Cache, tmp_path / "cache", [app.prefix.encode()], render, warnings.append)
+    assert cache(keep_case=True).variables == {"TF_VAR_region": b"kept", "value": b"1"}
+    assert cache().variables is None
+    assert "--keep-case" in warnings[0]
 
 
 @pytest.mark.parametrize(

@@ -78,7 +78,11 @@ def test_once_writes_the_format_of_the_name_and_repeats_nothing(once, client, tm
         (("--to=a.env", "--typed"), 2, "applies to json and yaml"),
         (("--to=a", "--template=t", "--format=env"), 2, "cannot be combined"),
         (("--to=t", "--template=./t"), 2, "would overwrite the template"),
-        (("own", "--to=a.env"), 2, "own/"),
+        (("own", "--to=a.env"), 2, "put -- before it; if it is a prefix, end it with /"),
+        (("--to=a", "--format=raw"), 2, "not a prefix"),
+        (("--to=a.json", "--keep-case"), 2, "requires --format env"),
+        (("--to=-", "--format=dir"), 2, "name a directory"),
+        (("--to=-", "--format=env", "--check=false"), 1, "remove --check"),
         (("--to=a.env", "--mode=rw"), 2, "octal"),
         (("--to=a", "--template=absent.j2"), 1, "absent.j2"),
         (("--to=absent/a.env",), 1, "create its directory"),
@@ -91,6 +95,16 @@ def test_a_failure_has_a_reason_and_an_exit_code(once, client, words, code, mess
     client.put("app/v", "1")
     result = once(*words)
     assert (result[0], message in result[1]) == (code, True), result
+
+
+def test_a_preview_prints_what_export_does_and_writes_no_file(url, client, tmp_path):
+    options = f"--endpoints={url}", "--format=env", "--keep-case"
+    preview = partial(run, "sync", "app/", "--to", "-", *options, cwd=tmp_path)
+    assert (preview().returncode, preview("--once").returncode) == (2, 3)
+    client.put("app/TF_VAR/region", "eu")
+    exported = run("export", "--prefix=app/", *options)
+    assert preview("--once").stdout == exported.stdout == b"TF_VAR_region=eu\n"
+    assert not [*tmp_path.iterdir()]
 
 
 def test_no_keys_are_written_only_if_that_is_allowed(once, tmp_path):

@@ -31,7 +31,7 @@ from anchor.conventions.rollouts import (
     encode,
     proven_key,
 )
-from anchor.delivery.source import last_changes, read_input
+from anchor.delivery.source import last_changes, read_entries, read_input
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -75,7 +75,8 @@ def last_change(client: Client, prefixes: Sequence[bytes], revision: int) -> int
             if is_transient(error) and error.code != UPGRADING:
                 raise
         if not revisions:
-            revisions = [each.mod_revision for each in client.items(prefix, revision=revision)]
+            entries, _ = read_entries(client, prefix, revision)
+            revisions = [each.mod_revision for each in entries]
         newest = max([newest, *revisions])
     return newest or revision
 

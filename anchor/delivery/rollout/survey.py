@@ -27,7 +27,7 @@ from anchor.conventions.rollouts import (
     parse_record,
 )
 from anchor.delivery.rollout.fleet import last_change, read_attempts, read_hosts
-from anchor.delivery.source import last_changes, read_input
+from anchor.delivery.source import last_changes, read_input, read_log
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -105,7 +105,7 @@ class Survey:
     def _first_change(self, prefix: str, since: int, until: int) -> HistoryChange | None:
         if since >= until:
             return None
-        return next(self._client.log(os.fsencode(prefix), since=since, until=until), None)
+        return next(read_log(self._client, os.fsencode(prefix), until, since=since), None)
 
     def with_last_changes(self, hosts: list[Status]) -> Iterator[Status]:
         """Give each host the revision of its keys' last change.

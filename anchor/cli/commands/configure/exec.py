@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.commands.configure.options import (
     DEBOUNCE_OPTION,
+    KEEP_CASE_SWITCH,
     ROLLOUT_OPTIONS,
-    check_prefixes,
+    check_operands,
     check_rollout,
     rollout_of,
 )
@@ -65,7 +66,8 @@ def run(client: Client, plan: RunSubcommand) -> int:
             command.require_program()
         cache = None
         if path := plan.options.get("cache"):
-            cache = Cache(path, prefixes, partial(_variables, plan), reporter.warning)
+            render, keep_case = partial(_variables, plan), KEEP_CASE_SWITCH.flag in plan.switches
+            cache = Cache(path, prefixes, render, reporter.warning, keep_case=keep_case)
         if "--restart" in plan.switches:
             return _supervise(client, plan, prefixes, cache, reporter)
         drop_signals()
@@ -119,7 +121,8 @@ def _variables(plan: RunSubcommand, keys: Input) -> dict[str, bytes]:
     """Return the variables, if the command can start with them. Raises DeliveryError."""
     if not keys.keys and "--allow-empty" not in plan.switches:
         raise DeliveryError("there are no keys; --allow-empty runs the command without any")
-    return variables_of(keys, plan.options.get("allow", ()), plan.command)
+    keep_case = KEEP_CASE_SWITCH.flag in plan.switches
+    return variables_of(keys, plan.options.get("allow", ()), plan.command, keep_case=keep_case)
 
 
 def _supervise(
@@ -150,13 +153,13 @@ def _supervise(
 
 def _names(text: str) -> tuple[str, ...]:
     names = tuple(name.strip() for name in text.split(","))
-    if not all(name.isidentifier() and name == name.upper() for name in names):
-        raise ValueError("must be the name of a variable in upper case, such as PYTHONPATH")
+    if not all(name.isidentifier() for name in names):
+        raise ValueError("must be the name of a variable, such as PYTHONPATH")
     return names
 
 
 def _check(line: CommandLine) -> Iterator[str]:
-    yield from check_prefixes("exec", *line.operands)
+    yield from check_operands(line)
     yield from check_rollout(line)
     for name in ("debounce", "grace", "rollout"):
         if name in line.flags.options and "--restart" not in line.flags.switches:
@@ -184,6 +187,7 @@ _OPTIONS = (
            "new variables, exit with 0, within 20s after --min-uptime"),
 )  # fmt: skip
 _SWITCHES = (
+    KEEP_CASE_SWITCH,
     switch("restart", "restart the command when a variable changes"),
     switch("allow-empty", "run the command even if the prefixes have no keys"),
 )

@@ -14,14 +14,17 @@ from anchor.conventions.rollouts import PARTS, root_of
 from anchor.conventions.text import printable
 from anchor.delivery.rollout.fleet import Fleet
 from anchor.delivery.rollout.host import Rollout
+from anchor.delivery.single_key import SINGLE_KEY_SUFFIX
 from anchor.formats.writers import FORMATS, VARIABLE_FORMATS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.cli.parse.subcommands import CommandLine
     from anchor.client import Client
+
+RAW = "raw"  # the format of sync whose operand is one key
 
 FORMAT_OPTION = Option(
     "format", "FORMAT", value_types.OneOf(*FORMATS), OWN,
@@ -54,6 +57,16 @@ def check_prefixes(label: str, *prefixes: str) -> Iterator[str]:
         yield f"{label}: {reason}; write {label} {shown}/"
 
 
+def check_operands(line: CommandLine, advice: str = "") -> Iterator[str]:
+    """Like ``check_prefixes``, for operands that may include a command whose ``--`` is missing."""
+    yield from (each + advice for each in check_prefixes(line.subcommand, *line.operands[:1]))
+    if word := next((each for each in line.operands[1:] if each[-1:].isalnum()), None):
+        yield (
+            f"{line.subcommand}: if '{printable(word, 80)}' starts the command, put -- before it; "
+            "if it is a prefix, end it with /"
+        )
+
+
 def check_keep_case(line: CommandLine, kind: object) -> Iterator[str]:
     """Yield a usage error if ``--keep-case`` comes with a format that has no variables."""
     if KEEP_CASE_SWITCH.flag in line.flags.switches and kind not in VARIABLE_FORMATS:
@@ -61,7 +74,7 @@ def check_keep_case(line: CommandLine, kind: object) -> Iterator[str]:
         yield f"--keep-case: requires --format {formats}; all other output keeps the case anyway"
 
 
-def check_rollout(line: CommandLine) -> Iterator[str]:
+def check_rollout(line: CommandLine, kind: object = None) -> Iterator[str]:
     """Yield the usage errors of ``ROLLOUT_OPTIONS``. The operands must be the prefixes."""
     given = line.flags.options
     if "rollout" not in given:
@@ -73,12 +86,17 @@ def check_rollout(line: CommandLine) -> Iterator[str]:
         yield "--rollout: the name is empty"
         return
     own = [root + part for part in PARTS]
-    for prefix in map(os.fsencode, line.operands):
+    for operand, prefix in zip(line.operands, prefixes_of(line.operands, kind), strict=True):
         if any(each.startswith(prefix) or prefix.startswith(each) for each in own):
             yield (
                 f"--rollout: its keys below {os.fsdecode(root)!r} would be delivered with the "
-                f"prefix {os.fsdecode(prefix)!r}; choose a name outside the prefixes"
+                f"prefix {operand!r}; choose a name outside the prefixes"
             )
+
+
+def prefixes_of(operands: Sequence[str], kind: object) -> list[bytes]:
+    """Return what the operands select in a format. See :mod:`anchor.delivery.single_key`."""
+    return [os.fsencode(each) + (SINGLE_KEY_SUFFIX if kind == RAW else b"") for each in operands]
 
 
 def rollout_of(client: Client, plan: RunSubcommand) -> Rollout | None:
@@ -92,7 +110,7 @@ def rollout_of(client: Client, plan: RunSubcommand) -> Rollout | None:
     else:
         place = os.path.abspath(plan.options["to"])  # noqa: PTH100 - a link's target may change
     root, host = root_of(plan.options["rollout"]), f"{socket.gethostname()}:{place}"
-    prefixes = [*map(os.fsencode, plan.operands)]
+    prefixes = prefixes_of(plan.operands, plan.options.get("format"))
     kind = plan.subcommand + os.path.basename(plan.options.get("template", ""))  # noqa: PTH119 - may be text
     limit, share = plan.options.get("parallel", 1), plan.options.get("min-healthy")
     fleet = Fleet(client, root, host, limit, prefixes, kind=kind, min_healthy=share)

@@ -21,6 +21,7 @@ from anchor.client.core.responses import is_transient
 from anchor.conventions.rollouts import BROKEN, CURRENT, USUAL_PREFIX, WAITING, root_of, state_of
 from anchor.conventions.text import counted, printable
 from anchor.delivery.rollout.survey import Survey, delete_failures, find_rollouts, if_available
+from anchor.delivery.single_key import single_key_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -159,7 +160,7 @@ def _describe_cause(plan: RunSubcommand, cause: Cause) -> Iterator[str]:
         if cause.first.revision != cause.revision:
             yield f"It began with revision {cause.first.revision}{show_origin(cause.first)}."
         yield from (f"To take it back: {each}" for each in _revert_commands(plan, cause))
-    elif cause.good:
+    elif cause.good and not single_key_of(os.fsencode(cause.prefixes[0])):
         yield (
             "The last good keys are no longer in the history. Correct the keys, or, if there is an "
             "archive, take the change back with:"
@@ -170,8 +171,18 @@ def _describe_cause(plan: RunSubcommand, cause: Cause) -> Iterator[str]:
 
 
 def _revert_commands(plan: RunSubcommand, cause: Cause, *flags: str) -> list[str]:
+    if key := single_key_of(os.fsencode(cause.prefixes[0])):
+        return _restore_commands(plan, cause, os.fsdecode(key))
     flags = ("--to", str(cause.good), *flags)
     return [_command(plan, "revert", prefix, *flags) for prefix in cause.prefixes]
+
+
+def _restore_commands(plan: RunSubcommand, cause: Cause, key: str) -> list[str]:
+    """Return the commands that restore one key. ``revert`` would also change ``KEY.bak``."""
+    if cause.first and cause.first.revision == cause.revision:
+        return [_command(plan, "undo", str(cause.revision), f"--prefix={key}")]
+    get = _command(plan, "get", key, "--revision", str(cause.good))
+    return [f"{get} > last-good", f"{_command(plan, 'put', key)} < last-good"]
 
 
 def _command(plan: RunSubcommand, subcommand: str, operand: str, *flags: str) -> str:

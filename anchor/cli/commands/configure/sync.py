@@ -8,15 +8,18 @@ import re
 import sys
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from anchor.cli.commands.configure.options import (
     DEBOUNCE_OPTION,
-    FORMAT_OPTION,
+    KEEP_CASE_SWITCH,
+    RAW,
     ROLLOUT_OPTIONS,
     TYPED_SWITCH,
-    check_prefixes,
+    check_keep_case,
+    check_operands,
     check_rollout,
+    prefixes_of,
     rollout_of,
 )
 from anchor.cli.commands.running import StderrReporter, command_of
@@ -24,14 +27,15 @@ from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.terminal.errors import fail, warn_of_skipped
-from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK
+from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, write
 from anchor.conventions.floor import parse_share
 from anchor.conventions.text import printable
 from anchor.delivery.file_target import FileReconciler, FileTarget
 from anchor.delivery.files import Destination, explained, render
 from anchor.delivery.journal import Journal
+from anchor.delivery.source import read_input, warn_of_empty, warn_of_floor
 from anchor.delivery.target import DeliveryError, NoKeysError
-from anchor.formats.writers import TYPED_FORMATS, format_of
+from anchor.formats.writers import FORMATS, TYPED_FORMATS, format_of
 from anchor.runner.command import exit_by_signal
 from anchor.runner.supervisor import HOOK, Supervisor
 
@@ -46,6 +50,8 @@ if TYPE_CHECKING:
 
 
 COMMAND_SECONDS = 120.0
+_STDOUT = "-"
+_RAW_ADVICE = ", or use --format raw if that key holds the whole file"
 
 
 def sync(client: Client, plan: RunSubcommand) -> int:
@@ -57,7 +63,11 @@ def sync(client: Client, plan: RunSubcommand) -> int:
     is_directory = options.get("format") == "dir"
     reporter = StderrReporter(f"sync {printable(' '.join(plan.operands), 80)}")
     supervisor = Supervisor(HOOK, reporter)
+    prefixes = prefixes_of(plan.operands, options.get("format"))
     try:
+        if options["to"] == _STDOUT:
+            _preview(read_input(client, prefixes, None, options.get("min-healthy")), plan, reporter)
+            return OK
         path = value_types.directory(options["to"]).absolute()
         with explained(path):
             journal = Journal(Destination(path, options.get("mode"), is_directory=is_directory))
@@ -65,9 +75,9 @@ def sync(client: Client, plan: RunSubcommand) -> int:
             journal=journal, render=_renderer(plan, reporter), check=options.get("check", ""),
             command=command_of(plan), supervisor=supervisor, reporter=reporter,
             timeout_seconds=plan.seconds("command-timeout") or COMMAND_SECONDS,
-            allows_empty="--allow-empty" in plan.switches,
+            allows_empty=_renders_without_keys(plan),
         )  # fmt: skip
-        prefixes, rollout = [*map(os.fsencode, plan.operands)], rollout_of(client, plan)
+        rollout = rollout_of(client, plan)
         with journal.opened():
             reconciler = FileReconciler(
                 client,
@@ -88,7 +98,30 @@ def sync(client: Client, plan: RunSubcommand) -> int:
     return exit_by_signal(supervisor.stop_signal) if supervisor.stop_signal else OK
 
 
+def _preview(keys: Input, plan: RunSubcommand, reporter: StderrReporter) -> None:
+    if plan.command or "check" in plan.options:
+        raise DeliveryError("--to - only prints the content; remove --check and the command")
+    warn_of_empty(keys, None, reporter.warning)
+    warn_of_floor(keys, None, reporter.warning)
+    if not (keys.keys or keys.is_in_maintenance or _renders_without_keys(plan)):
+        raise NoKeysError("there are no keys; --allow-empty would print the content without any")
+    write(cast("bytes", _renderer(plan, reporter)(keys)))  # The format is not dir.
+
+
+def _renders_without_keys(plan: RunSubcommand) -> bool:
+    """Return whether the renderer gets empty input, for which ``_raw_value`` has its own error."""
+    return "--allow-empty" in plan.switches or plan.options.get("format") == RAW
+
+
+def _raw_value(keys: Input) -> bytes:
+    if not keys.keys:
+        raise NoKeysError("the key does not exist, so nothing is written; create it with put")
+    return keys.keys[b""]
+
+
 def _renderer(plan: RunSubcommand, reporter: StderrReporter) -> Callable[[Input], Content]:
+    if plan.options.get("format") == RAW:
+        return _raw_value
     if "template" in plan.options:
         from anchor.delivery.templates.template import Template  # noqa: PLC0415 - it loads Jinja2
 
@@ -99,7 +132,12 @@ def _renderer(plan: RunSubcommand, reporter: StderrReporter) -> Callable[[Input]
             allows_empty=allows_empty,
             warn=reporter.warning,
         ).render
-    return partial(render, plan.options["format"], typed=TYPED_SWITCH.flag in plan.switches)
+    return partial(
+        render,
+        plan.options["format"],
+        typed=TYPED_SWITCH.flag in plan.switches,
+        keep_case=KEEP_CASE_SWITCH.flag in plan.switches,
+    )
 
 
 def _format_by_name(text: str) -> str | None:
@@ -126,6 +164,7 @@ def _shell_command(text: str) -> str:
 def _check_usage(line: CommandLine) -> Iterator[str]:
     options = {name: option.value for name, option in line.flags.options.items()}
     is_typed = TYPED_SWITCH.flag in line.flags.switches
+    kind = options.get("format")
     if "to" not in options:
         yield "--to: is required; name the file or directory to write"
     elif "template" in options:
@@ -136,13 +175,34 @@ def _check_usage(line: CommandLine) -> Iterator[str]:
     elif isinstance(name := options["to"], str):
         kind = options.get("format", _format_by_name(name))
         if kind is None and "format" not in options:
-            yield f"--to: {printable(name, 80)} has no known suffix; add --format or --template"
+            yield (
+                f"--to: the name {printable(name, 80)} implies no format; add --format or "
+                "--template, such as --format raw if one key holds the whole file"
+            )
         elif kind and is_typed and kind not in TYPED_FORMATS:
             yield f"--typed: applies to {' and '.join(TYPED_FORMATS)}, not to {kind}"
     if "rollout" in options and "--once" in line.flags.switches:
         yield "--once: cannot be combined with --rollout, whose hosts must keep running"
-    yield from check_prefixes("sync", *line.operands)
-    yield from check_rollout(line)
+    yield from _check_raw(line) if kind == RAW else check_operands(line, _RAW_ADVICE)
+    yield from _check_preview(line, kind) if options.get("to") == _STDOUT else ()
+    yield from check_keep_case(line, kind)
+    yield from check_rollout(line, kind)
+
+
+def _check_raw(line: CommandLine) -> Iterator[str]:
+    if len(line.operands) > 1:
+        yield "--format raw: takes one key; put -- before a command"
+    elif any(not key or key.endswith("/") for key in line.operands):
+        yield "--format raw: takes a key, not a prefix; --format dir writes a file for each key"
+    if "--allow-empty" in line.flags.switches or "min-healthy" in line.flags.options:
+        yield "--format raw: cannot be combined with --allow-empty or --min-healthy"
+
+
+def _check_preview(line: CommandLine, kind: object) -> Iterator[str]:
+    if "--once" not in line.flags.switches:
+        yield "--to -: prints a preview, which requires --once; write ./- for a file of that name"
+    if kind == "dir":
+        yield "--format dir: cannot write to standard output; name a directory"
 
 
 SUBCOMMANDS = {
@@ -159,10 +219,14 @@ SUBCOMMANDS = {
         "1 if the template, the check, the write or COMMAND fails.",
         options=(
             Option("to", "PATH", _path, OWN,
-                   "the file or directory to write; its name gives the default format"),
-            FORMAT_OPTION,
+                   "the file or directory to write; its name gives the default format; with "
+                   "--once, - prints the content"),
+            Option("format", "FORMAT", value_types.OneOf(RAW, *FORMATS), OWN,
+                   f"one of {', '.join(FORMATS)}, or raw for the exact value of one key, which "
+                   "replaces PREFIX"),
             Option("template", "FILE", value_types.directory, OWN,
-                   "render this Jinja2 template, which gets 'keys', 'instances' and 'services'"),
+                   "render this Jinja2 template, which gets 'keys', 'instances', 'services', "
+                   "'hostname' and 'env'"),
             Option("mode", "MODE", _mode, OWN, "the octal mode of a new file (default: 600)"),
             Option("check", "COMMAND", _shell_command, OWN,
                    "a shell command that must accept new content, whose path is {}; without {}, "
@@ -177,6 +241,7 @@ SUBCOMMANDS = {
         ),
         switches=(
             TYPED_SWITCH,
+            KEEP_CASE_SWITCH,
             switch("once", "write once and exit"),
             switch("allow-empty", "write even if there are no keys"),
         ),
