@@ -86,11 +86,11 @@ def main() -> int:
     if arguments.json:
         arguments.json.write_text(json.dumps([row._asdict() for row in measured], indent=1) + "\n")
     over_limit = [
-        f"OVER THE LIMIT: {row.name}: {row.ratio('cpu_us') - 1:+.1%} CPU time\n"
+        f"OVER THE LIMIT: {row.name}: {row.paired_ratio('cpu_us') - 1:+.1%} CPU time\n"
         for row in measured
         if arguments.limit is not None
         and row.has_ratio("cpu_us")
-        and row.ratio("cpu_us") > 1 + arguments.limit / 100
+        and row.paired_ratio("cpu_us") > 1 + arguments.limit / 100
     ]
     print(*over_limit, sep="", end="")
     return 1 if over_limit else 0

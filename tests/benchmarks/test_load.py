@@ -22,6 +22,7 @@ def node(tmp_path_factory):
 def run(node, name, meanwhile=None):
     """Run a workload on freshly loaded keys, and send a request after its warm-up."""
     workload = ROWS[name]._replace(**SIZES)
+    node.call(pb.DeleteRangeRequest(key=b"/", range_end=b"0"))
     load_keys([node.address], workload)
     with prepared([node.address], workload, seconds=0.05) as load:
         if meanwhile:

@@ -42,6 +42,13 @@ def test_the_table_shows_medians_and_the_geometric_mean():
     ]
 
 
+def test_each_published_ratio_is_the_quotient_of_the_published_rates():
+    rows = [row for row, _ in saved.load("workloads")]
+    for line in tables.rates(rows).splitlines()[2 : 2 + len(rows)]:
+        ours, theirs, ratio = (float(cell.replace(",", "")) for cell in line.split("|")[3:6])
+        assert round(ours / theirs, 2) == ratio, line
+
+
 def test_bytes_written_are_the_mean_over_all_requests():
     row = compared("put", 10, 10)
     for store, written in (OURS, (0, 0, 9)), (ETCD, (14, 14, 14)):

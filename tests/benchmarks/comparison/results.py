@@ -40,7 +40,12 @@ class Row(NamedTuple):
         return sorted(ours[figure] / theirs[figure] for ours, theirs in pairs)
 
     def ratio(self, figure: str = "rate") -> float:
-        """Return the median ratio."""
+        """Return the ratio of the medians as they are printed, so that a reader can check it."""
+        ours, theirs = (number(self.median(store, figure)) for store in self.samples)
+        return float(ours.replace(",", "")) / float(theirs.replace(",", ""))
+
+    def paired_ratio(self, figure: str) -> float:
+        """Return the median ratio of the pairs, which a drift of the machine's speed moves less."""
         return median(self.ratios(figure))
 
     def has_ratio(self, figure: str = "rate") -> bool:
@@ -63,7 +68,7 @@ class Row(NamedTuple):
             lines.append(f"  {store:9} {' '.join(figures)}")
         if self.has_ratio():
             low, high = min(self.ratios()), max(self.ratios())
-            costs = f"CPU ratio {self.ratio('cpu_us'):.2f}"
+            costs = f"CPU ratio {self.paired_ratio('cpu_us'):.2f}"
             if self.has_ratio(DISK):
                 ours, theirs = (self.typical(store, DISK) for store in self.samples)
                 costs += f", disk ratio {ours / theirs:.2f}" if theirs else ""  # 0 on tmpfs

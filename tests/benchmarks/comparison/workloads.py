@@ -27,17 +27,17 @@ class Workload(NamedTuple):
     @property
     def needs_keys(self) -> bool:
         """Whether the workload reads or updates keys of ``stored_bytes``."""
-        return self.kind not in {"put", "watch"}
+        return self.kind not in {"put", "watch", "lock", "lease"}
 
     @property
     def puts_keys(self) -> bool:
         """Whether the workload puts keys of its own."""
-        return self.kind in {"put", "watch", "mixed"}
+        return self.kind in {"put", "watch", "mixed", "txn"}
 
     @property
     def is_read_only(self) -> bool:
         """Whether the workload leaves the keys and values unchanged."""
-        return self.kind in {"get", "page", "list", "count"}
+        return self.kind in {"get", "page", "list", "count", "prefix", "gateway"}
 
     def bounded(self) -> Workload:
         """Return the workload with so few keys that writing all of them takes only seconds."""
@@ -58,6 +58,11 @@ class Workload(NamedTuple):
             "list": f"List {self.keys:,} {listed}{changing}",
             "count": f"Count {self.keys:,} keys",
             "watch": f"Events to {self.watchers:,} watchers",
+            "lock": "Lock and unlock",
+            "txn": "Compare, put 2 keys and get 1",
+            "prefix": "Prefix of 10 keys",
+            "gateway": "Prefix of 10 keys as JSON",
+            "lease": "Grant, put and revoke",
             "mixed": "Put during listings",
         }[self.kind]
 
@@ -90,6 +95,11 @@ ROWS = {
     # With puts, because the range cache would otherwise hide how large values are stored.
     "list-20k": Workload("list", 1, stored_bytes=20_000, keys=2000, changes=100),
     "watch": Workload("watch", 8, KIB),
+    "lock": Workload("lock", 32),
+    "txn": Workload("txn", 32, stored_bytes=256),
+    "prefix": Workload("prefix", 32, stored_bytes=256),
+    "prefix-json": Workload("gateway", 32, stored_bytes=256),
+    "lease": Workload("lease", 32),
     "mixed": Workload("mixed", 4),
 }
 GROUPS = {  # Each has a mean. Counting is left out: its ratio alone would raise that of the reads.
@@ -115,6 +125,7 @@ GROUPS = {  # Each has a mean. Counting is left out: its ratio alone would raise
         "list-20k",
     ),
     "watches": ("watch",),
+    "locks and discovery": ("lock", "txn", "prefix", "prefix-json", "lease", "mixed"),
 }
 DRAWN_KINDS = "put", "put", "put", "update", "update", "watch"
 
