@@ -58,6 +58,8 @@ class CallAccounting:
         if message is not None and (weight := self._meter.sample(len(message) + response_bytes)):
             self._record(weight, host, call, message, response_bytes)
         if monotonic() - call.started_at >= self._slow.threshold_seconds:
+            if trace is None and call.handler.name == "range":
+                trace = _trace_of_range(call, message or b"")
             self.time(host, call, trace, call.status)
 
     def count(self, host: str, call: Call, response_bytes: int = 0) -> None:
@@ -100,6 +102,14 @@ def record_call(  # noqa: PLR0913, PLR0917 - the meter, and the fields of a samp
         meter.record(weight, client, _access(request, response_bytes))
     else:
         meter.record(weight, client, Access(None, False, name in _OTHER_WRITES, 0))
+
+
+def _trace_of_range(call: Call, message: bytes) -> Trace:
+    """Return the trace of a range without a greenlet, whose request to the store has no keys."""
+    trace = Trace.of_callback(call.started_at, call.upload_seconds)
+    if isinstance(request := _parse("range", message), pb.RangeRequest):
+        trace.key, trace.range_end = request.key, request.range_end
+    return trace
 
 
 def _parse(name: str, message: bytes) -> Message | None:

@@ -11,7 +11,8 @@ from anchor.fsm.mvcc.key_counts import END_OF_KEYS
 from anchor.fsm.mvcc.records import CHANGE_KEY, CHANGE_REVISION
 from anchor.fsm.mvcc.revocations import LiveKeys, PurgeNeededError, SkipLimit, without_revoked
 from anchor.fsm.store import ITEM_KEY, ITEM_RECORD
-from anchor.fsm.write_buffer import iterate_with_overlay
+from anchor.fsm.transaction import prefix_end
+from anchor.fsm.write_buffer import merge_changes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -43,6 +44,7 @@ class KeyReader:
     _history: HistoryReader
     revocations: dict[bytes, Revocation]
     recent: RecentChanges
+    revision: int
     compacted: int
 
     def get(self, key: bytes) -> KeyValue | None:
@@ -82,7 +84,7 @@ class KeyReader:
             return self._live.get(stored_key)
         return self._history.get(stored_key, revision)
 
-    def get_range(
+    def get_range(  # noqa: PLR0913 - a range and its limits
         self,
         key_range: KeyRange,
         revision: int,
@@ -90,13 +92,14 @@ class KeyReader:
         found: Batch | None = None,
         *,
         keys_only: bool = False,
+        max_bytes: int = 0,
     ) -> Batched | None:
         """Return the keys and records in a range as of a revision, within a millisecond.
 
         Reads at most ``limit`` keys, unless that is 0. Returns None if the range is too large or
         the revision is older than the recent changes. The empty list ``found`` then has the first
         records of the range, so that a scan can continue after them. With ``keys_only``, a record
-        may end anywhere after its header.
+        may end anywhere after its header. ``max_bytes`` replaces ``MAX_RANGE_BYTES``.
         """
         if revision < self.recent.since:
             return None
@@ -104,16 +107,15 @@ class KeyReader:
         first_key, end_key = key_range
         start = prefix + first_key
         end = END_OF_KEYS if end_key is None else prefix + end_key
-
-        def iterate(prefix: bytes, start: bytes) -> Items:
-            is_long = keys_only or limit >= MIN_SCAN_KEYS
-            items = self._store.read_range(prefix, start, end, is_long=is_long, keys_only=keys_only)
-            if not self.revocations:
-                return items
-            return without_revoked(items, self.revocations, SkipLimit(), end)
-
-        previous_records = self.recent.previous_records(revision, start, end)
-        items = iterate_with_overlay(iterate, previous_records, prefix, start)
+        if end == prefix_end(start):
+            prefix = start  # The store then does not look for the first key after the range.
+        is_long, max_bytes = keys_only or limit >= MIN_SCAN_KEYS, max_bytes or MAX_RANGE_BYTES
+        items = self._store.read_range(prefix, start, end, is_long=is_long, keys_only=keys_only)
+        if self.revocations:
+            items = without_revoked(items, self.revocations, SkipLimit(), end)
+        if revision < self.revision:
+            undone = self.recent.previous_records(revision, start, end)
+            items = merge_changes(items, undone, sorted(undone))
         found, size_bytes = [] if found is None else found, 0
         batches: list[Batch] = []
         try:
@@ -121,7 +123,7 @@ class KeyReader:
                 found += batch
                 batches.append(batch)
                 size_bytes += record_bytes(batch)
-                is_large = len(found) > MAX_RANGE_KEYS or size_bytes > MAX_RANGE_BYTES
+                is_large = len(found) > MAX_RANGE_KEYS or size_bytes > max_bytes
                 if is_large and len(found) != limit:
                     return None
         except PurgeNeededError:

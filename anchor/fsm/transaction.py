@@ -113,14 +113,27 @@ class InvalidTransactionError(Exception):
 def check_transaction(transaction: Transaction) -> None:
     """Raise InvalidTransactionError if it is too large or writes a key twice."""
     comparisons, success, failure, _ = transaction
-    is_short = len(success) <= 1 and len(failure) <= 1 and len(comparisons) <= MAX_OPERATIONS
-    if is_short and Transaction not in map(type, success + failure):
-        return  # At most one operation runs, as in a compare-and-swap.
+    is_short = max(len(comparisons), len(success), len(failure)) <= MAX_OPERATIONS
+    if is_short and _writes_distinct_keys(success) and _writes_distinct_keys(failure):
+        return
     _check_sizes(transaction, MAX_OPERATIONS, ())
     if _count_operations(transaction) > MAX_TOTAL_OPERATIONS:
         raise InvalidTransactionError((), f"more than {MAX_TOTAL_OPERATIONS} operations in all")
     for name in ("success", "failure"):
         _writes_of(getattr(transaction, name), (name,))
+
+
+def _writes_distinct_keys(operations: tuple[Operation, ...]) -> bool:
+    """Return whether nothing is nested, and each write is for a single key of its own."""
+    keys = set()
+    for each in operations:
+        if type(each) is Put or (type(each) is DeleteRange and not each.range_end):
+            if each.key in keys:
+                return False
+            keys.add(each.key)
+        elif type(each) is not Range:
+            return False
+    return True
 
 
 def _check_sizes(transaction: Transaction, limit: int, path: _Path) -> None:

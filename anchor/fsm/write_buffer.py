@@ -11,6 +11,8 @@ from bisect import bisect_left, insort
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from anchor.fsm.encoding.records import KEY_PREFIX
+
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
@@ -26,7 +28,8 @@ class WriteBuffer:
     def __init__(self, store: StateStore) -> None:
         self._store = store
         self._changes: dict[bytes, bytes | None] = {}
-        self._sorted_keys: list[bytes] = []  # of the changes, as of the last ``read_range``
+        self._sorted_keys: list[bytes] = []  # the clients' keys among the first few changes
+        self._sorted_changes = 0
         self._size_bytes = 0
 
     def get(self, key: bytes) -> bytes | None:
@@ -59,16 +62,18 @@ class WriteBuffer:
     def read_range(
         self, prefix: bytes, start: bytes, end: bytes, *, is_long: bool, keys_only: bool
     ) -> Items:
-        """Like ``iterate``, but without a visit to each change. The caller must stop at ``end``.
+        """Iterate over clients' keys without a visit to each change. The caller stops at ``end``.
 
         ``is_long`` uses ``StateStore.scan``, which reads many records once between two writes.
         """
         store, keys = self._store, self._sorted_keys
-        for key in islice(reversed(self._changes), len(self._changes) - len(keys)):
-            insort(keys, key)
+        for key in islice(reversed(self._changes), len(self._changes) - self._sorted_changes):
+            if key[:1] == KEY_PREFIX:
+                insort(keys, key)
+        self._sorted_changes = len(self._changes)
         changed_keys = keys[bisect_left(keys, start) : bisect_left(keys, end)]
         items = store.scan(start, keys_only=keys_only) if is_long else store.iterate(prefix, start)
-        return _merge(items, self._changes, changed_keys) if changed_keys else items
+        return merge_changes(items, self._changes, changed_keys)
 
     def changed(self, prefix: bytes) -> dict[bytes, bytes | None]:
         """Return the buffered changes to keys with ``prefix``."""
@@ -97,7 +102,7 @@ class WriteBuffer:
         """Atomically write the buffered changes and ``changes``. On failure nothing changes."""
         self._store.write({**self._changes, **changes} if self._changes else changes)
         self._changes, self._sorted_keys = {}, []
-        self._size_bytes = 0
+        self._size_bytes = self._sorted_changes = 0
 
 
 # --------------------------------------------------------------------- overlay
@@ -109,7 +114,11 @@ def iterate_with_overlay(iterate: Iterate, changes: Changes, prefix: bytes, star
     start = max(prefix, start)
     changed_keys = [key for key in changes if key.startswith(prefix) and key >= start]
     changed_keys.sort()
-    items = iterate(prefix, start)
+    return merge_changes(iterate(prefix, start), changes, changed_keys)
+
+
+def merge_changes(items: Items, changes: Changes, changed_keys: list[bytes]) -> Items:
+    """Apply the changes of some keys to the items. The keys must be sorted, and are consumed."""
     return _merge(items, changes, changed_keys) if changed_keys else items
 
 

@@ -504,11 +504,15 @@ def scan_for(
 
 
 def iterate(
-    iterator: RdictIter, path: Path, prefix: bytes, start: bytes
+    iterator: RdictIter, path: Path, prefix: bytes, start: bytes, end: bytes | None = None
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the keys with ``prefix`` from ``start`` on, with their records. Raises StorageError."""
+    """Yield the keys with ``prefix`` from ``start`` on, with their records. Raises StorageError.
+
+    ``end`` is the end of the prefix. It stays alive as long as the result, for use as a bound.
+    """
     iterator.seek(max(prefix, start))
-    end = prefix_end(prefix) if prefix.strip(b"\xff") else None
+    if end is None and prefix.strip(b"\xff"):
+        end = prefix_end(prefix)
     get_key, get_value, advance = iterator.key, iterator.value, iterator.next
     # The key is None after the last one, and after an error.
     while (key := get_key()) is not None:

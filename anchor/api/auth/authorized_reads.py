@@ -74,6 +74,17 @@ class AuthorizedReads(Reads):
     def may_read(self, key: bytes) -> bool:
         return self._authorizer.may_read(key)
 
+    def may_read_range(self, key_range: KeyRange) -> bool:
+        permissions = self._authorizer.permissions()
+        return permissions is not None and permissions.may_read(key_range)
+
+    def read_few(
+        self, key_range: KeyRange, revision: int, max_keys: int, max_bytes: int, *, keys_only: bool
+    ) -> list[tuple[bytes, bytes]] | None:
+        if not self.may_read_range(key_range):
+            return None  # Confirming a denial blocks.
+        return self._reads.read_few(key_range, revision, max_keys, max_bytes, keys_only=keys_only)
+
     def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
         self._authorizer.check_reads(single_key_range(key))
         return self._reads.get_as_of(key, revision)

@@ -140,7 +140,7 @@ class GrpcServer:
         # The fast path only authenticates a caller, so it must not serve a call that requires more.
         self._callback_handlers: dict[str, Callable[[bytes, _CallbackCall], bool]] = {
             name: getattr(fast_path, name)
-            for name in ("range", "put", "txn")
+            for name in ("range", "put", "delete_range", "txn")
             if fast_path is not None and CALL_REQUIREMENTS.get(name) is Requirement.AUTHENTICATED
         }
         self._handlers = {

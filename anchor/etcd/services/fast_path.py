@@ -1,9 +1,8 @@
-"""The gRPC adapter for a plain Range or Put of one key, or a Txn, which most calls are.
+"""The gRPC adapter that serves Range, Put, DeleteRange and Txn on the event loop.
 
-These calls need nothing but one request to the store, so the event loop submits them and sends the
-response without a greenlet, which saved 18% of their CPU time when it was introduced. Calls with
-other options, and invalid ones, go to ``kv.py``. A transaction gets a greenlet after it is applied,
-if its response needs stored records, except for a small value that a failed update reads.
+Most of these calls need one request to the store and have a short response. The event loop submits
+them and sends the response without a greenlet. A call gets a greenlet afterwards if its response
+turns out to be long. Invalid calls, and those that need several requests, go to ``kv.py``.
 """
 
 from __future__ import annotations
@@ -21,25 +20,30 @@ from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.responses.key_values import value_prefix
 from anchor.etcd.services.kv import abort_error
 from anchor.etcd.services.lease import lease_expiry
+from anchor.etcd.services.range import check_range
+from anchor.etcd.services.short_responses import ShortResponse, encode_updated
 from anchor.etcd.services.txn import (
     TxnResponseBuilder,
-    encode_updated,
-    encode_without_records,
+    is_serializable,
+    iter_ranges,
     to_transaction,
     to_update_command,
     writes_with_prev_kv,
 )
 from anchor.etcd.txn_limits import parse_txn
-from anchor.event_loop.request_trace import Requester, current_requester, current_trace
+from anchor.event_loop.request_trace import Requester, current_requester, current_trace, note_keys
 from anchor.fsm import (
+    FsmError,
     Status,
     encode_command,
+    encode_delete,
     encode_lifetime,
     encode_put,
     written_keys,
 )
 from anchor.fsm.commands import make_tuple
 from anchor.fsm.encoding.fast_path import read_plain_put, varint, wrap_put
+from anchor.fsm.reads import MIN_SCAN_KEYS
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import CHUNK_BYTES
 from anchor.node.requests.request import Read, Txn, Write, author_tag
@@ -51,7 +55,7 @@ if TYPE_CHECKING:
     from contextvars import Context
 
     from anchor.etcd.responses.large import LargeResponse
-    from anchor.fsm import KeyValue, Result
+    from anchor.fsm import KeyValue, Result, Transaction
     from anchor.node.requests.request import OnDone, SubmitAs
     from anchor.node.store import Store
 
@@ -60,7 +64,10 @@ _HEADER_BYTES = 2  # of a short key: its tag and its length
 _SHORT_KEY_BYTES = 0x80  # a smaller length is one byte long
 _LARGE_BYTES = 8 << 10  # a larger response may have to wait for memory
 _COUNT_ONE = pb.RangeResponse(count=1).SerializeToString()
-_LINEARIZABLE, _ABORTED = Consistency.LINEARIZABLE, Status.ABORTED
+_DELETED_ONE = pb.DeleteRangeResponse(deleted=1).SerializeToString()
+# Once the node has reached the read index, a request with this suffix is still linearizable.
+_SERIALIZABLE = pb.RangeRequest(serializable=True).SerializeToString()
+_LINEARIZABLE, _STALE, _ABORTED = Consistency.LINEARIZABLE, Consistency.STALE, Status.ABORTED
 
 
 class UnaryCall(Requester, Protocol):
@@ -103,22 +110,24 @@ class FastPathService:
         self._submit_as = submit_as
 
     def range(self, message: bytes, call: UnaryCall) -> bool:
-        """Submit a ``RangeRequest`` that has only a key, of under 128 bytes.
-
-        Return False if the ordinary handler must serve the call instead.
-        """
-        size = len(message) - _HEADER_BYTES
-        if not (0 < size < _SHORT_KEY_BYTES and message[0] == _KEY_TAG and message[1] == size):
+        """Submit a ``RangeRequest`` for the current revision, unless it expects many keys."""
+        if key := _only_key(message):
+            read = make_tuple(Read, (key, _LINEARIZABLE, self._timeout, call))
+            return self._submit(read, call, partial(self._on_read, call, key))
+        if len(message) >= _LARGE_BYTES:
             return False
-        key = message[_HEADER_BYTES:]
-        request = make_tuple(Read, (key, _LINEARIZABLE, self._timeout, call))
-        return self._submit(request, call, partial(self._on_read, call, key))
+        try:
+            request = pb.RangeRequest.FromString(message)
+            check_range(request)
+        except (DecodeError, EtcdError):
+            return False
+        if request.revision > 0 or request.count_only or request.limit >= MIN_SCAN_KEYS:
+            return False
+        on_readable = partial(self._on_range_readable, call, message, request)
+        return self._submit_barrier(call, on_readable, is_stale=request.serializable)
 
     def put(self, message: bytes, call: UnaryCall) -> bool:
-        """Submit a ``PutRequest`` that has only a key, a value and perhaps a lease.
-
-        Return False if the ordinary handler must serve the call instead.
-        """
+        """Submit a ``PutRequest`` that has only a key, a value and perhaps a lease."""
         if len(message) >= self._max_value_bytes:
             return False
         if (plain := read_plain_put(message)) is not None:
@@ -139,17 +148,21 @@ class FastPathService:
         request = make_tuple(Write, (command, key, self._timeout, self._author_of(call), call))
         return self._submit(request, call, partial(self._on_written, call))
 
-    def txn(self, message: bytes, call: UnaryCall) -> bool:
-        """Submit a ``TxnRequest`` that may write.
+    def delete_range(self, message: bytes, call: UnaryCall) -> bool:
+        """Submit a ``DeleteRangeRequest`` that has only a key."""
+        if not (key := _only_key(message)):
+            return False
+        fields = encode_delete(key), key, self._timeout, self._author_of(call), call
+        return self._submit(make_tuple(Write, fields), call, partial(self._on_deleted, call))
 
-        Return False if the ordinary handler must serve the call instead.
-        """
+    def txn(self, message: bytes, call: UnaryCall) -> bool:
+        """Submit a ``TxnRequest``."""
         if len(message) >= self._max_value_bytes:
             return False
         if update := to_update_command(message):
-            command, key, reads = update
+            command, key = update
             fields = command, frozenset((key,)), self._timeout, self._author_of(call), call
-            on_updated = partial(self._on_updated, call, message, key if reads else None)
+            on_updated = partial(self._on_updated, call, message)
             return self._submit(make_tuple(Txn, fields), call, on_updated)
         try:
             request = parse_txn(message)
@@ -158,15 +171,20 @@ class FastPathService:
             return False
         keys = written_keys(transaction)
         if keys is not None and not keys:
-            return False  # It is evaluated as a read.
+            on_readable = partial(self._on_txn_readable, call, message, request, transaction)
+            return self._submit_barrier(call, on_readable, is_stale=is_serializable(request))
         if (
             self._store.watches.checks_permissions
             and next(writes_with_prev_kv(request), None) is not None
         ):
             return False  # Authorizing that may block.
-        on_done = partial(self._on_transacted, call, message, request)
-        txn = Txn(encode_command(transaction), keys, self._timeout, self._author_of(call), call)
-        return self._submit(txn, call, on_done)
+        on_done = partial(self._on_transacted, call, message, request, transaction)
+        txn = encode_command(transaction), keys, self._timeout, self._author_of(call), call
+        return self._submit(make_tuple(Txn, txn), call, on_done)
+
+    def _submit_barrier(self, call: UnaryCall, on_done: OnDone, *, is_stale: bool) -> bool:
+        fields = b"", _STALE if is_stale else _LINEARIZABLE, self._timeout, call
+        return self._submit(make_tuple(Read, fields), call, on_done)
 
     def _author_of(self, call: UnaryCall) -> bytes:
         """Return the author of a call's write, which ``submit_as`` replaces with a user."""
@@ -190,8 +208,7 @@ class FastPathService:
         if found is None or len(found.value) < _LARGE_BYTES:
             call.respond(header if found is None else _encode_found(header, key, found))
             return
-        # The node has reached the read index, so a serializable read is linearizable now.
-        request = pb.RangeRequest(key=key, serializable=True).SerializeToString()
+        request = pb.RangeRequest(key=key).SerializeToString() + _SERIALIZABLE
         if len(found.value) < CHUNK_BYTES:
             _respond_on_greenlet(call, request, _encode_found(header, key, found))
         else:  # The ordinary handler sends it in chunks, so a slow client holds only one.
@@ -205,62 +222,84 @@ class FastPathService:
         else:
             call.respond(self._member.encode_header(outcome.revision))
 
-    def _on_transacted(
-        self, call: UnaryCall, message: bytes, request: pb.TxnRequest, outcome: Result | Exception
-    ) -> None:
-        if isinstance(outcome, Exception):
-            _fail(call, outcome)
-        elif outcome.status is _ABORTED:
-            call.fail(abort_error(outcome))
-        elif (encoded := encode_without_records(request, outcome)) is not None:
-            call.respond(self._member.encode_header(outcome.revision) + encoded)
+    def _on_deleted(self, call: UnaryCall, outcome: Result | Exception) -> None:
+        if isinstance(outcome, Exception) or not outcome.existed:
+            self._on_written(call, outcome)
         else:
-            self._respond_with_records(call, message, outcome)
+            call.respond(self._member.encode_header(outcome.revision) + _DELETED_ONE)
 
-    def _on_updated(
-        self, call: UnaryCall, message: bytes, read_key: bytes | None, outcome: Result | Exception
+    def _on_range_readable(
+        self, call: UnaryCall, message: bytes, request: pb.RangeRequest, outcome: object
     ) -> None:
+        message += _SERIALIZABLE
         if isinstance(outcome, Exception):
             _fail(call, outcome)
-        elif outcome.status is _ABORTED:
-            call.fail(abort_error(outcome))
-        elif outcome.existed:
+        elif not self._respond_at_once(call, message, 0, ShortResponse.range, request):
+            call.run_on_greenlet(message)
+
+    def _on_txn_readable(
+        self,
+        call: UnaryCall,
+        message: bytes,
+        request: pb.TxnRequest,
+        transaction: Transaction,
+        outcome: object,
+    ) -> None:
+        encode = ShortResponse.read_only_txn
+        if isinstance(outcome, Exception):
+            _fail(call, outcome)
+        elif not self._respond_at_once(call, message, 0, encode, request, transaction):
+            for each in iter_ranges(request):
+                each.serializable = True  # as ``_SERIALIZABLE`` does
+            call.run_on_greenlet(request.SerializeToString())
+
+    def _on_transacted(
+        self,
+        call: UnaryCall,
+        message: bytes,
+        request: pb.TxnRequest,
+        transaction: Transaction,
+        outcome: Result | Exception,
+    ) -> None:
+        if isinstance(outcome, Exception) or outcome.status is _ABORTED:
+            self._on_written(call, outcome)
+        elif call.has_cancelled(others_wait=False):
+            call.fail(error_after_write())
+        elif not self._respond_at_once(
+            call, message, outcome.revision, ShortResponse.txn, request, transaction, outcome
+        ):
+            call.run_on_greenlet(message, partial(self._read_results, copy_context(), outcome))
+
+    def _on_updated(self, call: UnaryCall, message: bytes, outcome: Result | Exception) -> None:
+        if isinstance(outcome, Exception) or not outcome.existed:
+            request = parse_txn(message)
+            self._on_transacted(call, message, request, to_transaction(request), outcome)
+        else:
             revision = outcome.revision
             call.respond(self._member.encode_header(revision) + encode_updated(revision))
-        elif read_key is None:
-            call.respond(self._member.encode_header(outcome.revision))
-        elif (response := self._encode_conflict(read_key, outcome.revision)) is None:
-            self._respond_with_records(call, message, outcome)
-        elif len(response) < _LARGE_BYTES:
+
+    def _respond_at_once(
+        self,
+        call: UnaryCall,
+        message: bytes,
+        revision: int,
+        encode: Callable[..., bytes | None],
+        *arguments: object,
+    ) -> bool:
+        """Send what a method of ``ShortResponse`` returns, if any. Revision 0 is the newest."""
+        revision = revision or self._store.state.revision
+        try:
+            fields = encode(ShortResponse(self._store, revision), *arguments)
+        except (NodeError, FsmError):  # The ordinary handler meets the error too, and reports it.
+            return False
+        if fields is None:
+            return False
+        response = self._member.encode_header(revision) + fields
+        if len(response) < _LARGE_BYTES:
             call.respond(response)
         else:
             _respond_on_greenlet(call, message, response)
-
-    def _encode_conflict(self, key: bytes, revision: int) -> bytes | None:
-        """Encode the response to a failed update, or return None to leave it to the builder."""
-        reads = self._store.reads
-        if not (reads.may_read(key) and self._store.state.can_read(revision)):
-            return None  # Confirming a denial blocks.
-        try:
-            found = reads.get_as_of(key, revision)
-        except NodeError:
-            return None
-        number = varint(revision)
-        read = b"\x0a%c\x18%b" % (len(number) + 1, number)  # a header with only the revision
-        if found is not None:
-            if len(found.value) >= CHUNK_BYTES:
-                return None
-            read = _encode_found(read, key, found)
-        size = varint(len(read))
-        # An element of ``responses``, and in it a ``response_range``.
-        sizes = varint(1 + len(size) + len(read)), size
-        return b"%b\x1a%b\x0a%b%b" % (self._member.encode_header(revision), *sizes, read)
-
-    def _respond_with_records(self, call: UnaryCall, message: bytes, result: Result) -> None:
-        if call.has_cancelled(others_wait=False):
-            call.fail(error_after_write())
-        else:
-            call.run_on_greenlet(message, partial(self._read_results, copy_context(), result))
+        return True
 
     def _read_results(
         self, caller: Context, result: Result, request: pb.TxnRequest
@@ -273,12 +312,21 @@ class FastPathService:
             raise to_etcd_error(error) from None
 
 
+def _only_key(message: bytes) -> bytes:
+    """Return the key of a request that has nothing but a short key, or else ``b""``."""
+    size = len(message) - _HEADER_BYTES
+    is_key = 0 < size < _SHORT_KEY_BYTES and message[0] == _KEY_TAG and message[1] == size
+    return message[_HEADER_BYTES:] if is_key else b""
+
+
 def _respond_on_greenlet(call: UnaryCall, request: bytes, response: bytes) -> None:
     """Send a response for which memory must be reserved."""
     caller = copy_context()
 
-    def resume(_request: object) -> bytes:
+    def resume(parsed: object) -> bytes:
         _adopt(caller)
+        if isinstance(parsed, pb.RangeRequest):
+            note_keys(parsed.key, parsed.range_end)
         return response
 
     call.run_on_greenlet(request, resume)

@@ -55,8 +55,7 @@ def build_range_response(
 ) -> pb.RangeResponse | PartialMessage:
     """Build the response. Its ``count`` covers the whole range, whatever the request selects."""
     key_range = key_range_of(request.key, request.range_end)
-    sorts_by_value = request.sort_target == pb.RangeRequest.VALUE
-    source.keys_only = request.count_only or (request.keys_only and not sorts_by_value)
+    source.keys_only = is_keys_only(request)
     if request.count_only:
         return pb.RangeResponse(header=header, count=source.count(key_range))
     selection = _Selection(request, key_range, source)
@@ -72,6 +71,13 @@ def build_range_response(
         count = len(collected) if isinstance(collected, list) else collected.count
     more = 0 < selection.limit < selection.matches
     return with_records(pb.RangeResponse(header=header, count=count, more=more), "kvs", collected)
+
+
+def is_keys_only(request: pb.RangeRequest) -> bool:
+    """Return whether a request can be served without reading values."""
+    if request.keys_only and request.sort_target != pb.RangeRequest.VALUE:
+        return True
+    return request.count_only
 
 
 def first_record(request: pb.RangeRequest, source: RangeSource) -> Record | None:
@@ -126,7 +132,7 @@ class _Selection:
         self._request = request
         self._source = source
         self._keys_only = request.keys_only
-        self._passes = _revision_filter(request)
+        self._passes = revision_filter(request)
         has_several = not is_single_key(key_range)
         self._rank = rank_function(request) if has_several else None
         self.limit = max(0, request.limit) if has_several else 0
@@ -236,7 +242,7 @@ class _Selection:
         return record
 
 
-def _revision_filter(request: pb.RangeRequest) -> Callable[[Record], bool] | None:
+def revision_filter(request: pb.RangeRequest) -> Callable[[Record], bool] | None:
     """Return the predicate for the request's revision filters, or None if it has none."""
     min_mod, max_mod = request.min_mod_revision, request.max_mod_revision
     min_create, max_create = request.min_create_revision, request.max_create_revision

@@ -34,7 +34,6 @@ from anchor.fsm import (
     session_id,
 )
 from anchor.fsm.commands import make_tuple
-from anchor.fsm.encoding.fast_path import varint
 from anchor.fsm.encoding.updates import encode_update, number_of, split_update
 from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import Compacted, NodeError
@@ -66,10 +65,10 @@ _REQUEST_RANGE_TAG = pb.RequestOp.REQUEST_RANGE_FIELD_NUMBER << 3 | 2
 _is_lease_field = re.compile(rb"\x18[\x80-\xff]{0,8}[\x01-\x7f]").fullmatch  # with a positive ID
 
 
-def to_update_command(message: bytes) -> tuple[bytes, bytes, bool] | None:
+def to_update_command(message: bytes) -> tuple[bytes, bytes] | None:
     """Convert an encoded request if it is an update (:mod:`anchor.fsm.encoding.updates`).
 
-    Return the encoded command, its key, and whether a failed comparison reads the key.
+    Return the encoded command and its key.
     """
     parts = split_update(message, 0, len(message), _REQUEST_PUT_TAG, _REQUEST_RANGE_TAG)
     if parts is None:
@@ -81,7 +80,7 @@ def to_update_command(message: bytes) -> tuple[bytes, bytes, bool] | None:
             return None
         session = session_id(number_of(options[1:]))
     value = memoryview(message)[value_start:value_end]
-    return encode_update(key, revision, value, session, reads=reads), key, reads
+    return encode_update(key, revision, value, session, reads=reads), key
 
 
 def to_transaction(request: pb.TxnRequest) -> Transaction:
@@ -177,16 +176,17 @@ def is_serializable(request: pb.TxnRequest) -> bool:
 
     One with only comparisons has no way to ask for that, so it is linearizable.
     """
-    flags = {each.serializable for each in _iter_ranges(request)}
+    flags = {each.serializable for each in iter_ranges(request)}
     return flags == {True}
 
 
-def _iter_ranges(request: pb.TxnRequest) -> Iterator[pb.RangeRequest]:
+def iter_ranges(request: pb.TxnRequest) -> Iterator[pb.RangeRequest]:
+    """Yield the ranges of both branches, including those of nested transactions."""
     for each in (*request.success, *request.failure):
         if each.HasField("request_range"):
             yield each.request_range
         elif each.HasField("request_txn"):
-            yield from _iter_ranges(each.request_txn)
+            yield from iter_ranges(each.request_txn)
 
 
 def to_delete_operation(request: pb.DeleteRangeRequest) -> DeleteRange:
@@ -214,47 +214,6 @@ def writes_with_prev_kv(request: pb.TxnRequest) -> Iterator[pb.PutRequest | pb.D
 # changed. Read results and previous values come from the MVCC history. An operation sees the
 # changes of earlier operations but not those of later ones, which are therefore reverted in its
 # result.
-
-_SUCCEEDED = pb.TxnResponse(succeeded=True).SerializeToString()
-_PUT_TAG = pb.ResponseOp.RESPONSE_PUT_FIELD_NUMBER << 3 | 2
-_DELETE_TAG = pb.ResponseOp.RESPONSE_DELETE_RANGE_FIELD_NUMBER << 3 | 2
-
-
-def encode_without_records(request: pb.TxnRequest, result: Result) -> bytes | None:
-    """Encode what follows the header of a response, if the result alone determines it.
-
-    That is so if only puts and deletes without ``prev_kv`` have run. Otherwise return None.
-    """
-    counts = decode_counts(result.counts)
-    encoded = _SUCCEEDED if result.existed else b""
-    operations = request.success if result.existed else request.failure
-    # A put's count is its version, so it is never 0.
-    revision = result.revision - any(counts)  # until the first change
-    for position, count in enumerate(counts):
-        each = operations[position]
-        kind = each.WhichOneof("request")
-        if kind == "request_put" and not each.request_put.prev_kv:
-            tag, deleted = _PUT_TAG, b""
-        elif kind == "request_delete_range" and not (count and each.request_delete_range.prev_kv):
-            tag, deleted = _DELETE_TAG, b"\x10" + varint(count) if count else b""
-        else:
-            return None
-        if count:
-            revision = result.revision
-        encoded += _encode_write_response(tag, revision, deleted)
-    return encoded
-
-
-def encode_updated(revision: int) -> bytes:
-    """Encode what follows the header of the response to an update that has succeeded."""
-    return _SUCCEEDED + _encode_write_response(_PUT_TAG, revision, b"")
-
-
-def _encode_write_response(tag: int, revision: int, deleted: bytes) -> bytes:
-    number = varint(revision)
-    size = 3 + len(number) + len(deleted)
-    # An element of ``responses``, in it the operation's response, in it a header's revision.
-    return b"\x1a%c%c%c\x0a%c\x18%b%b" % (size + 2, tag, size, len(number) + 1, number, deleted)
 
 
 class TxnResponseBuilder:

@@ -201,7 +201,7 @@ class _Plan:
         """Select the branches, with all comparisons seeing the state before the transaction."""
         holds = all(map(self._holds, transaction.comparisons))
         for operation in transaction.success if holds else transaction.failure:
-            if type(operation) is Put:
+            if isinstance(operation, Put):
                 _, value, lifetime, keeps_lifetime = operation
                 if value is None or lifetime or keeps_lifetime:
                     self.may_abort = True
@@ -213,7 +213,7 @@ class _Plan:
                 self.steps.append(False)
                 self.steps[position] = self.choose(operation)
             else:
-                self.may_abort = True
+                self.may_abort |= operation.revision != 0
                 self.steps.append(operation)
         return holds
 

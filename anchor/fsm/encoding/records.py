@@ -212,7 +212,7 @@ def expiry_of(record: bytes) -> Expiry:
     if record[0] & ~EXPIRED_FLAG == FORMAT_WITH_TTL:
         return Expiry(*_TTL.unpack_from(record, HEADER_WITH_REVISIONS_BYTES))
     end = HEADER_WITH_REVISIONS_BYTES + SESSION_ID_BYTES
-    return Expiry(session=record[HEADER_WITH_REVISIONS_BYTES:end])
+    return tuple.__new__(Expiry, (0, 0, 0, record[HEADER_WITH_REVISIONS_BYTES:end]))
 
 
 def session_of(record: bytes) -> bytes:

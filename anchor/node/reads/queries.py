@@ -82,6 +82,31 @@ class Reads:
         """Return whether local state lets the caller read a key. Never blocks."""
         return True
 
+    def may_read_range(self, key_range: KeyRange) -> bool:  # noqa: ARG002 - as above
+        """Like ``may_read``, for all keys of a range."""
+        return True
+
+    def read_few(
+        self, key_range: KeyRange, revision: int, max_keys: int, max_bytes: int, *, keys_only: bool
+    ) -> list[tuple[bytes, bytes]] | None:
+        """Return all records of a range at a recent revision, or None if that needs a ``scan``.
+
+        This never blocks. It gives up soon after either limit.
+        """
+        machine, (start, end) = self._machine, key_range
+        if revision < machine.recent.since:
+            return None
+        with self._loop.read_guard:
+            if end == start + b"\0":
+                record = machine.record_as_of(start, revision)
+                return [] if record is None else [(start, record)]
+            if self._scanner.caches.is_known_long(key_range, revision, max_keys):
+                return None
+            found = machine.get_range(
+                key_range, revision, max_keys + 1, keys_only=keys_only, max_bytes=max_bytes
+            )
+        return None if found is None or len(found) > max_keys else found
+
     def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
         """Read a key at a revision that is applied here and not compacted."""
         with self._loop.read_guard:

@@ -27,6 +27,7 @@ from anchor.fsm.bodies import (
 )
 from anchor.fsm.encoding.records import APPLIED_KEY, CONFIGURATION_KEY, HISTORY_PREFIX, KEY_PREFIX
 from anchor.fsm.store import ChangesWithGaps
+from anchor.fsm.transaction import prefix_end
 from anchor.settings import SHARED_VALUES_PROTOCOL
 from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError, StorageError, translate, translate_os
@@ -199,13 +200,15 @@ class RocksState:
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
-        iterator = open_iterator(self._rocks, ReadOptions(), upper_bound(prefix))
+        # Without a bound, RocksDB would step over all deleted keys that follow the prefix.
+        end = prefix_end(prefix) if prefix[:1] == KEY_PREFIX else None
+        iterator = open_iterator(self._rocks, ReadOptions(), end or upper_bound(prefix))
         if prefix == HISTORY_PREFIX:
             stored = partial(rocks.iterate, iterator, self.path)
             return self.history_cache.iterate(stored, self._get_stored(APPLIED_KEY), start)
         if not self.has_stubs:
-            return rocks.iterate(iterator, self.path, prefix, start)
-        items = rocks.iterate(iterator, self.path, prefix, max(start, AFTER_BODIES))
+            return rocks.iterate(iterator, self.path, prefix, start, end)
+        items = rocks.iterate(iterator, self.path, prefix, max(start, AFTER_BODIES), end)
         if prefix[:1] not in (b"", KEY_PREFIX):
             return items
         bodies = separation.PinnedBodies(self._rocks, self.path, ReadOptions())

@@ -38,7 +38,7 @@ def upper_bound(prefix: bytes) -> bytes | None:
 def open_iterator(family: Rdict, options: ReadOptions, bound: bytes | None) -> RdictIter:
     """Return an iterator that ends at ``bound``, which is set in ``options``.
 
-    The bound must be a constant, because RocksDB keeps only a pointer to it.
+    The bound must outlive the iterator, because RocksDB keeps only a pointer to it.
     """
     if bound is not None:
         options.set_iterate_upper_bound(bound)

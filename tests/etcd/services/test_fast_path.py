@@ -136,15 +136,14 @@ def test_puts_may_have_a_long_key_a_lease_or_no_value(fast_path, service) -> Non
     "request_",
     [
         pb.RangeRequest(),
-        pb.RangeRequest(key=b"k" * 128),
-        pb.RangeRequest(key=b"a", range_end=b"b"),
+        pb.RangeRequest(key=b"k" * 10_000),
+        pb.RangeRequest(key=b"a", range_end=b"b", limit=500),
         pb.RangeRequest(key=b"a", revision=1),
-        pb.RangeRequest(key=b"a", keys_only=True),
+        pb.RangeRequest(key=b"a", sort_order=7),
         pb.RangeRequest(key=b"a", range_end=b"b", count_only=True, revision=1),
         pb.RangeRequest(key=b"a", range_end=b"b", count_only=True, serializable=True),
         pb.RangeRequest(range_end=b"b", count_only=True),
         pb.RangeRequest(key=b"a", range_end=b"b", count_only=True),
-        pb.RangeRequest(key=b"a", range_end=b"H\x01"),  # It ends as a count does.
         pb.PutRequest(),
         pb.PutRequest(value=b"1"),
         pb.PutRequest(key=b"k" * (MAX_KEY_BYTES + 1), value=b"1"),

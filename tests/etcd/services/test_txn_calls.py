@@ -1,10 +1,11 @@
-"""Transactions that are submitted without a greenlet behave as those of the ordinary handler."""
+"""Calls that are submitted without a greenlet behave as those of the ordinary handler."""
 
 # ruff: noqa: S106 - the tokens are user names
 
 from __future__ import annotations
 
 import random
+from collections import Counter
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from itertools import count, product
@@ -21,8 +22,10 @@ from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.grpc import GrpcServer
 from anchor.etcd.methods import METHODS
 from anchor.etcd.service import EtcdService
+from anchor.etcd.services import short_responses
 from anchor.etcd.services.fast_path import FastPathService
 from anchor.fsm import SetAccess, Write, encode_command
+from anchor.node.consistency import Consistency
 from anchor.security.access_policy import CALL_REQUIREMENTS, Policy, Requirement, current_caller
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import USER, Token, User, hash_token, token_record_name
@@ -38,9 +41,10 @@ from tests.etcd.grpc.raw_client import (
     frame,
 )
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, running_node
-from tests.etcd.services.support import update
+from tests.etcd.services.support import delete, put, update
 
 PATHS = {method.request_type: path for path, method in METHODS.items() if not method.is_streaming}
+KEY_REQUESTS = pb.RangeRequest, pb.PutRequest, pb.DeleteRangeRequest, pb.TxnRequest
 APP = (prefix_range(b"app/"),)
 
 
@@ -140,25 +144,73 @@ def outcome_of(call, request):
 
 
 @pytest.mark.system
-def test_random_writes_get_the_responses_of_the_ordinary_handler(tmp_path):
-    generator, without_greenlet = RequestGenerator(random.Random(39)), 0
+@pytest.mark.parametrize("max_keys", [2, short_responses.MAX_KEYS])
+def test_random_requests_get_the_responses_of_the_ordinary_handler(tmp_path, monkeypatch, max_keys):
+    monkeypatch.setattr(short_responses, "MAX_KEYS", max_keys)
+    generator, without_greenlet = RequestGenerator(random.Random(39 + max_keys)), Counter()
     with running_node(tmp_path / "1") as first, running_node(tmp_path / "2") as second:
         ordinary = BufferingService(second)
         with connected(first.store) as client:
-            for _ in range(400):
+            client.send(frame(WINDOW, 0, 0, (1 << 24).to_bytes(4, "big")))
+            for _ in range(1200):
                 request = generator.draw()
-                if not isinstance(request, pb.TxnRequest | pb.PutRequest | pb.LeaseGrantRequest):
+                if not isinstance(request, (*KEY_REQUESTS, pb.LeaseGrantRequest)):
                     continue
                 handler = getattr(ordinary, METHODS[PATHS[type(request)]].name)
                 expected, before = outcome_of(handler, request), client.greenlets
                 assert outcome_of(client.call, request) == expected, request
                 generator.observe(request, expected)
-                if isinstance(expected, pb.TxnResponse) and expected.responses:
-                    without_greenlet += client.greenlets == before
-    assert without_greenlet > 5
+                without_greenlet[type(request)] += client.greenlets == before
+    assert all(without_greenlet[each] > 5 for each in KEY_REQUESTS), without_greenlet
 
 
-def test_kubernetes_writes_with_long_keys_need_a_greenlet_only_after_a_conflict(secured):
+def read(key, range_end=b"", **options):
+    return pb.RequestOp(request_range=pb.RangeRequest(key=key, range_end=range_end, **options))
+
+
+def test_each_range_of_a_short_transaction_sees_only_the_earlier_writes(secured):
+    call, every = partial(secured.call, token="a"), read(b"app/s/", b"app/s0")
+    call(pb.TxnRequest(success=[put(b"app/s/1", b"a"), put(b"app/s/2", b"b")]))
+    writes = put(b"app/s/3", b"c"), delete(b"app/s/1"), put(b"app/s/2", b"B"), put(b"app/s/0", b"_")
+    response = call(pb.TxnRequest(success=[every, *(op for w in writes for op in (w, every))]))
+    seen = [b"".join(kv.value for kv in r.response_range.kvs) for r in response.responses[::2]]
+    assert (seen, secured.greenlets) == ([b"ab", b"abc", b"bc", b"Bc", b"_Bc"], 0)
+
+
+@pytest.mark.parametrize(("keys", "greenlets"), [(15, 0), (16, 2)])
+def test_a_long_response_waits_for_no_second_read_index(
+    secured, node, monkeypatch, keys, greenlets
+):
+    call, every = partial(secured.call, token="a"), read(b"app/%d/" % keys, b"app/%d0" % keys)
+    call(pb.TxnRequest(success=[put(b"app/%d/%d" % (keys, n)) for n in range(keys)]))
+    submit, modes = node.store.submit, []
+
+    def record(request, on_done):
+        modes.append(request.consistency)
+        submit(request, on_done)
+
+    monkeypatch.setattr(node.store, "submit", record)
+    assert len(call(every.request_range).kvs) == keys
+    assert call(pb.TxnRequest(success=[every])).responses[0].response_range.count == keys
+    assert (modes.count(Consistency.LINEARIZABLE), secured.greenlets) == (2, greenlets)
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        pb.RangeRequest(key=b"other", limit=1),
+        pb.RangeRequest(key=b"app/", range_end=b"p"),
+        pb.DeleteRangeRequest(key=b"other"),
+        pb.TxnRequest(compare=[pb.Compare(key=b"other")], success=[read(b"app/a")]),
+        pb.TxnRequest(success=[read(b"app/a")], failure=[read(b"other")]),
+    ],
+)
+def test_a_short_response_needs_the_permissions_for_all_its_keys(secured, request_):
+    with pytest.raises(EtcdError, match="permission denied"):
+        secured.call(request_, token="a")
+
+
+def test_kubernetes_writes_with_long_keys_need_no_greenlet(secured):
     call = partial(secured.call, token="a", hasleader="true")
     key, lease = b"app/" + b"k" * 300, call(pb.LeaseGrantRequest(TTL=600)).ID
     secured.greenlets = 0
@@ -171,7 +223,7 @@ def test_kubernetes_writes_with_long_keys_need_a_greenlet_only_after_a_conflict(
     deletion = update(key, updated)
     deletion.success[0].request_delete_range.key = key
     assert call(deletion).responses[0].response_delete_range.deleted == 1
-    assert secured.greenlets == 1
+    assert secured.greenlets == 0
 
 
 @pytest.mark.parametrize("value_bytes", [1, 100, 2048, 12_000])
@@ -250,13 +302,16 @@ def test_a_get_that_waits_for_memory_keeps_no_response(secured, node, monkeypatc
     assert (found.value, held) == (b"later", [None])
 
 
-def test_a_conflict_reveals_nothing_once_reading_is_forbidden(secured, node, monkeypatch):
+@pytest.mark.parametrize(
+    "request_", [update(b"app/revoked", 0), pb.RangeRequest(key=b"app/rev", range_end=b"app/rew")]
+)
+def test_a_response_reveals_nothing_once_reading_is_forbidden(secured, node, monkeypatch, request_):
     secured.call(update(b"app/revoked", 0, b"1"), token="a")
     change = USER + b"a", User(Permissions((), APP)).encode()
     revocation = SetAccess(node.state.access_records.access_version, (change,))
     after_the_next_write(node, monkeypatch, revocation)
     with pytest.raises(EtcdError, match="permission denied"):
-        secured.call(update(b"app/revoked", 0), token="a")
+        secured.call(request_, token="a")
 
 
 def test_every_key_and_lease_of_a_transaction_is_authorized(secured, node):
@@ -277,10 +332,11 @@ def test_every_key_and_lease_of_a_transaction_is_authorized(secured, node):
     assert node.state.revision == revision
 
 
-def test_results_are_read_as_the_caller_of_the_transaction(secured):
+def test_results_are_read_as_the_caller_of_the_transaction(secured, monkeypatch):
     with suppress(EtcdError):  # This leaves a worker greenlet that has served another user.
         secured.call(pb.RangeRequest(key=b"app/", range_end=b"app0"), token="sender")
     secured.call(update(b"app/mine", 0, b"1"), token="a")
+    monkeypatch.setattr(short_responses, "INLINE_BYTES", 0)
     conflict = secured.call(update(b"app/mine", 0), token="a")
     assert conflict.responses[0].response_range.kvs[0].value == b"1"
 

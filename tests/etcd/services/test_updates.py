@@ -21,7 +21,7 @@ def is_converted(message: bytes) -> bool:
     if converted is not None:
         request = parse_txn(message)
         command = encode_command(to_transaction(request))
-        assert converted == (command, request.compare[0].key, bool(request.failure))
+        assert converted == (command, request.compare[0].key)
         assert not list(writes_with_prev_kv(request))
         for each in request.failure:
             assert [field.name for field, _ in each.request_range.ListFields()] == ["key"]
