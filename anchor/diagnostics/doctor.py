@@ -10,6 +10,7 @@ which knows how each member was started.
 
 from __future__ import annotations
 
+from time import monotonic
 from typing import TYPE_CHECKING
 
 import gevent
@@ -43,12 +44,16 @@ def examine(
     The result names only keys for which ``may_read`` is true. ``searches`` has what was found in
     the caller's keys, by the name of the check.
     """
-    cluster = _collect(inspection, node_id, may_read, searches)
-    findings = run_checks(cluster)
-    if any(finding.is_provisional for _, finding in findings):
-        gevent.sleep(CONFIRMATION_SECONDS)
+    began, seen = monotonic(), set[str]()
+    while True:
         cluster = _collect(inspection, node_id, may_read, searches)
         findings = run_checks(cluster)
+        provisional = {name for name, finding in findings if finding.is_provisional}
+        is_out_of_time = seen and monotonic() - began > REPORT_TIMEOUT_SECONDS
+        if provisional <= seen or is_out_of_time:
+            break
+        seen |= provisional
+        gevent.sleep(CONFIRMATION_SECONDS)
     document: dict[str, object] = {
         "result": max(finding.result for _, finding in findings).name.lower(),
         "node_id": node_id,

@@ -182,9 +182,10 @@ def test_the_minority_is_told_to_change_unless_its_value_is_the_better_one():
     assert all(finding.fix.command.endswith("--election-timeout 2s") for _, finding in found)
 
 
-def test_a_passing_state_is_checked_again(monkeypatch):
+@pytest.mark.parametrize("second", [{}, {"node2.min_round_trip_seconds": {"node3": 0.25}}])
+def test_a_passing_state_is_checked_again(monkeypatch, second):
     monkeypatch.setattr(doctor, "CONFIRMATION_SECONDS", 0)
-    rounds = [reports_with({"*.status.leader_id": None}), reports_with({})]
+    rounds = [reports_with({"*.status.leader_id": None}), reports_with(second), reports_with({})]
     inspection = type("Inspection", (), {"collect": lambda *_: rounds.pop(0)})()
     assert doctor.examine(inspection, "node1", bool, {}, with_reports=False)["result"] == "pass"
 
