@@ -24,7 +24,7 @@ APIS = {"grpc": "gRPC", "json": "JSON", "http": "HTTP"}
 KINDS = {"put": "Puts", "txn": "Transactions", "range": "Ranges"}
 ROWS = [f"{api}-{kind}" for api in APIS for kind in KINDS]
 PLOTTED_LOADS = 0.5, 1, 2, TABULATED_LOAD
-CAPACITY_SECONDS = 3
+CAPACITY_SECONDS = 6
 LIGHT_ADDRESS = "10.244.255.254"
 MEMBER_CORE, CLIENT_CORE = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
 

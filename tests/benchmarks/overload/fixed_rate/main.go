@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	pb "go.etcd.io/etcd/api/etcdserverpb"
@@ -151,9 +152,17 @@ func bystanders() map[string]float64 {
 	}
 }
 
+func cpuSeconds() float64 {
+	var usage syscall.Rusage
+	check(syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano()).Seconds()
+}
+
 func overload(clients []sender) map[string]float64 {
 	var heavy tally
+	before := cpuSeconds()
 	heavy.offer(clients, *rate, *duration)
+	share := (cpuSeconds() - before) / duration.Seconds()
 	recoverySeconds := recovery(clients)
 	heavy.Wait()
 	return map[string]float64{
@@ -161,6 +170,7 @@ func overload(clients []sender) map[string]float64 {
 		"served":           float64(heavy.served.Load()) / duration.Seconds(),
 		"refused":          float64(heavy.refused.Load()) / duration.Seconds(),
 		"recovery_seconds": recoverySeconds,
+		"generator_share":  share, // near 1, the clients limit the result
 	}
 }
 
@@ -173,11 +183,12 @@ func main() {
 		check(output.Encode(bystanders()))
 		return
 	}
-	kv := connect(members[0], "")
+	kv := dialGRPC(members[0], "")
+	ctx, cancel := context.WithTimeout(context.Background(), maxRecovery)
+	defer cancel()
 	for i := 0; i < prefixKeys; i++ {
 		put := &pb.PutRequest{Key: []byte(fmt.Sprint(prefix, i)), Value: []byte(value)}
-		_, err := kv.Put(context.Background(), put)
-		check(err)
+		check(kv.call(ctx, "Put", put))
 	}
 	clients := senders(heavyClients, "")
 	capacity(clients, time.Second/2) // to warm up

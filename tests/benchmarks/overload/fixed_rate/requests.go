@@ -15,10 +15,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/etcdserverpb"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/status"
 )
 
 const (
@@ -31,7 +27,7 @@ const (
 var (
 	value      = strings.Repeat("v", 256)
 	errRefused = errors.New("refused")
-	errUnsent  = errors.New("no connection")
+	errUnsent  = errors.New("no connection or stream")
 )
 
 // A sender sends one request, and never retries it.
@@ -47,28 +43,18 @@ func dialer(source string) *net.Dialer {
 	return result
 }
 
-func connect(member, source string) pb.KVClient {
-	connection, err := grpc.Dial(member, grpc.WithBlock(),
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-			return dialer(source).DialContext(ctx, "tcp", address)
-		}))
-	check(err)
-	return pb.NewKVClient(connection)
-}
-
 func grpcSender(member, source string) sender {
-	kv := connect(member, source)
+	kv := dialGRPC(member, source)
 	read := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(prefixEnd)}
 	return func(ctx context.Context) (err error) {
 		put := &pb.PutRequest{Key: []byte(randomKey()), Value: []byte(value)}
 		switch *kind {
 		case "put":
-			_, err = kv.Put(ctx, put)
+			err = kv.call(ctx, "Put", put)
 		case "range":
-			_, err = kv.Range(ctx, read)
+			err = kv.call(ctx, "Range", read)
 		case "txn":
-			_, err = kv.Txn(ctx, &pb.TxnRequest{
+			err = kv.call(ctx, "Txn", &pb.TxnRequest{
 				Compare: []*pb.Compare{{Key: put.Key, Result: pb.Compare_LESS,
 					TargetUnion: &pb.Compare_Version{Version: 1e9}}},
 				Success: []*pb.RequestOp{
@@ -76,9 +62,6 @@ func grpcSender(member, source string) sender {
 					{Request: &pb.RequestOp_RequestRange{RequestRange: read}},
 				},
 			})
-		}
-		if status.Code(err) == codes.ResourceExhausted {
-			return errRefused
 		}
 		return err
 	}
