@@ -50,7 +50,8 @@ class AdmissionControl:
         loop: Any = get_hub().loop
         self._ticker = loop.timer(TICK_SECONDS, TICK_SECONDS)
         self._next_iteration = loop.timer(MIN_SLEEP_SECONDS)
-        self._is_ticking = self._is_scheduled = False
+        self.is_active = False  # whether requests have had to wait recently
+        self._is_scheduled = False
         self._measured_at = self._busy_seconds = 0.0
 
     def try_refuse(self, client: str, flow: Hashable, priority: Priority, now: float) -> bool:
@@ -68,8 +69,8 @@ class AdmissionControl:
             get_hub().loop.run_callback(ticket.on_decided, True)
             return
         policy.enqueue(ticket)
-        if not self._is_ticking:
-            self._is_ticking = True
+        if not self.is_active:
+            self.is_active = True
             self._measured_at, self._busy_seconds = monotonic(), busy_seconds()
             self._ticker.again(self._tick, update=True)
         if not self._is_scheduled and (policy.refused or policy.can_start):
@@ -79,7 +80,7 @@ class AdmissionControl:
         """Free the slot of a request. This does nothing for one that is not running."""
         self._ordinary.release(requester)
         self._urgent.release(requester)
-        if self._is_ticking and not self._is_scheduled:
+        if self.is_active and not self._is_scheduled:
             self._schedule()
 
     def _schedule(self) -> None:
@@ -108,8 +109,8 @@ class AdmissionControl:
         self._measured_at, self._busy_seconds = now, busy
         for policy in self._policies:
             policy.tick(now, is_saturated=is_saturated, has_leader=self._has_leader())
-        self._is_ticking = not all(policy.is_at_rest for policy in self._policies)
-        if self._is_ticking:
+        self.is_active = not all(policy.is_at_rest for policy in self._policies)
+        if self.is_active:
             self._ticker.again(self._tick, update=True)  # a late tick must not shorten the next
         else:
             self._ticker.stop()

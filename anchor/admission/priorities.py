@@ -32,6 +32,9 @@ _RELEASES = {
 }
 _MAX_RELEASE_BYTES = 600
 
+ALWAYS_ORDINARY_CALLS = _ORDINARY_CALLS - _RELEASES.keys()
+"""The priority of these calls is known before their request arrives."""
+
 _EXEMPT_ROUTES = (
     rb"POST /(?:sessions/\w+/keepalive|v3(?:beta)?/(?:lease/keepalive|auth/authenticate))"
     rb"|PRI \*"  # the preface of HTTP/2, whose calls are admitted one by one

@@ -18,7 +18,7 @@ from google.protobuf.message import Message
 from anchor.admission.control import AdmissionControl
 from anchor.admission.fair_queue import Ticket
 from anchor.admission.policy import latest_start
-from anchor.admission.priorities import priority_of_call
+from anchor.admission.priorities import ALWAYS_ORDINARY_CALLS, Priority, priority_of_call
 from anchor.conventions.client_limits import Holdings, LimitUse
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.grpc import frames
@@ -75,6 +75,7 @@ _log = logging.getLogger("anchor.etcd")
 SWEEP_SECONDS = 0.4
 _REQUEST_ARRIVAL_SECONDS = 10.0  # for the request of a unary call to arrive
 _WATCH = "watch"
+_ORDINARY = Priority.ORDINARY
 # Other streams bypass admission control, because etcd's clients do not open them again if refused.
 _ADMITTED_STREAMS = WAITING_METHODS | {"range_stream"}
 _HTTP_HANDLER = Handler(
@@ -209,8 +210,9 @@ class GrpcServer:
         if error := head.error or self._exceeded_limit(connection, head, handler):
             code = Code.INVALID_ARGUMENT if head.error else Code.RESOURCE_EXHAUSTED
             handler.status_counts[code] += 1
-            connection.write(frames.status(stream_id, code, error))
-            connection.write(rst_stream(stream_id, NO_ERROR))
+            connection.write(
+                frames.status(stream_id, code, error) + rst_stream(stream_id, NO_ERROR)
+            )
             return
         # The clock lags by up to one sweep, so leave a margin: the client times out first.
         deadline = NEVER if timeout is None else self.now + timeout + 2 * SWEEP_SECONDS
@@ -245,6 +247,15 @@ class GrpcServer:
     def _exceeded_limit(self, connection: Connection, head: RequestHead, handler: Handler) -> str:
         """Return the error for a call that exceeds a limit of the node, or ""."""
         watches, name, client = self._watch_limit, handler.name, connection.client
+        if (
+            self.admission.is_active
+            and name in ALWAYS_ORDINARY_CALLS
+            and self.admission.try_refuse(
+                client.name, (connection, name), _ORDINARY, connection.slice_started_at
+            )
+        ):
+            connection.has_refused_calls = True
+            return TOO_MANY
         if self.admits_call is not None and not self.admits_call(client, head.token, name):
             return (
                 f"etcdserver: too many connections from {client.name}: close some, "
