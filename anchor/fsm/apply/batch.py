@@ -345,12 +345,12 @@ class StagedEntries:
         self, command: Command, position: int, context: EntryContext
     ) -> ResultFields | SessionResult:
         """Execute a command of any type. ``position`` is its index in the batch."""
+        if isinstance(command, Transaction):
+            return self._execute_once(command, self._transactions.write, context)
         if isinstance(command, Write):
             if command.lifetime is None:
                 return self._execute_writes([command[:4]], context)[0]
             return self._execute_once(command, self._expiring_keys.write, context)
-        if isinstance(command, Transaction):
-            return self._execute_once(command, self._transactions.write, context)
         if isinstance(command, (KeepAlive, CloseSession)):
             return self._use_session(command, context)
         if isinstance(command, OpenSession):

@@ -100,7 +100,7 @@ class ExpiringKeys:
             if record is not None and session_of(record) == lifetime.session:
                 keys, size_bytes = keys - 1, size_bytes - len(record)
             totals[lifetime.session] = AttachedKeys(keys + 1, size_bytes)
-        if any(_exceeds(attached, MAX_ATTACHED) for attached in totals.values()):
+        if totals and any(_exceeds(attached, MAX_ATTACHED) for attached in totals.values()):
             return AbortReason.SESSION_FULL
         return None
 

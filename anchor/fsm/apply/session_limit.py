@@ -40,6 +40,8 @@ class ProtectedSessions:
 
     def update(self, full_id: bytes, client: str | None) -> None:
         """Count a session for this client, or with None, for nobody."""
+        if self._clients.get(full_id) == client:
+            return
         if (before := self._clients.pop(full_id, None)) is not None:
             self.holdings.remove(before)
         if client is not None:

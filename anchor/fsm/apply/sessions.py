@@ -116,6 +116,7 @@ class Sessions:
         self._protected = ProtectedSessions()
         self.holdings = self._protected.holdings  # includes staged changes
         self._evictable = EvictionQueue(self._by_id, self._protected.__contains__)
+        self._staged_numbers: set[bytes] = set()  # of sessions that ended, or whose keys changed
         self._without_keys = EvictionQueue(self._by_id, self._attached.__contains__)
         for full_id in self._by_id:
             self._track(full_id)
@@ -234,6 +235,7 @@ class Sessions:
         """Remove a session whose keys have been deleted."""
         self._log_change(full_id, self._by_id.pop(full_id))
         del self._ids[full_id[:NUMBER_BYTES]]
+        self._staged_numbers.add(full_id[:NUMBER_BYTES])
         if full_id in self._attached:
             self._attached_undo_log.append((full_id, self._attached.pop(full_id)))
         if full_id in self._holders:
@@ -294,7 +296,8 @@ class Sessions:
         """Fill in the token of a lifetime that names its session only by number."""
         if lifetime is None or lifetime.session[NUMBER_BYTES:] != _ANY_TOKEN:
             return lifetime
-        return Lifetime(session=self._ids.get(lifetime.session[:NUMBER_BYTES], lifetime.session))
+        full_id = self._ids.get(lifetime.session[:NUMBER_BYTES], lifetime.session)
+        return tuple.__new__(Lifetime, (0, full_id))
 
     # ----------------------------------------------------------------- attached keys
 
@@ -306,17 +309,19 @@ class Sessions:
         """Add to the count and size of a session's keys. The amounts may be negative."""
         before = self._attached.get(full_id)
         self._attached_undo_log.append((full_id, before))
+        self._staged_numbers.add(full_id[:NUMBER_BYTES])
         self._dirty.append(full_id)
         totals = before or NO_KEYS
         if totals.keys + keys:
             size_bytes += totals.size_bytes
-            self._attached[full_id] = AttachedKeys(totals.keys + keys, size_bytes)
+            self._attached[full_id] = tuple.__new__(AttachedKeys, (totals.keys + keys, size_bytes))
             if before is None:
                 self._mark_as_lease(full_id)
                 self._classify(full_id)
         else:
             del self._attached[full_id]
-            self._track(full_id)
+            self._classify(full_id)
+            self._without_keys.push(full_id)
 
     # ----------------------------------------------------------------- heaps
 
@@ -364,6 +369,7 @@ class Sessions:
 
     def commit(self) -> None:
         """Make the staged changes permanent by clearing the undo logs."""
+        self._staged_numbers.clear()
         if self._undo_log:
             self._undo_log.clear()
             self.count = len(self._by_id)
@@ -379,15 +385,15 @@ class Sessions:
 
     def may_be_staged(self, number: int, applied_index: int) -> bool:
         """Return whether a staged entry may have changed this session or its attached keys."""
-        if self._attached_undo_log:
+        number_bytes = number.to_bytes(NUMBER_BYTES, "big")
+        if number_bytes in self._staged_numbers:
             return True
-        if not self._undo_log:
-            return False
-        full_id = self.id_of(number)
-        return full_id is None or self._by_id[full_id][USED_INDEX] > applied_index
+        full_id = self._ids.get(number_bytes)
+        return full_id is not None and self._by_id[full_id][USED_INDEX] > applied_index
 
     def undo(self) -> None:
         """Revert the staged changes."""
+        self._staged_numbers.clear()
         changed = {full_id for full_id, _ in (*self._undo_log, *self._attached_undo_log)}
         _roll_back(self._undo_log, self._by_id)
         _roll_back(self._attached_undo_log, self._attached)

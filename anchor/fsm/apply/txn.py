@@ -86,6 +86,7 @@ class TransactionExecutor:
         self._kv = kv
         self._history = history
         self._sessions = sessions
+        self._expiring_keys = ExpiringKeys(kv, history, sessions)
 
     def write(self, transaction: Transaction, context: EntryContext) -> ResultFields:
         """Execute a transaction and return its result."""
@@ -163,15 +164,13 @@ class TransactionExecutor:
         """Raise AbortError if a put's session does not exist or is full."""
         puts = []
         for step in steps:
-            if isinstance(step, Put) and (lifetime := self._lifetime_of(step)) is not None:
+            if type(step) is Put and (lifetime := self._lifetime_of(step)) is not None:
                 value = step.value
                 if value is None:
                     value = value_of(self._kv.whole_record(KEY_PREFIX + step.key) or b"")
                 puts.append((step.key, len(value), lifetime))
-        if puts:
-            expiring_keys = ExpiringKeys(self._kv, self._history, self._sessions)
-            if reason := expiring_keys.abort_reason(puts, context):
-                raise AbortError(reason)
+        if puts and (reason := self._expiring_keys.abort_reason(puts, context)):
+            raise AbortError(reason)
 
     def _lifetime_of(self, put: Put) -> Lifetime | None:
         """Return the lifetime that the key has after the put, or None if it is permanent."""
@@ -206,28 +205,29 @@ class _Plan:
                 if value is None or lifetime or keeps_lifetime:
                     self.may_abort = True
                 self.steps.append(operation)
+            elif isinstance(operation, Range):
+                self.may_abort |= operation.revision != 0
+                self.steps.append(operation)
             elif isinstance(operation, DeleteRange):
                 self.steps.append(self._to_delete(operation))
-            elif isinstance(operation, Transaction):
+            else:
                 position = len(self.steps)
                 self.steps.append(False)
                 self.steps[position] = self.choose(operation)
-            else:
-                self.may_abort |= operation.revision != 0
-                self.steps.append(operation)
         return holds
 
     def check_puts(self) -> None:
         """Raise AbortError if a put keeps the value or lifetime of a key that does not exist."""
-        for put in [step for step in self.steps if isinstance(step, Put)]:
-            keeps = put.value is None or put.keeps_lifetime
-            if keeps and self._kv.record(KEY_PREFIX + put.key) is None:
+        for put in self.steps:
+            if type(put) is not Put or (put.value is not None and not put.keeps_lifetime):
+                continue
+            if self._kv.record(KEY_PREFIX + put.key) is None:
                 raise AbortError(AbortReason.NO_VALUE)
 
     def check_ranges(self) -> None:
         """Raise AbortError if a range reads a compacted or future revision."""
         for step in self.steps:
-            if isinstance(step, Range) and step.revision:
+            if type(step) is Range and step.revision:
                 if step.revision > self._kv.revision:
                     raise AbortError(AbortReason.FUTURE_REVISION)
                 if step.revision < self._history.compacted:

@@ -23,7 +23,7 @@ from anchor.fsm.commands import (
     WriteFields,
     make_tuple,
 )
-from anchor.fsm.encoding.commands import command_from_message, stores_value
+from anchor.fsm.encoding.commands import command_from_message, decode_transaction, stores_value
 from anchor.fsm.encoding.fast_path import COMMAND_TAG, read_writes, varint
 from anchor.fsm.encoding.updates import read_updates
 from anchor.fsm.errors import MalformedPayloadError
@@ -175,11 +175,11 @@ def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
         raise MalformedPayloadError("the batch has fields this version does not know")
     if message.clock_ms > MAX_CLOCK_MS:
         raise MalformedPayloadError(f"the batch's clock of {message.clock_ms} ms is out of range")
-    others = [*map(command_from_message, message.commands[:])]
-    if updates:
-        parsed = iter(others)
-        others = [update or next(parsed) for update in updates]
-        others += parsed
+    commands = iter(message.commands[:])
+    others: list[Command] = []
+    if updates:  # These commands have no field but their transaction.
+        others = [each or decode_transaction(next(commands).transaction) for each in updates]
+    others += map(command_from_message, commands)
     fields = (
         message.origin,
         message.number,

@@ -281,7 +281,7 @@ def decode_lifetime(message: _Store | _Command) -> Lifetime | None:
         raise MalformedPayloadError(
             f"invalid key lifetime: TTL of {ttl_ms} ms, session ID of {len(session)} bytes"
         )
-    return Lifetime(ttl_ms, session)
+    return tuple.__new__(Lifetime, (ttl_ms, session))
 
 
 def decode_transaction(message: _Transaction, dedup: Dedup | None = None) -> Transaction:

@@ -76,7 +76,9 @@ KEY_OPERATIONS: dict[str, Callable[[ApiStore], object]] = {
 """A call of each method that accesses keys, all under ``app/``."""
 
 AUTHORIZED_ELSEWHERE = {
-    "may_read",  # tests/etcd/services/test_txn_calls.py
+    "may_read_range",  # tests/etcd/services/test_txn_calls.py
+    "read_few",  # likewise
+    "may_read",  # returns no data
     "keys_of_session",  # by the session's keys
     "measure_usage",  # counts only the keys that the caller may read
     "readable_ranges",  # tests/api/kv/test_services.py

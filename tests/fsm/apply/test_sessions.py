@@ -384,6 +384,10 @@ def test_reading_a_session_discards_only_prepared_changes_that_may_affect_it() -
     assert machine._prepared is None
     full_id = session_id(other, TOKEN)
     machine.prepare([entry_of(index, Write(b"k", b"v", lifetime=Lifetime(session=full_id)))])
+    assert machine.session(renewed)
+    assert not machine.session(12345)
     assert machine.prepared_session_size(full_id).keys == 1
     assert machine.session(other)
     assert machine.prepared_session_size(full_id).keys == 0
+    machine.prepare([entry_of(index, CloseSession(other, TOKEN))])
+    assert machine.session(other)
