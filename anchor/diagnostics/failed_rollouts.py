@@ -83,7 +83,8 @@ def _has_problem(host: Status) -> bool:
 
 
 def _current_digest(store: Store, prefix: bytes) -> str | None:
-    if not store.reads.may_read(prefix):
+    is_single_key = prefix.endswith(b"\0")  # See :mod:`anchor.delivery.single_key`.
+    if is_single_key or not store.reads.may_read(prefix):
         return None
     values, end = _read_page(store, ListQuery(prefix, with_values=True))
     if end is not None:

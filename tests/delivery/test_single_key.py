@@ -35,6 +35,7 @@ class Site:
         user = self.admin.administer("POST", "/users/web/tokens", grants)
         (directory / "web.token").write_text(user["token"])
         self.access = f"--ca={files['ca']}", f"--token-file={directory}/web.token"
+        self.admin_access = f"--ca={files['ca']}", f"--token-file={files['token_file']}"
         self._directory, self._stack = directory, stack
 
     def sync(self, *words):
@@ -90,6 +91,10 @@ def test_a_rollout_and_its_advice_ignore_sibling_keys(site, tmp_path, values):
         sibling = site.admin.put(f"{KEY}.bak", value).revision
     report = site.await_rollout()
     assert (report["state"], report["change"]["revision"]) == ("failed", bad)
+    assert (
+        b"'rollouts/a' has failed"
+        in run("doctor", *site.admin_access, ANCHOR_ENDPOINTS=site.url).stdout
+    )
 
     for advice in report["change"]["commands"]:
         line = f"{shlex.join(COMMAND)} {advice}" + " --yes" * advice.startswith("undo")
