@@ -61,7 +61,7 @@ def variables_of(
 ) -> dict[str, bytes]:
     """Return the variables. Raises DeliveryError if the command cannot or may not get them."""
     try:
-        names = env_file.variables_of(keys, keep_case=keep_case)
+        names = env_file.variables_of(keys.without_folders, keep_case=keep_case)
     except RenderError as error:
         raise DeliveryError(str(error)) from None
     sources = {name: keys.key_of(relative) for name, relative in names.items()}

@@ -9,6 +9,7 @@ Those two choose among the modules below. A format's module has its reader and a
 ``env_file``       ``NAME=value``
 ``properties``     Java's ``.properties``
 ``documents``      a JSON object, YAML and TOML, with one key for each member
+``typed``          reads those three so that ``--typed`` writes them back with the same meaning
 ``ini``            the INI files of Python, PHP, MySQL, Samba, systemd, Git and Supervisor
 ``toml``           parses TOML, and keeps the text of its numbers
 ``profiles``       chooses among the documents of a YAML or properties file

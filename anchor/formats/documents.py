@@ -1,4 +1,4 @@
-"""Reads a JSON object, YAML or TOML as one key for each member, and writes JSON and YAML.
+"""Reads a JSON object, YAML or TOML as one key for each member, and writes these formats.
 
 Scalars keep their text, because only the program that reads a key knows its type: ``05432``,
 ``1.10`` and ``no`` stay as they were written. A document is read whole, within limits on its size,
@@ -12,6 +12,7 @@ import re
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.conventions.text import printable
+from anchor.formats.keys import USE_RAW
 from anchor.formats.profiles import CONDITION, Document, choose, override
 from anchor.formats.text import ImportFormatError
 from anchor.formats.toml import parse_toml
@@ -54,12 +55,14 @@ def convert_document(
     kind: str, text: str, *, flatten: bool, documents: str = ""
 ) -> Iterator[bytes]:
     """Yield one JSON line for each key. Raises ImportFormatError."""
-    parsers: dict[str, Callable[[], list[Tree]]] = {
-        "json": lambda: [_parse_json(text)],
-        "toml": lambda: [parse_toml(text, TomlBare, MAX_DEPTH)],
-        "yaml": lambda: _parse_yaml(text, documents),
-    }
-    return convert_trees(kind, parsers[kind], flatten=flatten)
+    return convert_trees(kind, lambda: parse_documents(kind, text, documents), flatten=flatten)
+
+
+def parse_documents(kind: str, text: str, documents: str, *, typed: bool = False) -> list[Tree]:
+    """Return the chosen documents, or exactly one if ``typed``. For ``convert_trees``."""
+    if kind == "yaml":
+        return _parse_yaml(text, documents, typed=typed)
+    return [_parse_json(text) if kind == "json" else parse_toml(text, TomlBare, MAX_DEPTH)]
 
 
 def convert_trees(kind: str, parse: Callable[[], list[Tree]], *, flatten: bool) -> Iterator[bytes]:
@@ -81,22 +84,22 @@ def convert_trees(kind: str, parse: Callable[[], list[Tree]], *, flatten: bool) 
 
 
 def _measure(
-    tree: Tree, known: dict[tuple[int, bool], tuple[int, int]], *, is_json: bool = False
+    tree: Tree, known: dict[tuple[int, bool], tuple[int, int]], *, in_json: bool = False
 ) -> tuple[int, int]:
     """Return the number of names and characters that a tree expands to, without expanding it."""
     if isinstance(tree, str):
-        return 1, len(tree) + (16 if is_json else 32)
-    if (id(tree), is_json) not in known:
+        return 1, len(tree) + (16 if in_json else 32)
+    if (id(tree), in_json) not in known:
         names, size = 1, 16
-        if isinstance(tree, dict) and not is_json:
+        if isinstance(tree, dict) and not in_json:
             for name, member in tree.items():
                 below, characters = _measure(member, known)
                 names, size = names + below, size + characters + below * (len(name) + 1)
         else:
             parts = tree if isinstance(tree, list) else [*tree, *tree.values()]
-            size += sum(_measure(each, known, is_json=True)[1] for each in parts)
-        known[id(tree), is_json] = names, size
-    return known[id(tree), is_json]
+            size += sum(_measure(each, known, in_json=True)[1] for each in parts)
+        known[id(tree), in_json] = names, size
+    return known[id(tree), in_json]
 
 
 class _Flattener:
@@ -115,7 +118,7 @@ class _Flattener:
         return self._keys
 
     def _add(self, key: str, tree: Tree, depth: int) -> None:
-        _check_depth(depth)
+        check_depth(depth)
         if not (self._flatten or isinstance(tree, str)):
             kind = "has members of its own" if isinstance(tree, dict) else "is a list"
             raise ValueError(
@@ -137,7 +140,7 @@ class _Flattener:
         return text
 
     def _encode(self, tree: Tree, depth: int) -> str:
-        _check_depth(depth)
+        check_depth(depth)
         if isinstance(tree, list):
             return f"[{', '.join(self._as_json(each, depth + 1) for each in tree)}]"
         if isinstance(tree, dict):
@@ -146,13 +149,13 @@ class _Flattener:
                 for name, each in tree.items()
             )
             return f"{{{', '.join(members)}}}"
-        return (isinstance(tree, Bare) and _as_literal(tree)) or _quote(tree)
+        return (isinstance(tree, Bare) and as_literal(tree)) or quote(tree)
 
 
-_quote = json.JSONEncoder(ensure_ascii=False).encode
+quote = json.JSONEncoder(ensure_ascii=False).encode
 
 
-def _as_literal(scalar: Bare) -> str | None:
+def as_literal(scalar: Bare) -> str | None:
     """Return a scalar in JSON, unless it is a string or JSON has no such value, as for a date.
 
     What YAML 1.1 and 1.2 read differently, such as ``no`` and ``010``, counts as a string.
@@ -169,7 +172,8 @@ def _as_literal(scalar: Bare) -> str | None:
     return None
 
 
-def _check_depth(depth: int) -> None:
+def check_depth(depth: int) -> None:
+    """Raise ValueError if a node is nested too deeply."""
     if depth > MAX_DEPTH:
         raise ValueError(_TOO_DEEP)
 
@@ -226,11 +230,12 @@ _CORE_TAG = re.compile(r"!|tag:yaml\.org,2002:(str|int|float|bool|null|timestamp
 _TYPED_TAGS = (":int", ":float", ":bool", ":null")
 
 
-def _parse_yaml(text: str, wanted: str) -> list[Tree]:
+def _parse_yaml(text: str, wanted: str, *, typed: bool) -> list[Tree]:
     import yaml  # noqa: PLC0415 - slow to import
 
     try:
-        reader = _YamlReader(yaml.parse(text, getattr(yaml, "CBaseLoader", yaml.BaseLoader)))
+        events = yaml.parse(text, getattr(yaml, "CBaseLoader", yaml.BaseLoader))
+        reader = _YamlReader(events, typed=typed)
         trees = reader.read_until("StreamEnd", 0)
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 1
@@ -238,7 +243,14 @@ def _parse_yaml(text: str, wanted: str) -> list[Tree]:
     except yaml.YAMLError as error:
         raise ValueError(error) from None
     found = [(line, tree) for line, tree in zip(reader.lines, trees, strict=True) if tree != ""]
+    if typed and not found:
+        raise ValueError(f"it is empty or has only comments; {USE_RAW}")
     found = found or [(1, {})]
+    if typed and len(found) > 1 and not wanted.isdigit():
+        raise ValueError(
+            f"it has {len(found)} documents, and --typed keeps one; choose it, as in "
+            f"--documents 1; {USE_RAW}"
+        )
     documents = [Document(line, list(_profiles(tree, ""))) for line, tree in found]
     return [found[index][1] for index in choose(documents, wanted)]
 
@@ -258,7 +270,8 @@ def _profiles(tree: Tree, path: str) -> Iterator[str]:
 
 
 class _YamlReader:
-    def __init__(self, events: Iterator[Any]) -> None:
+    def __init__(self, events: Iterator[Any], *, typed: bool) -> None:
+        self._typed = typed
         self._events = events
         self._anchors: dict[str, tuple[Tree, int]] = {}  # with the size that each expands to
         self._size = 0
@@ -287,8 +300,8 @@ class _YamlReader:
                 raise ValueError(f"{where}: *{event.anchor} names no complete earlier node")
             self._size += self._anchors[event.anchor][1]
             return self._anchors[event.anchor][0]
-        if event.tag and not _CORE_TAG.fullmatch(event.tag):
-            raise ValueError(f"{where}: only its own program understands the tag {event.tag}")
+        if event.tag:
+            self._check_tag(event.tag, where)
         node: Tree
         size_before = self._size
         self._size += 16
@@ -307,6 +320,12 @@ class _YamlReader:
         if event.anchor:
             self._anchors[event.anchor] = node, self._size - size_before
         return node
+
+    def _check_tag(self, tag: str, where: str) -> None:
+        if self._typed and not tag.endswith((":str", ":map", ":seq")):
+            raise ValueError(f"{where}: --typed cannot keep the tag {tag}; {USE_RAW}")
+        if not _CORE_TAG.fullmatch(tag):
+            raise ValueError(f"{where}: only its own program understands the tag {tag}")
 
     def _merge(self, members: dict[str, Tree]) -> dict[str, Tree]:
         """Apply ``<<``, with which a mapping takes the members that it lacks from others."""
@@ -338,9 +357,35 @@ def write_yaml(keys: Keys, *, typed: bool) -> list[str]:
     return [*_yaml_lines(_tree(keys, yaml_text if typed else _string), "")] or ["{}"]
 
 
+def write_toml(keys: Keys, *, typed: bool) -> list[str]:
+    """Return the lines of a file. Raises RenderError."""
+    import tomli_w  # noqa: PLC0415 - needed only here
+
+    def value_of(text: str) -> object:
+        value = json.loads(text) if typed and is_json(text) else text
+        _check_toml_value(value, 1)
+        return value
+
+    return tomli_w.dumps(_tree(keys, value_of)).split("\n")[:-1]
+
+
+def _check_toml_value(value: object, depth: int) -> None:
+    check_depth(depth)
+    if value is None:
+        raise ValueError("TOML has no null; remove it, or use --format json or yaml")
+    if isinstance(value, list | dict):
+        for each in value.values() if isinstance(value, dict) else value:
+            _check_toml_value(each, depth + 1)
+
+
+def is_json(text: str) -> bool:
+    """Return whether ``--typed`` reads a value as JSON, rather than as the string that it is."""
+    return _json_text(text) != _string(text)
+
+
 def _string(text: str) -> str:
     """Return a string that JSON and YAML read alike."""
-    quoted = _quote(text)
+    quoted = quote(text)
     # YAML forbids these characters, or reads them as line breaks.
     return re.sub(
         "[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]", lambda match: f"\\u{ord(match[0]):04x}", quoted
@@ -391,7 +436,7 @@ def _yaml_name(name: str) -> str:
     return f"? {written}" if len(written.encode()) > _MAX_YAML_NAME_BYTES else written
 
 
-def _tree(keys: Keys, write: Callable[[str], str]) -> _Written:
+def _tree(keys: Keys, write: Callable[[str], object]) -> dict[str, Any]:
     """Nest the names at ``/``. The leaves are the values as they are to be written."""
     root: dict[str, Any] = {}
     for name in keys.keys:
@@ -400,7 +445,10 @@ def _tree(keys: Keys, write: Callable[[str], str]) -> _Written:
         members = root
         for parent in parents:
             members = members.setdefault(parent, {})
-        members[last] = write(keys.text_of(name))
+        try:
+            members[last] = write(keys.text_of(name))
+        except ValueError as error:
+            raise keys.error(name, f"cannot be written: {error}") from None
     return root
 
 

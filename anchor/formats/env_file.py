@@ -176,6 +176,18 @@ def write_env(keys: Keys, *, keep_case: bool = False) -> list[str]:
     return [f"{variable}={_shell_word(keys.text_of(name))}" for variable, name in variables]
 
 
+def write_docker_env(keys: Keys, *, keep_case: bool = False) -> list[str]:
+    """Return the lines for ``docker --env-file``, which has no quoting. Raises RenderError."""
+    lines = []
+    for variable, name in variables_of(keys, keep_case=keep_case).items():
+        line = f"{variable}={keys.text_of(name)}"
+        if "\n" in line or "\r" in line:
+            reason = "has a line break, which docker-env cannot hold"
+            raise keys.error(name, f"{reason}; remove it, or use --format dir")
+        lines.append(line)
+    return lines
+
+
 def variables_of(keys: Keys, *, keep_case: bool = False) -> dict[str, bytes]:
     """Return the relative name that sets each variable. Raises RenderError.
 

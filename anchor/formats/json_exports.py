@@ -37,6 +37,7 @@ _FOREIGN_FIELD = re.compile(
     rb'"(?:flags|Flags|mod_revision|create_revision|name|(?=[a-z_]*+[A-Z])(?i:%b))"'
     % "|".join(sorted(FIELDS)).encode()
 )
+_SKIPPED = object()  # becomes an empty line, so that later elements keep their numbers
 _EXPORT_AGAIN = "export the keys with `etcdctl get --prefix '' -w json`"
 
 
@@ -102,6 +103,11 @@ class JsonConverter:
             return element
         for key, flags, value in (("key", "flags", "value"), ("Key", "Flags", "Value")):
             if {key, flags, value} <= element.keys():
+                if str(element[key]).endswith("/") and element[value] in (None, ""):
+                    self._findings.warn(
+                        "Consul's folders (empty keys that end with /) were skipped"
+                    )
+                    return _SKIPPED
                 if element[flags]:
                     self._findings.warn("Consul's flags were not imported")
                 return {"key": element[key], **_base64_value(element[value])}
@@ -227,7 +233,7 @@ def _base64_value(value: Json) -> dict[str, Json]:
 
 
 def _encode(element: Json) -> bytes:
-    return json.dumps(element).encode() + b"\n"
+    return b"\n" if element is _SKIPPED else json.dumps(element).encode() + b"\n"
 
 
 # --------------------------------------------------------------------- json reader

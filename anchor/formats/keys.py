@@ -12,6 +12,8 @@ if TYPE_CHECKING:
 
 _MAX_DEPTH = 63  # that ``import`` reads
 
+USE_RAW = "to keep a file as it is, put it in one key and use sync KEY --format raw"
+
 
 class RenderError(Exception):
     """A format cannot hold a key. The message names the key, and never its value."""
@@ -29,19 +31,36 @@ class Keys:
         merged = {name: keys[name] for keys in self.prefixes.values() for name in keys}
         return dict(sorted(merged.items()))
 
+    @cached_property
+    def without_folders(self) -> Keys:
+        """The keys except the empty ones that end with ``/``, which are Consul's folders."""
+        return Keys({
+            prefix: {
+                name: value
+                for name, value in keys.items()
+                if value or not (prefix + name).endswith(b"/")
+            }
+            for prefix, keys in self.prefixes.items()
+        })  # fmt: skip
+
+    @property
+    def has_values(self) -> bool:
+        """Whether any key is not a folder."""
+        return any(self.without_folders.prefixes.values())
+
     def key_of(self, name: bytes) -> bytes:
         """Return the full key that gives a relative name its value."""
         return (
             next(each for each in reversed([*self.prefixes]) if name in self.prefixes[each]) + name
         )
 
-    def _show(self, name: bytes) -> str:
+    def show(self, name: bytes) -> str:
         """Return the full key of a relative name, for a message."""
         return f"'{printable(self.key_of(name).decode(errors='surrogateescape'), 300)}'"
 
     def error(self, name: bytes, reason: str) -> RenderError:
         """Return the error for a key that a format cannot hold."""
-        return RenderError(f"the key {self._show(name)} {reason}")
+        return RenderError(f"the key {self.show(name)} {reason}")
 
     def name_of(self, name: bytes) -> str:
         """Return a relative name as text. Raises RenderError."""
@@ -65,5 +84,5 @@ class Keys:
             raise self.error(name, f"is nested more than {_MAX_DEPTH} levels deep; rename it")
         for parent in (b"/".join(parts[:count]) for count in range(1, len(parts))):
             if parent in self.keys:
-                reason = f"has a value, so {self._show(name)} cannot be nested in it"
+                reason = f"has a value, so {self.show(name)} cannot be nested in it"
                 raise self.error(parent, f"{reason}; rename one, or use --format properties")

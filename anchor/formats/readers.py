@@ -29,6 +29,7 @@ from anchor.formats.json_exports import (
     is_response,
     starts_with_other_names,
 )
+from anchor.formats.keys import USE_RAW
 from anchor.formats.profiles import check_has_documents
 from anchor.formats.properties import convert_properties, has_profiles
 from anchor.formats.text import (
@@ -40,6 +41,8 @@ from anchor.formats.text import (
     format_error,
     reject_binary,
 )
+from anchor.formats.typed import convert_typed
+from anchor.formats.writers import TYPED_FORMATS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -134,6 +137,33 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
         converted = convert_document(kind, text, flatten=flatten, documents=documents)
         return ImportSource(_in_chunks(converted, size), findings, "value")
     return ImportSource(_in_chunks(converted, size), findings)
+
+
+def read_typed(
+    file: BinaryIO, size: int, name: str = "", *, kind: str = "", documents: str = ""
+) -> ImportSource:
+    """Like ``read_source``, for ``--typed``: the file is a document, and never an export."""
+    head, findings = file.read(max(size, _MIN_HEAD_BYTES)), Findings()
+    reject_binary(head)
+    head, rest = as_utf8(head, iter(lambda: file.read(size), b""))
+    text = _whole_text(chain([head], rest), findings)
+    kind = kind or _format_in_name(name) or _document_format(text, name)
+    if kind not in TYPED_FORMATS:
+        raise ImportFormatError(
+            f"--typed applies to JSON, YAML and TOML, but the file was read as {kind}; omit it, or "
+            f"pass --format; {USE_RAW}"
+        )
+    check_has_documents(kind, documents)
+    if kind == "json":
+        text = as_plain_json(text.encode()).decode()
+    return ImportSource(_in_chunks(convert_typed(kind, text, documents), size), findings, "value")
+
+
+def _document_format(text: str, name: str) -> str:
+    if name.lower().endswith(".json") or re.match(r"\s*(\{|/[/*])", text):
+        return "json"
+    lines = [line[:_EXAMINED_CHARACTERS] for line in text.split("\n")]
+    return _detect(text, lines, name, flatten=True, is_strict=True)
 
 
 def read_directory(path: Path, size: int) -> ImportSource:

@@ -1,17 +1,19 @@
-r"""Renders keys as JSON, YAML, a ``.env`` file, Java properties or the files of a directory.
+r"""Renders keys as JSON, YAML, TOML, variables, Java properties or the files of a directory.
 
 Each format's own reader gets the exact values back, and so does ``import --prefix PREFIX`` with:
 
 ==============  ==============================================================================
 ``json``        ``--format json --flatten``
 ``yaml``        ``--format yaml --flatten``
+``toml``        ``--format toml --flatten``
 ``properties``  ``--format properties``
 ``dir``         no option
 ``env``         ``--format env-expand``. The names return as variables. It may refuse a value
                 with ``\r`` or a byte order mark, which only a shell reads exactly.
 ==============  ==============================================================================
 
-With ``--typed``, ``import`` cannot tell an object in a value from nested keys.
+``docker-env`` is only for ``docker --env-file``. With ``--typed`` on both sides, a document
+returns with the same meaning (:mod:`anchor.formats.typed`).
 """
 
 from __future__ import annotations
@@ -21,15 +23,15 @@ from pathlib import PurePath
 from typing import TYPE_CHECKING
 
 from anchor.formats.directory import write_directory
-from anchor.formats.documents import write_json, write_yaml
-from anchor.formats.env_file import write_env
+from anchor.formats.documents import is_json, write_json, write_toml, write_yaml
+from anchor.formats.env_file import write_docker_env, write_env
 from anchor.formats.properties import write_properties
 
 if TYPE_CHECKING:
     from anchor.formats.keys import Keys
 
-TYPED_FORMATS = {"json": write_json, "yaml": write_yaml}
-VARIABLE_FORMATS = {"env": write_env}
+TYPED_FORMATS = {"json": write_json, "yaml": write_yaml, "toml": write_toml}
+VARIABLE_FORMATS = {"env": write_env, "docker-env": write_docker_env}
 _FLAT_FORMATS = {"properties": write_properties}
 FORMATS = (*TYPED_FORMATS, *VARIABLE_FORMATS, *_FLAT_FORMATS, "dir")
 
@@ -45,10 +47,23 @@ def format_of(path: str | os.PathLike[str]) -> str | None:
     return (_SUFFIXES.get(suffix) if dot else None) or ("env" if name[:5] == ".env." else None)
 
 
+def typed_hint(kind: str, keys: Keys) -> str | None:
+    """Return a mention of ``--typed`` if the format would write a list as a string without it."""
+    if kind in TYPED_FORMATS:
+        for name, value in keys.keys.items():
+            if value.startswith(b"[") and is_json(value.decode(errors="replace")):
+                return (
+                    f"the list in {keys.show(name)} is written as a string; --typed keeps it a list"
+                )
+    return None
+
+
 def content_of(
     kind: str, keys: Keys, *, typed: bool = False, keep_case: bool = False
 ) -> bytes | dict[str, bytes]:
     """Return a file's content, or for ``dir`` the files by relative path. Raises RenderError."""
+    if kind not in _FLAT_FORMATS:  # A flat format can hold the name of a folder.
+        keys = keys.without_folders
     if kind == "dir":
         return write_directory(keys)
     if kind in TYPED_FORMATS:

@@ -32,6 +32,19 @@ def anchor(endpoint, tmp_path):
     return lambda line: run(*line.split(), "--endpoints", endpoint, cwd=tmp_path)
 
 
+def test_a_typed_import_over_older_keys_returns_with_a_changed_value(anchor, tmp_path):
+    document = {"port": 80, "version": "1.10", "hosts": ["a"], "labels": {"a.org/team": "web"}}
+    (tmp_path / "a.json").write_text(json.dumps(document))
+    load, save = "import a.json --prefix doc/ --flatten", "export --prefix doc/ --format json"
+    anchor(load)
+    assert anchor(save).stderr.count(b"--typed") == 1
+    assert b"such as doc/labels/a.org/team" in anchor(f"{load} --typed").stderr
+    anchor(f"{load} --typed --prune --yes")
+    anchor("put doc/port 81")
+    result = anchor(f"{save} --typed")
+    assert (json.loads(result.stdout), result.stderr) == (document | {"port": 81}, b"")
+
+
 def test_standard_output_gets_the_keys_of_one_revision_that_do_not_expire(anchor, endpoint):
     result = anchor("export --prefix app/ --format json --typed")
     assert json.loads(result.stdout) == {"db": {"port": "05432"}, "pool": 5}

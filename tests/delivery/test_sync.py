@@ -57,6 +57,18 @@ def hung_process(directory):
     return int(eventually("the command runs", lambda: text_of(directory / "pid")))
 
 
+def test_folders_alone_count_as_no_keys(once, client):
+    client.put("app/db/", "")
+    assert once("--to=a.yaml")[0] == 3
+
+
+def test_a_list_that_becomes_a_string_is_mentioned(once, client, tmp_path):
+    client.put("app/hosts", "[]")
+    assert once("--to=a.toml")[1].count("--typed") == 1
+    assert "--typed" not in once("--to=a.toml", "--typed")[1]
+    assert text_of(tmp_path / "a.toml") == "hosts = []\n"
+
+
 def test_once_writes_the_format_of_the_name_and_repeats_nothing(once, client, tmp_path):
     client.txn(then=[Key("app/db/pool").put("5"), Key("app/v").put("a"), Key("own/v").put("b")])
     words = "own/", "--to=a.json", "--typed", "--mode=640", "--", "sh", "-c", "echo >> reloads"
@@ -75,7 +87,8 @@ def test_once_writes_the_format_of_the_name_and_repeats_nothing(once, client, tm
     [
         ((), 2, "--to: is required"),
         (("--to=a.conf",), 2, "add --format or --template"),
-        (("--to=a.env", "--typed"), 2, "applies to json and yaml"),
+        (("--to=a.env", "--typed"), 2, "applies to json, yaml, toml"),
+        (("--to=a.ini", "--format=ini"), 2, "sync KEY --format raw"),
         (("--to=a", "--template=t", "--format=env"), 2, "cannot be combined"),
         (("--to=t", "--template=./t"), 2, "would overwrite the template"),
         (("own", "--to=a.env"), 2, "put -- before it; if it is a prefix, end it with /"),

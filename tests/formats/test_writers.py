@@ -21,7 +21,7 @@ from anchor.delivery.target import DeliveryError
 from anchor.formats.json_exports import read_export
 from anchor.formats.readers import read_directory, read_source
 from anchor.formats.text import ImportFormatError
-from anchor.formats.writers import format_of
+from anchor.formats.writers import format_of, typed_hint
 from tests.conda import require_package
 
 AWKWARD = [
@@ -73,15 +73,19 @@ def flat(tree, prefix=""):
     return {k: v for name in tree for k, v in flat(tree[name], prefix + name + "/").items()}
 
 
+def without_folders(values):
+    return {k: v for k, v in values.items() if v or k.rpartition("/")[2]}
+
+
 NAMES = st.lists(TEXT, min_size=1, max_size=3).map("/".join)
 
 
-@given(st.dictionaries(NAMES, TEXT, max_size=5).map(without_parents))
+@given(st.dictionaries(NAMES, TEXT, max_size=5).map(without_parents).map(without_folders))
 @example(without_parents(SAMPLE))
 @example({"a/" * 62 + "a": "deepest"})
-def test_json_yaml_and_properties_are_read_back_exactly(values):
+def test_json_yaml_toml_and_properties_are_read_back_exactly(values):
     keys = keys_of(values)
-    for kind in ("json", "yaml", "properties"):
+    for kind in ("json", "yaml", "toml", "properties"):
         assert imported(render(kind, keys), kind) == keys.keys
     assert flat(json.loads(render("json", keys))) == values
     for loader in LOADERS:
@@ -179,10 +183,11 @@ def test_typed_does_not_round_numbers():
         ("json yaml dir", {"a": "secret", "a-": "", "a/b/c": "secret"}),
         ("json yaml dir", {"a/" * 2000 + "a": ""}),
         ("env", {"a": "secret\0"}),
+        *(("docker-env", {"a": f"secret{end}"}) for end in "\n\r\0"),
         ("env", {"db/host": "", "db-host": ""}),
-        *(("env", {name: ""}) for name in ("", "1a", "é")),
+        *(("env", {name: "secret"}) for name in ("", "1a", "é")),
         *(
-            ("dir", {name: ""})
+            ("dir", {name: "secret"})
             for name in ("", "/a", "a/", "a//b", "../a", "a/./b", ".git/a", "a\0", "a" * 256)
         ),
     ],
@@ -192,6 +197,34 @@ def test_what_a_format_cannot_hold_is_an_error_that_names_the_key(kinds, values)
         with pytest.raises(DeliveryError, match=f"'app/{next(iter(values))[:1]}") as caught:
             render(kind, keys_of(values))
         assert "secret" not in str(caught.value)
+
+
+@pytest.mark.parametrize("value", ["null", '[{"b": null}]'])
+def test_null_in_toml_is_an_error_that_names_the_key(value):
+    with pytest.raises(DeliveryError, match=r"'app/a' .* TOML has no null"):
+        render("toml", keys_of({"a": value}), typed=True)
+
+
+def test_docker_gets_values_without_quoting():
+    assert render("docker-env", keys_of({"db/a": " it's $x # \\"})) == b"DB_A= it's $x # \\\n"
+
+
+@pytest.mark.parametrize("kind", ["json", "yaml", "toml", "env", "docker-env", "dir"])
+def test_stored_folders_of_consul_are_skipped(kind):
+    keys = keys_of({"": "", "db/": "", "db/host": "", "unused/": ""})
+    assert render(kind, keys) == render(kind, keys_of({"db/host": ""})) != render(kind, keys_of({}))
+
+
+def test_import_skips_the_folders_of_consul():
+    values = {"c/": None, "c/db/": "", "c/db/host": "", "c/data/": "eA=="}
+    export = json.dumps([{"key": k, "flags": 0, "value": v} for k, v in values.items()])
+    assert imported(export.encode(), "") == {b"c/db/host": b"", b"c/data/": b"x"}
+
+
+def test_typed_is_mentioned_only_where_it_would_write_a_list():
+    assert "'app/b'" in typed_hint("yaml", keys_of({"a": "1", "b": "[1]"}))
+    assert typed_hint("yaml", keys_of({"a": "[::1]"})) is None
+    assert typed_hint("env", keys_of({"b": "[1]"})) is None
 
 
 def test_a_later_prefix_overrides_a_variable_that_it_spells_differently():

@@ -64,9 +64,9 @@ from anchor.conventions.text import counted, printable
 from anchor.delivery.files import render, write_files
 from anchor.delivery.target import DeliveryError
 from anchor.formats.json_exports import read_export
-from anchor.formats.readers import FORMATS, ImportSource, read_directory, read_source
+from anchor.formats.readers import FORMATS, ImportSource, read_directory, read_source, read_typed
 from anchor.formats.text import ImportFormatError
-from anchor.formats.writers import TYPED_FORMATS
+from anchor.formats.writers import TYPED_FORMATS, typed_hint
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -94,6 +94,7 @@ IMPORT_OPTIONS = (
 )  # fmt: skip
 IMPORT_SWITCHES = (
     switch("flatten", "join nested names with /, and store lists as JSON"),
+    switch("typed", "with --flatten, keep the types and names for export --typed and sync --typed"),
     switch("prune", "also delete the keys with the prefix that the input lacks"),
     *(DRY_RUN_SWITCH, YES_SWITCH, EMPTY_VALUES_SWITCH, COORDINATION_SWITCH),
 )
@@ -190,15 +191,18 @@ def _validated_source(
 
         def read() -> ImportSource:
             file.seek(start)
+            kind, documents = plan.options.get("format", ""), plan.options.get("documents", "")
+            if "--typed" in plan.switches:
+                return read_typed(file, BLOCK_BYTES, name, kind=kind, documents=documents)
             return read_source(
                 file,
                 BLOCK_BYTES,
                 name,
                 allow_empty_values="--allow-empty-values" in plan.switches,
-                kind=plan.options.get("format", ""),
+                kind=kind,
                 flatten="--flatten" in plan.switches,
                 is_strict="prefix" in plan.options,
-                documents=plan.options.get("documents", ""),
+                documents=documents,
                 progress=_counting,
             )
 
@@ -352,6 +356,8 @@ def _export_format(client: Client, plan: RunSubcommand, name: str) -> int:
     else:
         with open_output(name) as output:
             output.write(content)
+    if "--typed" not in plan.switches and (hint := typed_hint(plan.options["format"], keys)):
+        print_error(f"warning: {hint}")
     return len(keys.keys)
 
 
@@ -438,6 +444,8 @@ def _check_import(line: CommandLine) -> Iterator[str]:
     elif "--prune" in line.flags.switches and prefix[-1].isalnum():
         shown = printable(prefix, 80)
         yield f"--prune: would also delete keys such as {shown}2/x; write --prefix {shown}/"
+    if "--typed" in line.flags.switches and "--flatten" not in line.flags.switches:
+        yield "--typed: requires --flatten"
     old = printable(given.get("strip-prefix", ""), 80)
     if old[-1:].isalnum() and prefix.endswith("/"):
         yield f"--strip-prefix: would also match {old}2/x; write --strip-prefix {old}/"
@@ -449,7 +457,7 @@ def _check_export(line: CommandLine) -> Iterator[str]:
     if kind:
         yield from check_prefixes("--prefix", prefix or "")
     if "--typed" in line.flags.switches and kind not in TYPED_FORMATS:
-        yield "--typed: requires --format json or --format yaml"
+        yield "--typed: requires --format json, yaml or toml"
     yield from check_keep_case(line, kind)
     if kind == "dir" and (not line.operands or line.operands[0] in {STDIO, ""}):
         yield "--format dir: cannot write to standard output; name a directory"
@@ -476,10 +484,12 @@ SUBCOMMANDS = {
         "Exports a consistent snapshot while the cluster keeps serving, in the format that import "
         "reads. Without FILE, or with '-', writes to standard output. FILE appears only when it "
         "is complete. Expiring keys are omitted. With --format, it writes a file for other "
-        "programs instead of JSON lines: json and yaml nest names at /, env turns db/host into "
-        "DB_HOST, and dir writes one file for each key into the directory FILE, and deletes none. "
+        "programs instead of JSON lines: json, yaml and toml nest names at /, env turns db/host "
+        "into DB_HOST, docker-env does so without quotes, for docker --env-file, "
+        "and dir writes one file for each key into the directory FILE, and deletes none. "
         "Values stay text, and nothing is written if the format cannot hold a key. To read such "
-        "a file back, give import --prefix, and --flatten (json, yaml) or --format env-expand.",
+        "a file back, give import --prefix, and --flatten (json, yaml, toml) or "
+        "--format env-expand.",
         options=(PREFIX_OPTION, FORMAT_OPTION, AT_OPTION, REVISION_OPTION, *ARCHIVE_OPTIONS),
         switches=(TYPED_SWITCH, KEEP_CASE_SWITCH),
         check=_check_export, is_read=True,

@@ -122,6 +122,8 @@ def import_changes(
         if wanted.keys and prefix and "strip-prefix" not in request.options:
             is_export = content.is_json_lines or content.unit in {"element", "key"}
             _check_prefix(wanted.keys, prefix, is_export=is_export, prunes=prunes)
+        if prefix and "--typed" in request.switches and not prunes:
+            _warn_of_other_keys(wanted, client.items(prefix))
         scope = prefix if prunes else commonprefix(wanted.keys) or prefix  # noqa: RUF071 - not paths
         entries = client.items(scope)
         guard = ImportGuard(client, set(renaming.apply(content.findings.lock_keys)))
@@ -156,6 +158,17 @@ def _is_current(state: Wanted, entry: Entry | None) -> bool:
     if entry is None:
         return state.value is None
     return entry.value == state.value and not (entry.expires or state.expiry)
+
+
+def _warn_of_other_keys(wanted: Input, entries: Iterable[Entry]) -> None:
+    """Warn if the prefix will hold more than the document, which then does not return as it is."""
+    others = (key for key, state, _ in wanted.beside(entries) if state is None)
+    if key := next(others, None):
+        print_error(
+            f"warning: the prefix has keys that the file lacks, such as "
+            f"{printable(show_key(key), 100)}; export and sync include them, unless you delete "
+            "them with --prune"
+        )
 
 
 def _check_selection(wanted: Input, old: bytes, *, prunes: bool) -> None:

@@ -15,6 +15,7 @@ from anchor.conventions.text import printable
 from anchor.delivery.rollout.fleet import Fleet
 from anchor.delivery.rollout.host import Rollout
 from anchor.delivery.single_key import SINGLE_KEY_SUFFIX
+from anchor.formats.keys import USE_RAW
 from anchor.formats.writers import FORMATS, VARIABLE_FORMATS
 
 if TYPE_CHECKING:
@@ -24,14 +25,25 @@ if TYPE_CHECKING:
     from anchor.cli.parse.subcommands import CommandLine
     from anchor.client import Client
 
+
+class OutputFormat(value_types.OneOf):
+    """Parses ``--format``, with advice for INI, which only ``import`` supports."""
+
+    def __call__(self, text: str) -> str:
+        """Return the format in lower case."""
+        if text.lower().startswith("ini"):
+            raise ValueError(f"INI cannot be written; {USE_RAW}")
+        return super().__call__(text)
+
+
 RAW = "raw"  # the format of sync whose operand is one key
 
 FORMAT_OPTION = Option(
-    "format", "FORMAT", value_types.OneOf(*FORMATS), OWN,
+    "format", "FORMAT", OutputFormat(*FORMATS), OWN,
     f"one of {', '.join(FORMATS)}, with names relative to the prefix",
 )  # fmt: skip
 TYPED_SWITCH = switch(
-    "typed", "in json and yaml, write values that are valid JSON, such as 5 or true, unquoted"
+    "typed", "in json, yaml and toml, write values that are valid JSON, such as 5 or true, unquoted"
 )
 KEEP_CASE_SWITCH = switch(
     "keep-case", "do not convert the names of variables to upper case, as for http_proxy"

@@ -7,7 +7,6 @@ import os
 import re
 import sys
 from dataclasses import replace
-from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from anchor.cli.commands.configure.options import (
@@ -16,6 +15,7 @@ from anchor.cli.commands.configure.options import (
     RAW,
     ROLLOUT_OPTIONS,
     TYPED_SWITCH,
+    OutputFormat,
     check_keep_case,
     check_operands,
     check_rollout,
@@ -35,7 +35,7 @@ from anchor.delivery.files import Destination, explained, render
 from anchor.delivery.journal import Journal
 from anchor.delivery.source import read_input, warn_of_empty, warn_of_floor
 from anchor.delivery.target import DeliveryError, NoKeysError
-from anchor.formats.writers import FORMATS, TYPED_FORMATS, format_of
+from anchor.formats.writers import FORMATS, TYPED_FORMATS, format_of, typed_hint
 from anchor.runner.command import exit_by_signal
 from anchor.runner.supervisor import HOOK, Supervisor
 
@@ -103,7 +103,7 @@ def _preview(keys: Input, plan: RunSubcommand, reporter: StderrReporter) -> None
         raise DeliveryError("--to - only prints the content; remove --check and the command")
     warn_of_empty(keys, None, reporter.warning)
     warn_of_floor(keys, None, reporter.warning)
-    if not (keys.keys or keys.is_in_maintenance or _renders_without_keys(plan)):
+    if not (keys.has_values or keys.is_in_maintenance or _renders_without_keys(plan)):
         raise NoKeysError("there are no keys; --allow-empty would print the content without any")
     write(cast("bytes", _renderer(plan, reporter)(keys)))  # The format is not dir.
 
@@ -132,12 +132,17 @@ def _renderer(plan: RunSubcommand, reporter: StderrReporter) -> Callable[[Input]
             allows_empty=allows_empty,
             warn=reporter.warning,
         ).render
-    return partial(
-        render,
-        plan.options["format"],
-        typed=TYPED_SWITCH.flag in plan.switches,
-        keep_case=KEEP_CASE_SWITCH.flag in plan.switches,
-    )
+    kind, typed = plan.options["format"], TYPED_SWITCH.flag in plan.switches
+    may_hint = not typed
+
+    def render_format(keys: Input) -> Content:
+        nonlocal may_hint
+        if may_hint and (hint := typed_hint(kind, keys)):
+            may_hint = False
+            reporter.warning(hint)
+        return render(kind, keys, typed=typed, keep_case=KEEP_CASE_SWITCH.flag in plan.switches)
+
+    return render_format
 
 
 def _format_by_name(text: str) -> str | None:
@@ -180,7 +185,7 @@ def _check_usage(line: CommandLine) -> Iterator[str]:
                 "--template, such as --format raw if one key holds the whole file"
             )
         elif kind and is_typed and kind not in TYPED_FORMATS:
-            yield f"--typed: applies to {' and '.join(TYPED_FORMATS)}, not to {kind}"
+            yield f"--typed: applies to {', '.join(TYPED_FORMATS)}, not to {kind}"
     if "rollout" in options and "--once" in line.flags.switches:
         yield "--once: cannot be combined with --rollout, whose hosts must keep running"
     yield from _check_raw(line) if kind == RAW else check_operands(line, _RAW_ADVICE)
@@ -221,7 +226,7 @@ SUBCOMMANDS = {
             Option("to", "PATH", _path, OWN,
                    "the file or directory to write; its name gives the default format; with "
                    "--once, - prints the content"),
-            Option("format", "FORMAT", value_types.OneOf(RAW, *FORMATS), OWN,
+            Option("format", "FORMAT", OutputFormat(RAW, *FORMATS), OWN,
                    f"one of {', '.join(FORMATS)}, or raw for the exact value of one key, which "
                    "replaces PREFIX"),
             Option("template", "FILE", value_types.directory, OWN,

@@ -1,0 +1,141 @@
+"""``import --flatten --typed`` followed by ``--typed``, judged by each format's own parser."""
+
+import io
+import json
+import tomllib
+
+import pytest
+import tomli_w
+import yaml
+from hypothesis import given
+from hypothesis import strategies as st
+
+from anchor.formats.json_exports import read_export
+from anchor.formats.readers import read_typed
+from anchor.formats.text import ImportFormatError
+from anchor.formats.writers import content_of
+
+PARSE = {"json": json.loads, "yaml": yaml.safe_load, "toml": tomllib.loads}
+DUMP = {"json": json.dumps, "toml": tomli_w.dumps}
+WORDS = [
+    "",
+    ".",
+    "a/b",
+    "a%2Fb",
+    "a.b",
+    "0",
+    "1.10",
+    " 1\n",
+    '"a"',
+    "[]",
+    "null",
+    "no",
+    "<<",
+    "key",
+]
+TEXT = st.text() | st.sampled_from(WORDS)
+SCALARS = TEXT | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False)
+
+
+class QuotingDumper(yaml.SafeDumper):
+    """Quotes all strings, because PyYAML knows only those that need it in YAML 1.1."""
+
+
+QuotingDumper.add_representer(
+    str, lambda dumper, text: dumper.represent_scalar("tag:yaml.org,2002:str", text, '"')
+)
+DUMP["yaml"] = lambda document: yaml.dump(document, Dumper=QuotingDumper)
+
+
+def stored(kind, text, **options):
+    source = read_typed(io.BytesIO(text.encode()), 1 << 20, f"a.{kind}", **options)
+    return read_export(b"", source.chunks)
+
+
+def assert_returns(kind, text):
+    written = content_of(kind, stored(kind, text), typed=True).decode()
+    # Unlike ==, the texts tell 1 from 1.0 and True.
+    assert yaml.dump(PARSE[kind](written)) == yaml.dump(PARSE[kind](text))
+
+
+@pytest.mark.parametrize("kind", PARSE)
+@given(data=st.data())
+def test_any_document_returns_equal(kind, data):
+    values = st.recursive(
+        SCALARS if kind == "toml" else SCALARS | st.none(),
+        lambda inner: st.lists(inner, max_size=3) | st.dictionaries(TEXT, inner, max_size=3),
+        max_leaves=8,
+    )
+    names = TEXT.filter(lambda name: name.strip(".") and "/" not in name)
+    assert_returns(kind, DUMP[kind](data.draw(st.dictionaries(names, values, max_size=4))))
+
+
+def test_the_stored_values_are_plain_where_they_can_be():
+    text = """
+        db: {host: db1, port: 80}
+        version: "1.10"
+        rule_files:
+        hosts: [a, b]
+        labels:
+          example.org/team: web
+        on: push
+    """
+    assert stored("yaml", text).keys == {
+        b"db/host": b"db1",
+        b"db/port": b"80",
+        b"version": b'"1.10"',
+        b"rule_files": b"null",
+        b"hosts": b'["a", "b"]',
+        b"labels": b'{"example.org/team": "web"}',
+        b"on": b"push",
+    }
+    assert_returns("yaml", text.replace("on: push", ""))
+
+
+@pytest.mark.parametrize(
+    ("kind", "text"),
+    [
+        ("yaml", "a: [~, True, 0x1F, +1, .5, 1., 1.0e+3, 1.2.3, 80:80, 15s, !!str 1, NaN]"),
+        ("yaml", "a: &a {b: 1, c: 2}\nd: {<<: [*a, {b: 4}], c: 3}\ne: |\n  1\n"),
+        ("toml", "a = [1_000, 0o755, 0b11, +1e3]\n[[b.c]]\n[d.'e.f']"),
+        ("json", '{"key": "a", "value": "b"}'),
+        ("json", '{"a":' * 63 + "1" + "}" * 63),
+    ],
+)
+def test_other_spellings_return_equal(kind, text):
+    assert_returns(kind, text)
+
+
+@pytest.mark.parametrize(
+    "scalar",
+    ["on", "No", "y", "0755", "08", "0o7", "1e3", "1_000", "1:30", "-.5", "2026-01-31", ".nan"],
+)
+def test_a_yaml_scalar_without_one_meaning_in_json_needs_quotes(scalar):
+    with pytest.raises(ImportFormatError, match=f"'a/0/b' is {scalar},"):
+        stored("yaml", f"a:\n- b: {scalar}")
+    assert_returns("yaml", f"a:\n- b: '{scalar}'")
+
+
+@pytest.mark.parametrize(
+    ("kind", "text", "cause"),
+    [
+        ("yaml", "a: {200: ok}", "'a/200' has a name"),
+        ("yaml", "a: [{no: 1}]", "'a/0/no' has a name"),
+        ("yaml", "# a: 1", "only comments"),
+        ("yaml", "a: !Ref b", "line 1: .* !Ref"),
+        ("yaml", "a: !!float 1", "tag .*float"),
+        ("yaml", "a: 1\n---\nb: 2", "2 documents"),
+        ("json", '[{"key": "a", "value": "b"}]', "is a list"),
+        ("json", '{"a/b": 1}', "'a/b' is a top-level name"),
+        ("json", '{"a": NaN}', "'a' is NaN"),
+        ("toml", "a = 2026-01-31", "'a' is 2026-01-31"),
+        ("ini", "[a]\nb = 1", "read as ini"),
+    ],
+)
+def test_what_cannot_be_kept_is_named(kind, text, cause):
+    with pytest.raises(ImportFormatError, match=f"{cause}.*--format raw"):
+        stored(kind, text)
+
+
+def test_one_of_several_documents_can_be_chosen():
+    assert stored("yaml", "a: 1\n---\nb: 2", documents="2").keys == {b"b": b"2"}
