@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from contextvars import copy_context
 from functools import partial
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Protocol
 
 from google.protobuf.message import DecodeError
@@ -21,7 +22,7 @@ from anchor.etcd.responses.key_values import value_prefix
 from anchor.etcd.services.kv import abort_error
 from anchor.etcd.services.lease import lease_expiry
 from anchor.etcd.services.range import check_range
-from anchor.etcd.services.short_responses import ShortResponse, encode_updated
+from anchor.etcd.services.short_responses import LongRanges, ShortResponse, encode_updated
 from anchor.etcd.services.txn import (
     TxnResponseBuilder,
     is_serializable,
@@ -31,7 +32,13 @@ from anchor.etcd.services.txn import (
     writes_with_prev_kv,
 )
 from anchor.etcd.txn_limits import parse_txn
-from anchor.event_loop.request_trace import Requester, current_requester, current_trace, note_keys
+from anchor.event_loop.request_trace import (
+    Requester,
+    current_requester,
+    current_trace,
+    delivery,
+    note_keys,
+)
 from anchor.fsm import (
     FsmError,
     Status,
@@ -39,6 +46,7 @@ from anchor.fsm import (
     encode_delete,
     encode_lifetime,
     encode_put,
+    key_range_of,
     written_keys,
 )
 from anchor.fsm.commands import make_tuple
@@ -108,6 +116,7 @@ class FastPathService:
         self._timeout = timeout_seconds
         self._max_value_bytes = max_value_bytes
         self._submit_as = submit_as
+        self._long_ranges = LongRanges()
 
     def range(self, message: bytes, call: UnaryCall) -> bool:
         """Submit a ``RangeRequest`` for the current revision, unless it expects many keys."""
@@ -121,7 +130,7 @@ class FastPathService:
             check_range(request)
         except (DecodeError, EtcdError):
             return False
-        if request.revision > 0 or request.count_only or request.limit >= MIN_SCAN_KEYS:
+        if self._needs_scan(request):
             return False
         on_readable = partial(self._on_range_readable, call, message, request)
         return self._submit_barrier(call, on_readable, is_stale=request.serializable)
@@ -172,7 +181,10 @@ class FastPathService:
         keys = written_keys(transaction)
         if keys is not None and not keys:
             on_readable = partial(self._on_txn_readable, call, message, request, transaction)
-            return self._submit_barrier(call, on_readable, is_stale=is_serializable(request))
+            is_long = any(map(self._needs_scan, iter_ranges(request)))
+            return not is_long and self._submit_barrier(
+                call, on_readable, is_stale=is_serializable(request)
+            )
         if (
             self._store.watches.checks_permissions
             and next(writes_with_prev_kv(request), None) is not None
@@ -181,6 +193,11 @@ class FastPathService:
         on_done = partial(self._on_transacted, call, message, request, transaction)
         txn = encode_command(transaction), keys, self._timeout, self._author_of(call), call
         return self._submit(make_tuple(Txn, txn), call, on_done)
+
+    def _needs_scan(self, request: pb.RangeRequest) -> bool:
+        if request.revision > 0 or request.count_only or request.limit >= MIN_SCAN_KEYS:
+            return True
+        return key_range_of(request.key, request.range_end) in self._long_ranges
 
     def _submit_barrier(self, call: UnaryCall, on_done: OnDone, *, is_stale: bool) -> bool:
         fields = b"", _STALE if is_stale else _LINEARIZABLE, self._timeout, call
@@ -288,17 +305,21 @@ class FastPathService:
     ) -> bool:
         """Send what a method of ``ShortResponse`` returns, if any. Revision 0 is the newest."""
         revision = revision or self._store.state.revision
+        short = ShortResponse(self._store, revision, self._long_ranges)
         try:
-            fields = encode(ShortResponse(self._store, revision), *arguments)
+            fields = encode(short, *arguments)
         except (NodeError, FsmError):  # The ordinary handler meets the error too, and reports it.
             return False
         if fields is None:
             return False
         response = self._member.encode_header(revision) + fields
+        shared_seconds = delivery.lookup_seconds  # A slow call reports its own reads too.
+        delivery.lookup_seconds += monotonic() - short.started_at
         if len(response) < _LARGE_BYTES:
             call.respond(response)
         else:
             _respond_on_greenlet(call, message, response)
+        delivery.lookup_seconds = shared_seconds
         return True
 
     def _read_results(

@@ -8,6 +8,7 @@ instead, and the tests compare the two.
 
 from __future__ import annotations
 
+from time import monotonic
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
@@ -29,7 +30,10 @@ if TYPE_CHECKING:
 MAX_KEYS = MIN_CACHED_KEYS - 1
 """The most keys that are read for one range. The range cache holds longer ones."""
 
-_READ_COST_BYTES = 2 << 10  # the CPU time of a read, expressed in bytes
+MAX_SECONDS = 0.002
+"""No read starts after this time. One that steps over many deleted keys takes milliseconds."""
+
+LONG_RANGE_SECONDS, _MAX_LONG_RANGES = 10.0, 10_000
 
 _SUCCEEDED = pb.TxnResponse(succeeded=True).SerializeToString()
 _MORE = pb.RangeResponse(more=True).SerializeToString()
@@ -39,12 +43,33 @@ _PUT_TAG = pb.ResponseOp.RESPONSE_PUT_FIELD_NUMBER << 3 | 2
 _DELETE_TAG = pb.ResponseOp.RESPONSE_DELETE_RANGE_FIELD_NUMBER << 3 | 2
 
 
+class LongRanges:
+    """The ranges that were too long recently, so that a node does not read their start twice.
+
+    A range is known by its end, which its pages share. An error only costs time.
+    """
+
+    def __init__(self) -> None:
+        self._expiries: dict[int, float] = {}
+
+    def __contains__(self, key_range: KeyRange) -> bool:
+        return self._expiries.get(hash(key_range[1]), 0.0) > monotonic()
+
+    def add(self, key_range: KeyRange) -> None:
+        """Record a range for ``LONG_RANGE_SECONDS``."""
+        if len(self._expiries) >= _MAX_LONG_RANGES:
+            self._expiries.clear()
+        self._expiries[hash(key_range[1])] = monotonic() + LONG_RANGE_SECONDS
+
+
 class ShortResponse:
     """One response at a recent revision, for the current caller. Nothing here blocks."""
 
-    __slots__ = ("_free_bytes", "_revision", "_store")
+    __slots__ = ("_free_bytes", "_long_ranges", "_revision", "_store", "started_at")
 
-    def __init__(self, store: Store, revision: int) -> None:
+    def __init__(self, store: Store, revision: int, long_ranges: LongRanges) -> None:
+        self.started_at = monotonic()
+        self._long_ranges = long_ranges
         self._store = store
         self._revision = revision
         self._free_bytes = INLINE_BYTES
@@ -115,14 +140,19 @@ class ShortResponse:
     def _read(
         self, key_range: KeyRange, revision: int, request: pb.RangeRequest | None = None
     ) -> list[Record] | None:
+        if key_range in self._long_ranges or monotonic() - self.started_at > MAX_SECONDS:
+            return None
         keys_only = request is not None and is_keys_only(request)
         records = self._store.reads.read_few(
             key_range, revision, MAX_KEYS, self._free_bytes, keys_only=keys_only
         )
-        return records if records is not None and self._fits(records) else None
+        if records is not None and self._fits(records):
+            return records
+        self._long_ranges.add(key_range)
+        return None
 
     def _fits(self, records: list[Record]) -> bool:
-        free_bytes = self._free_bytes - _READ_COST_BYTES
+        free_bytes = self._free_bytes
         for key, record in records:
             free_bytes -= len(key) + len(record)
         self._free_bytes = free_bytes
@@ -130,7 +160,8 @@ class ShortResponse:
 
     def _replaced(self) -> list[tuple[bytes, bytes | None]] | None:
         """Return the keys that the revision changed, with their previous records, if few."""
-        if not self._store.state.can_read(self._revision - 1):
+        is_late = monotonic() - self.started_at > MAX_SECONDS
+        if is_late or not self._store.state.can_read(self._revision - 1):
             return None
         replaced = self._store.reads.replaced_at(self._revision)
         return replaced if len(replaced) <= MAX_OPERATIONS else None

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from anchor.event_loop.budget import ReclaimingBudget
-    from anchor.fsm import KeyRange, StateMachine
+    from anchor.fsm import StateMachine
     from anchor.fsm.mvcc.records import Change
 
 KEEP_SECONDS = 10.0
@@ -28,14 +28,6 @@ class ReadCaches:
         self.keys_only = RangeCache(machine, budget)
         self.creation_order = CreationOrder(machine)
         self.history_windows = WindowCache()
-
-    def is_known_long(self, key_range: KeyRange, revision: int, keys: int) -> bool:
-        """Return whether a cache suggests that a range has more than this many keys."""
-        start, end = key_range
-        block = self.with_values.get(start, revision) or self.keys_only.get(start, revision)
-        if block is None:
-            return start in self.creation_order
-        return block.start == start and block.keys > keys and (end is None or block.last_key < end)
 
     def discard_unused(self) -> None:
         """Free what was not used since the last call."""

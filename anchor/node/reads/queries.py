@@ -100,8 +100,6 @@ class Reads:
             if end == start + b"\0":
                 record = machine.record_as_of(start, revision)
                 return [] if record is None else [(start, record)]
-            if self._scanner.caches.is_known_long(key_range, revision, max_keys):
-                return None
             found = machine.get_range(
                 key_range, revision, max_keys + 1, keys_only=keys_only, max_bytes=max_bytes
             )

@@ -108,6 +108,13 @@ def connected(node_store, *, is_secure=False):
     assert server.resources.unreserved_request_bytes == 0
 
 
+@pytest.fixture(autouse=True)
+def _regardless_of_time(monkeypatch):
+    """Let only the request and its keys decide whether a call needs a greenlet."""
+    monkeypatch.setattr(short_responses, "MAX_SECONDS", TIMEOUT_SECONDS)
+    monkeypatch.setattr(short_responses, "LONG_RANGE_SECONDS", 0)
+
+
 def set_access(node, *changes):
     command = SetAccess(node.state.access_records.access_version, changes)
     node.store.write(encode_command(command), None, TIMEOUT_SECONDS)
@@ -193,6 +200,38 @@ def test_a_long_response_waits_for_no_second_read_index(
     assert len(call(every.request_range).kvs) == keys
     assert call(pb.TxnRequest(success=[every])).responses[0].response_range.count == keys
     assert (modes.count(Consistency.LINEARIZABLE), secured.greenlets) == (2, greenlets)
+
+
+@pytest.fixture
+def short_reads(node, monkeypatch):
+    """The ranges that are read on the event loop. Each takes a second on the response's clock."""
+    key_ranges, read_few = [], node.store.reads.read_few
+
+    def record(key_range, *arguments, **options):
+        key_ranges.append(key_range)
+        return read_few(key_range, *arguments, **options)
+
+    monkeypatch.setattr(node.store.reads, "read_few", record)
+    monkeypatch.setattr(short_responses, "monotonic", key_ranges.__len__)
+    return key_ranges
+
+
+def test_slow_reads_continue_on_a_greenlet(secured, short_reads, monkeypatch):
+    monkeypatch.setattr(short_responses, "MAX_SECONDS", 1.5)
+    response = secured.call(pb.TxnRequest(success=[read(b"app/x", b"app/y")] * 5), token="a")
+    assert (len(response.responses), len(short_reads), secured.greenlets) == (5, 2, 1)
+
+
+def test_a_long_range_is_tried_again_only_after_a_while(secured, short_reads, monkeypatch):
+    monkeypatch.setattr(short_responses, "LONG_RANGE_SECONDS", 1)
+    call, page = partial(secured.call, token="a"), read(b"app/p/", b"app/p0", limit=1)
+    call(pb.TxnRequest(success=[put(b"app/p/%d" % n) for n in range(20)]))
+    assert [call(page.request_range).count for _ in range(3)] == [20] * 3
+    call(pb.TxnRequest(success=[put(b"app/p/0"), page]))
+    assert len(short_reads) == 1
+    short_reads.append("a second passes")
+    call(page.request_range)
+    assert len(short_reads) == 3
 
 
 @pytest.mark.parametrize(
