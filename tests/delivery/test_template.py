@@ -72,6 +72,9 @@ def test_output(rendered, source, expected):
         ("{{ keys[keys.y] }} [secret", "a computed name"),
         ("{{ keys[keys.y[1:] ~ '/a'] }}", "a computed name"),
         ("{{ env[keys.y] }}", "a computed name"),
+        ("{{ env }}", "keys.env"),
+        ("{{ 'db-' ~ env }}", "keys.env"),
+        ("{{ env | to_json }}", "keys.env"),
         ("{{ env.NOT_SET }}", "no environment variable NOT_SET"),
         ("{% include keys.y %}", "a computed name"),
         ("{% include [keys.y, keys.z] %}", "a computed name"),
@@ -108,6 +111,8 @@ def test_a_template_gets_the_name_and_environment_of_its_host(rendered, monkeypa
     monkeypatch.setenv("ZONE", "a")
     source = "{{ hostname }} {{ env.ZONE }} {{ env.NOT_SET | default('b') }}"
     assert rendered(source) == f"{socket.gethostname()} a b"
+    assert rendered("{{ env['ZONE'] }} {{ env.get('ZONE') }} {{ 'ZONE' in env }}") == "a a True"
+    assert rendered("{{ env | default('prod') }}") == "prod"
 
 
 def test_numbers_are_converted_and_may_have_a_default(rendered):

@@ -168,6 +168,16 @@ def _encoded(name: object) -> bytes:
     return str(name).encode()
 
 
+class _Variables(jinja2.StrictUndefined):
+    """``env``, which has members but no value.
+
+    ``{{ env }}`` is a likely mistake for ``{{ keys.env }}``, and must not write the host's secrets.
+    """
+
+    def __contains__(self, name: object) -> bool:  # type: ignore[override]  # the base only raises
+        return str(name) in os.environ
+
+
 class _Context(runtime.Context):
     def resolve_or_missing(self, key: str) -> Any:
         """Build ``instances`` only if the template mentions it, because that parses all keys."""
@@ -189,7 +199,8 @@ class _Environment(jinja2.Environment):
         )
         self._literals = literals
         self.undefined = self._undefined  # type: ignore[assignment]  # Jinja2 only calls it
-        self.globals |= {"hostname": socket.gethostname(), "env": dict(os.environ)}
+        variables = _Variables("write a variable as {{ env.NAME }}, or a key as {{ keys.env }}")
+        self.globals |= {"hostname": socket.gethostname(), "env": variables}
         self.filters |= {
             "bool": _bool,
             "b64encode": lambda value: base64.b64encode(str(_defined(value)).encode()).decode(),
@@ -224,7 +235,7 @@ class _Environment(jinja2.Environment):
         shown = self._literals.shown(name)
         if isinstance(obj, _Keys):
             hint = obj.describe_missing(shown)
-        elif obj is self.globals["env"]:
+        elif obj is os.environ:
             hint = f"there is no environment variable {shown}; set it, or use the filter default"
         elif obj is missing and not hint:
             hint = f"'{name}' is undefined; write a key as {KEY_EXAMPLES}"
@@ -233,14 +244,16 @@ class _Environment(jinja2.Environment):
     def _method(self, owner: Any, name: str) -> Any:
         if isinstance(owner, MetadataText):
             return method_of(owner, name)
-        return super().getattr(owner, name)
+        return super().getattr(os.environ if isinstance(owner, _Variables) else owner, name)
 
     def getattr(self, obj: Any, attribute: str) -> Any:
-        if isinstance(obj, Mapping):
+        if isinstance(obj, Mapping | _Variables):
             return self.getitem(obj, attribute)
         return super().getattr(obj, attribute)
 
     def getitem(self, obj: Any, argument: Any) -> Any:
+        if isinstance(obj, _Variables):
+            obj, argument = os.environ, str(argument)
         if not isinstance(obj, Mapping):
             found = super().getitem(obj, argument)
             if not isinstance(found, jinja2.Undefined):
