@@ -15,7 +15,7 @@ from anchor.reports.lines import show_key
 if TYPE_CHECKING:
     from collections.abc import Container, Sequence
 
-    from anchor.delivery.source import Input
+    from anchor.formats.keys import Keys
 
 # Variables that name code to run, or where to find it. Otherwise the permission to write one key
 # would be the permission to run anything on each host. The lines cover the loader and libc, shells,
@@ -57,11 +57,20 @@ _RESERVED_BYTES = 8192  # for the program's path, and the interpreter of a scrip
 
 
 def variables_of(
-    keys: Input, allowed: Container[str], command: Sequence[str], *, keep_case: bool = False
+    keys: Keys, allowed: Container[str], command: Sequence[str], *, keep_case: bool = False
 ) -> dict[str, bytes]:
     """Return the variables. Raises DeliveryError if the command cannot or may not get them."""
     try:
-        names = env_file.variables_of(keys.without_folders, keep_case=keep_case)
+        return _checked_variables(keys, allowed, command, keep_case=keep_case)
+    except DeliveryError:  # As in the format env, folders are skipped only if they cause an error.
+        return _checked_variables(keys.without_folders(), allowed, command, keep_case=keep_case)
+
+
+def _checked_variables(
+    keys: Keys, allowed: Container[str], command: Sequence[str], *, keep_case: bool
+) -> dict[str, bytes]:
+    try:
+        names = env_file.variables_of(keys, keep_case=keep_case)
     except RenderError as error:
         raise DeliveryError(str(error)) from None
     sources = {name: keys.key_of(relative) for name, relative in names.items()}

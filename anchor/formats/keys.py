@@ -31,10 +31,12 @@ class Keys:
         merged = {name: keys[name] for keys in self.prefixes.values() for name in keys}
         return dict(sorted(merged.items()))
 
-    @cached_property
     def without_folders(self) -> Keys:
-        """The keys except the empty ones that end with ``/``, which are Consul's folders."""
-        return Keys({
+        """Return the keys except the empty ones that end with ``/``, which are Consul's folders.
+
+        If there are only folders, they stay, so that no file is emptied without ``--allow-empty``.
+        """
+        others = Keys({
             prefix: {
                 name: value
                 for name, value in keys.items()
@@ -42,11 +44,7 @@ class Keys:
             }
             for prefix, keys in self.prefixes.items()
         })  # fmt: skip
-
-    @property
-    def has_values(self) -> bool:
-        """Whether any key is not a folder."""
-        return any(self.without_folders.prefixes.values())
+        return others if others.keys else self
 
     def key_of(self, name: bytes) -> bytes:
         """Return the full key that gives a relative name its value."""

@@ -19,12 +19,14 @@ returns with the same meaning (:mod:`anchor.formats.typed`).
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import PurePath
 from typing import TYPE_CHECKING
 
 from anchor.formats.directory import write_directory
 from anchor.formats.documents import is_json, write_json, write_toml, write_yaml
 from anchor.formats.env_file import write_docker_env, write_env
+from anchor.formats.keys import RenderError
 from anchor.formats.properties import write_properties
 
 if TYPE_CHECKING:
@@ -34,6 +36,9 @@ TYPED_FORMATS = {"json": write_json, "yaml": write_yaml, "toml": write_toml}
 VARIABLE_FORMATS = {"env": write_env, "docker-env": write_docker_env}
 _FLAT_FORMATS = {"properties": write_properties}
 FORMATS = (*TYPED_FORMATS, *VARIABLE_FORMATS, *_FLAT_FORMATS, "dir")
+
+# For compatibility with 0.5.0, these skip Consul's folders only if they cannot write them.
+_FORMATS_WITH_FOLDERS = {"json", "yaml", "env", "properties"}
 
 _SUFFIXES = {each: each for each in FORMATS if each != "dir"} | {"yml": "yaml"}
 
@@ -62,8 +67,13 @@ def content_of(
     kind: str, keys: Keys, *, typed: bool = False, keep_case: bool = False
 ) -> bytes | dict[str, bytes]:
     """Return a file's content, or for ``dir`` the files by relative path. Raises RenderError."""
-    if kind not in _FLAT_FORMATS:  # A flat format can hold the name of a folder.
-        keys = keys.without_folders
+    if kind in _FORMATS_WITH_FOLDERS:
+        with suppress(RenderError):
+            return _write(kind, keys, typed=typed, keep_case=keep_case)
+    return _write(kind, keys.without_folders(), typed=typed, keep_case=keep_case)
+
+
+def _write(kind: str, keys: Keys, *, typed: bool, keep_case: bool) -> bytes | dict[str, bytes]:
     if kind == "dir":
         return write_directory(keys)
     if kind in TYPED_FORMATS:

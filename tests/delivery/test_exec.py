@@ -119,6 +119,12 @@ def test_a_harmless_variable_needs_no_permission(name):
     assert variables({name.encode(): b"1"}) == {name: b"1"}
 
 
+def test_folders_are_skipped_only_if_they_cause_an_error():
+    keys = {b"db/": b"", b"db/host": b"a"}
+    assert variables(keys) == {"DB_": b"", "DB_HOST": b"a"}
+    assert variables(keys | {b"": b""}) == variables(keys | {b"ld/": b""}) == {"DB_HOST": b"a"}
+
+
 def test_the_case_is_kept_also_in_the_cache(app, tmp_path):
     options = "--keep-case", f"--cache={tmp_path}/cache"
     for value in ("kept", "no\0variable"):

@@ -57,9 +57,11 @@ def hung_process(directory):
     return int(eventually("the command runs", lambda: text_of(directory / "pid")))
 
 
-def test_folders_alone_count_as_no_keys(once, client):
-    client.put("app/db/", "")
-    assert once("--to=a.yaml")[0] == 3
+def test_folders_alone_do_not_empty_a_file(once, client, tmp_path):
+    (tmp_path / "a.env").write_text("old")
+    client.put("app/", "")
+    assert (once("--to=a.env")[0], text_of(tmp_path / "a.env")) == (1, "old")
+    assert once("--to=a.properties")[0] == 0
 
 
 def test_a_list_that_becomes_a_string_is_mentioned(once, client, tmp_path):

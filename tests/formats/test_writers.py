@@ -73,20 +73,17 @@ def flat(tree, prefix=""):
     return {k: v for name in tree for k, v in flat(tree[name], prefix + name + "/").items()}
 
 
-def without_folders(values):
-    return {k: v for k, v in values.items() if v or k.rpartition("/")[2]}
-
-
 NAMES = st.lists(TEXT, min_size=1, max_size=3).map("/".join)
 
 
-@given(st.dictionaries(NAMES, TEXT, max_size=5).map(without_parents).map(without_folders))
+@given(st.dictionaries(NAMES, TEXT, max_size=5).map(without_parents))
 @example(without_parents(SAMPLE))
 @example({"a/" * 62 + "a": "deepest"})
 def test_json_yaml_toml_and_properties_are_read_back_exactly(values):
     keys = keys_of(values)
-    for kind in ("json", "yaml", "toml", "properties"):
+    for kind in ("json", "yaml", "properties"):
         assert imported(render(kind, keys), kind) == keys.keys
+    assert imported(render("toml", keys), "toml") == keys.without_folders().keys
     assert flat(json.loads(render("json", keys))) == values
     for loader in LOADERS:
         assert flat(yaml.load(render("yaml", keys), loader)) == values  # noqa: S506 - safe loaders
@@ -209,10 +206,17 @@ def test_docker_gets_values_without_quoting():
     assert render("docker-env", keys_of({"db/a": " it's $x # \\"})) == b"DB_A= it's $x # \\\n"
 
 
-@pytest.mark.parametrize("kind", ["json", "yaml", "toml", "env", "docker-env", "dir"])
+@pytest.mark.parametrize("kind", ["toml", "env", "docker-env", "dir"])
 def test_stored_folders_of_consul_are_skipped(kind):
     keys = keys_of({"": "", "db/": "", "db/host": "", "unused/": ""})
     assert render(kind, keys) == render(kind, keys_of({"db/host": ""})) != render(kind, keys_of({}))
+
+
+def test_stored_folders_are_written_as_in_0_5_unless_that_fails():
+    keys = keys_of({"db/": "", "db/host": "a"})
+    assert render("env", keys) == b"DB_=\nDB_HOST=a\n"
+    assert render("yaml", keys) == b'db:\n  "": ""\n  host: "a"\n'
+    assert render("yaml", keys_of({"db": "a", "db/": ""})) == b'db: "a"\n'
 
 
 def test_import_skips_the_folders_of_consul():

@@ -119,7 +119,7 @@ def _read_once(
 
 def _variables(plan: RunSubcommand, keys: Input) -> dict[str, bytes]:
     """Return the variables, if the command can start with them. Raises DeliveryError."""
-    if not keys.has_values and "--allow-empty" not in plan.switches:
+    if not keys.keys and "--allow-empty" not in plan.switches:
         raise DeliveryError("there are no keys; --allow-empty runs the command without any")
     keep_case = KEEP_CASE_SWITCH.flag in plan.switches
     return variables_of(keys, plan.options.get("allow", ()), plan.command, keep_case=keep_case)
