@@ -90,7 +90,8 @@ class ShortResponse:
             records = self._read(key_range_of(comparison.key, comparison.range_end), self._revision)
             if records is None:
                 return None
-            holds &= all(matches(record, comparison) for _, record in records or [(b"", None)])
+            compared: list[bytes | None] = [record for _, record in records]
+            holds &= all(matches(record, comparison) for record in compared or [None])
         counts = encode_counts([0] * len(transaction.success if holds else transaction.failure))
         return self.txn(request, transaction, Result(holds, 0, 0, 0, counts=counts))
 
@@ -104,7 +105,7 @@ class ShortResponse:
         header = _encode_revision(self._revision)
         changes = 0  # by the operations so far
         for position, operation in enumerate(operations):
-            fields: bytes | None = None
+            fields: bytes | None
             if type(operation) is Put:
                 tag, fields = _PUT_TAG, b""
                 if requests[position].request_put.prev_kv:
@@ -118,6 +119,8 @@ class ShortResponse:
                 read = requests[position].request_range
                 is_last = not any(counts[position:])
                 tag, fields = _RANGE_TAG, self.range(read) if is_last else self._undo(read, changes)
+            else:
+                return None
             if fields is None:
                 return None
             if changes or not any(counts):
