@@ -11,6 +11,7 @@ import pytest
 from tests import conda
 from tests.cluster.backups.support import archive_of, await_archived, endpoints, run_cli
 from tests.cluster.processes import Cluster, running_cluster
+from tests.debian import require_packages
 from tests.ports import free_ports
 from tests.tiers import UNSUPPORTED
 from tests.waiting import eventually
@@ -125,9 +126,9 @@ def test_archive_on_an_rclone_mount(tmp_path, request, cache):
         directory.mkdir()
     options = f"--vfs-cache-mode={cache}", "--vfs-write-back=100ms", f"--cache-dir={tmp_path}/cache"
     rclone = conda.require_package("rclone") / "rclone"
-    (tmp_path / "fusermount3").symlink_to(shutil.which("fusermount3") or shutil.which("fusermount"))
+    helpers = require_packages("bookworm", "fuse3") / "bin"
     command = [rclone, "mount", "--config=/dev/null", *options, remote, mount]
-    process = subprocess.Popen(command, env={"PATH": str(tmp_path), "HOME": str(tmp_path)})
+    process = subprocess.Popen(command, env={"PATH": str(helpers), "HOME": str(tmp_path)})
     request.addfinalizer(lambda: (process.terminate(), process.wait()))
     eventually("it is mounted", lambda: process.poll() is not None or mount.is_mount())
     assert process.poll() is None
