@@ -145,6 +145,11 @@ class Http2Connection(Generic[S, R]):
         self._fragments: list[bytes] = []  # of a header block that awaits a CONTINUATION
         self._fragments_start = (0, 0)  # the flags and stream ID of its HEADERS frame
 
+    def detach(self) -> None:
+        """Drop the references to the owner, which form a cycle. Nothing may be received later."""
+        del self._handler
+        self._write = self.acknowledge_ping = lambda _frames: None
+
     # --- Sending ---
 
     def start(self) -> None:

@@ -2,7 +2,7 @@
 
 A collection stalls the event loop for about 2 µs per object that it frees. The thresholds limit a
 collection of the young generations to about 40,000 objects. Nothing limits a full collection, so
-objects that exist in large numbers, such as streams and watchers, must not end in reference cycles.
+objects that exist in large numbers, such as connections and streams, must not end in cycles.
 """
 
 from __future__ import annotations
@@ -13,7 +13,9 @@ import gc
 # take an eighth of a node's start-up time.
 COLLECTION_THRESHOLD = 10_000
 YOUNG_COLLECTIONS_PER_MIDDLE = 2
-MIDDLE_COLLECTIONS_PER_FULL = 10
+# With Python's default of 10, all members stall for 0.2 s when about 4,000 hosts have connected,
+# which is in the middle of a mass reconnection.
+MIDDLE_COLLECTIONS_PER_FULL = 50
 
 
 def raise_threshold() -> None:

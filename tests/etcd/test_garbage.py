@@ -1,4 +1,4 @@
-"""Finished streams are freed by reference counting.
+"""Finished streams and connections are freed by reference counting.
 
 The cyclic garbage of 1,100 watch streams once stalled the event loop for 300 ms when it was
 collected.
@@ -97,7 +97,21 @@ def cancelled_locks(node):
         client.call("unlock", key=held.key)
 
 
+def hosts(node):
+    """Renew a lease on each of many connections, and then disconnect."""
+    request = pb.LeaseKeepAliveRequest(ID=1).SerializeToString()
+    for _ in range(STREAMS):
+        with grpc.insecure_channel(f"127.0.0.1:{node.http_port}") as channel:
+            requests = queue.SimpleQueue()
+            requests.put(request)
+            renew = channel.stream_stream("/etcdserverpb.Lease/LeaseKeepAlive")
+            next(call := renew(iter(requests.get, None)))
+        assert call.done()
+        requests.put(None)
+
+
 CLIENTS = {
+    "hosts": hosts,
     "HTTP/2 request": http2_requests,
     "cancelled lock": cancelled_locks,
     "cancelled watch": lambda node: grpc_streams(

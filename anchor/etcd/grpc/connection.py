@@ -115,6 +115,7 @@ class Connection(ReceiveFlowControl):
             self._readable.close()
             self._resume_timer.close()
             self._pings.close()
+            self.http.detach()
 
     def close(self, code: int = frames.NO_ERROR) -> None:
         """Send GOAWAY if possible and abort all calls. Idempotent, and never blocks."""
@@ -407,7 +408,8 @@ class PingResponder:
             self._start_timer(SHORT_DELAY_SECONDS)
 
     def close(self) -> None:
-        """Drop the delayed acknowledgement, whose timer would keep the connection in memory."""
+        """Drop the references that would keep the connection in memory."""
+        del self._write
         if self._delayed:
             self._timer.close()
 
