@@ -58,9 +58,7 @@ class CallAccounting:
         if message is not None and (weight := self._meter.sample(len(message) + response_bytes)):
             self._record(weight, host, call, message, response_bytes)
         if monotonic() - call.started_at >= self._slow.threshold_seconds:
-            if trace is None and call.handler.name == "range":
-                trace = _trace_of_range(call, message or b"")
-            self.time(host, call, trace, call.status)
+            self.time(host, call, trace, call.status, message or b"")
 
     def count(self, host: str, call: Call, response_bytes: int = 0) -> None:
         """Count a call, unless that has been done. It then no longer holds its request."""
@@ -75,12 +73,17 @@ class CallAccounting:
         else:
             record_call(self._meter, weight, client, name, _parse(name, message), size)
 
-    def time(self, host: str, call: Call, trace: Trace | None, code: int) -> None:
+    def time(
+        self, host: str, call: Call, trace: Trace | None, code: int, message: bytes = b""
+    ) -> None:
         """Record a call, or one request of a stream, if it was slow."""
         slow, name = self._slow, TIMED_METHODS.get(call.handler.name)
         seconds = monotonic() - (trace or call).started_at
         if seconds >= slow.threshold_seconds and name and slow.admits(seconds):
             trace = trace or Trace.of_callback(call.started_at, call.upload_seconds)
+            request = _parse(call.handler.name, message) if message and not trace.key else None
+            if isinstance(request, pb.RangeRequest):  # Its request to the store had no key.
+                trace.key, trace.range_end = request.key, request.range_end
             slow.record(trace, GRPC, name, Code(code).name, failed=code != 0, client=host)
 
 
@@ -102,14 +105,6 @@ def record_call(  # noqa: PLR0913, PLR0917 - the meter, and the fields of a samp
         meter.record(weight, client, _access(request, response_bytes))
     else:
         meter.record(weight, client, Access(None, False, name in _OTHER_WRITES, 0))
-
-
-def _trace_of_range(call: Call, message: bytes) -> Trace:
-    """Return the trace of a range without a greenlet, whose request to the store has no keys."""
-    trace = Trace.of_callback(call.started_at, call.upload_seconds)
-    if isinstance(request := _parse("range", message), pb.RangeRequest):
-        trace.key, trace.range_end = request.key, request.range_end
-    return trace
 
 
 def _parse(name: str, message: bytes) -> Message | None:

@@ -7,7 +7,7 @@ therefore keeps the connection open whenever the end of the request is certain a
 from __future__ import annotations
 
 import re
-from functools import partial
+from functools import lru_cache, partial
 from time import monotonic
 from typing import TYPE_CHECKING
 
@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 _REFUSAL = Problem(
     503, "overloaded", "this node receives more requests than it can serve", retryable=True
 ).to_response(None)
+
+_serialize_refusal = lru_cache(8)(serialize_response)
 
 _KIND = re.compile(rb"POST /v3\S{0,32}|.{0,8}")  # enough to tell most methods and routes apart
 
@@ -137,7 +139,7 @@ class HttpAdmission:
         response = self._gateway_refusal if request.startswith(b"POST /v3") else _REFUSAL
         self._accounting.count_status(response.status)
         is_head = request.startswith(b"HEAD ")
-        return serialize_response(response, self.date_line, without_body=is_head, close=close)
+        return _serialize_refusal(response, self.date_line, without_body=is_head, close=close)
 
 
 def _flow(connection: Connection, request: bytes) -> Hashable:

@@ -8,7 +8,16 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.conventions.effects import Effect
-from anchor.http2.frames import DATA, END_HEADERS, END_STREAM, FRAME_HEADER, HEADERS, frame
+from anchor.http2.frames import (
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    FRAME_HEADER,
+    HEADERS,
+    NO_ERROR,
+    frame,
+    rst_stream,
+)
 from anchor.http2.grpc_framing import (
     PREFIX_BYTES,
     RESPONSE_HEADERS,
@@ -91,6 +100,17 @@ def status(stream_id: int, code: int, text: str, *, headers_sent: bool = False) 
     if not headers_sent:
         block = _RESPONSE + block
     return frame(HEADERS, END_HEADERS | END_STREAM, stream_id, block)
+
+
+def refusal(stream_id: int, code: int, text: str) -> bytes:
+    """Encode a trailers-only response, and a reset that makes the client stop sending."""
+    return stream_id.to_bytes(4, "big").join(_around_stream_ids(code, text))
+
+
+@lru_cache(16)
+def _around_stream_ids(code: int, text: str) -> tuple[bytes, bytes, bytes]:
+    response, reset = status(0, code, text), rst_stream(0, NO_ERROR)
+    return response[:5], response[9:] + reset[:5], reset[9:]  # RFC 9113 §4.1
 
 
 @lru_cache(256)

@@ -49,7 +49,6 @@ from anchor.event_loop.request_trace import (
     spawn_with_context,
     stream_reporter,
 )
-from anchor.http2.frames import NO_ERROR, rst_stream
 from anchor.security.access_policy import CALL_REQUIREMENTS, Requirement
 
 if TYPE_CHECKING:
@@ -210,9 +209,7 @@ class GrpcServer:
         if error := head.error or self._exceeded_limit(connection, head, handler):
             code = Code.INVALID_ARGUMENT if head.error else Code.RESOURCE_EXHAUSTED
             handler.status_counts[code] += 1
-            connection.write(
-                frames.status(stream_id, code, error) + rst_stream(stream_id, NO_ERROR)
-            )
+            connection.write(frames.refusal(stream_id, code, error))
             return
         # The clock lags by up to one sweep, so leave a margin: the client times out first.
         deadline = NEVER if timeout is None else self.now + timeout + 2 * SWEEP_SECONDS
