@@ -80,8 +80,11 @@ class Trace:
         trace.add_delivery(now)
         return trace
 
-    def add_delivery(self, now: float) -> None:
-        """Add the wait of the store request whose callback is running. ``waited`` includes it."""
+    def add_delivery(self, now: float, *, is_last: bool = False) -> None:
+        """Add the wait of the store request whose callback is running. ``waited`` includes it.
+
+        The last wait of a request is split only if ``stages`` is called, which must happen at once.
+        """
         if delivery.completion is None:
             return
         request, _, wait, _ = delivery.completion
@@ -92,7 +95,7 @@ class Trace:
             self._split = replication, disk, apply + delivery.lookup_seconds
         if wait is not None:
             self._waits.append(wait)
-            if now - self.started_at > _SPLIT_AFTER_SECONDS:
+            if now - self.started_at > _SPLIT_AFTER_SECONDS and not is_last:
                 self._split_waits()
 
     def _split_waits(self) -> None:

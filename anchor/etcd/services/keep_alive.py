@@ -129,7 +129,7 @@ class KeepAliveStream:
         now = monotonic()
         if trace is not None:
             trace.waited = now - trace.started_at
-            trace.add_delivery(now)
+            trace.add_delivery(now, is_last=self._report is not None)
             if self._report is not None:
                 self._report(trace, outcome.code if isinstance(outcome, EtcdError) else Code.OK)
         repeats = self._repeats.pop(lease, None)

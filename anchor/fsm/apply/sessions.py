@@ -306,7 +306,10 @@ class Sessions:
         return self._attached.get(full_id, NO_KEYS) if full_id in self._by_id else None
 
     def adjust_attached(self, full_id: bytes, keys: int, size_bytes: int) -> None:
-        """Add to the count and size of a session's keys. The amounts may be negative."""
+        """Add to the count and size of a session's keys. The amounts may be negative.
+
+        Even equal totals become a new object, by which readers notice that the keys have changed.
+        """
         before = self._attached.get(full_id)
         self._attached_undo_log.append((full_id, before))
         self._staged_numbers.add(full_id[:NUMBER_BYTES])

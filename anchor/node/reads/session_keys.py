@@ -13,6 +13,7 @@ from anchor.fsm.encoding.records import decode_value, session_of
 
 if TYPE_CHECKING:
     from anchor.fsm import StateMachine
+    from anchor.fsm.encoding.session_records import AttachedKeys
 
 MAX_KEYS, MAX_BYTES = 128, 64 << 10  # of one session
 _FEW_KEYS = 4  # with more, a seek is cheaper than reading them
@@ -26,6 +27,8 @@ class SessionKeys:
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
         self._keys: dict[bytes, list[bytes]] = {}
+        # The totals at which those keys were exact. Each change of a key creates a new object.
+        self._verified: dict[bytes, AttachedKeys] = {}
         self._size_bytes = 0
 
     def mod_revisions(self, session: bytes) -> list[int]:
@@ -37,7 +40,7 @@ class SessionKeys:
         if len(revisions) == attached.keys:
             return revisions
         if self._size_bytes > _CACHE_BYTES:
-            self._keys, self._size_bytes = {}, 0
+            self._keys, self._verified, self._size_bytes = {}, {}, 0
         keys = self._keys[session] = self._machine.keys_of_session(session, limit=MAX_KEYS)
         self._size_bytes += sum(len(key) + _OVERHEAD_BYTES for key in [session, *keys])
         return self._read(session, keys)
@@ -50,7 +53,9 @@ class SessionKeys:
         attached = self._machine.prepared_session_size(session)
         if attached is None or not attached.keys:
             return None
-        if attached.keys <= _FEW_KEYS and self.mod_revisions(session):
+        is_current = self._verified.get(session) is attached
+        if is_current or (attached.keys <= _FEW_KEYS and self.mod_revisions(session)):
+            self._verified[session] = attached
             return next((key for key in self._keys[session] if key >= start), None)
         return next(iter(self._machine.keys_of_session(session, start, 1)), None)
 

@@ -68,6 +68,10 @@ class LeaseHolders:
         print(line, file=self._process.stdin, flush=True)
         return [*map(int, self._process.stdout.readline().split())]
 
+    def renewing(self):
+        """Return how many hosts have renewed their lease since the last wait began."""
+        return self._query()[0]
+
     def losses(self):
         """Return how often a host has given its lease up."""
         return self._query()[1]
@@ -77,7 +81,7 @@ class LeaseHolders:
         self._query("mark")
         eventually(
             "all hosts renew",
-            lambda: self._query()[0] == self._count,
+            lambda: self.renewing() == self._count,
             MAX_WAIT_SECONDS,
             POLL_SECONDS,
         )
@@ -150,7 +154,10 @@ def restart(cluster, holders, options):
         for member in cluster.members:
             member.start()
     if holders:
-        holders.wait_for_renewals()
+        try:
+            holders.wait_for_renewals()
+        except AssertionError:
+            return f"only {holders.renewing()} hosts renew after {MAX_WAIT_SECONDS} s"
     else:  # Until the old sessions have expired, a key does not show that its host is back.
         keys_and_revision(cluster.members[0])
         time.sleep(1.5 * options.ttl)
