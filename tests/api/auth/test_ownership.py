@@ -293,6 +293,15 @@ def test_a_renewal_takes_one_seek_per_permitted_range(app: TwoApiApp, monkeypatc
     assert "read" not in [asked[0] for asked in app.store.calls]
 
 
+def test_a_renewal_notices_a_key_that_replaces_another_of_the_same_size(app: TwoApiApp) -> None:
+    lease = app.grant_lease("writer")
+    app.store.commit(encode_command(Write(b"app/ab", b"x", lifetime=lease_expiry(lease))))
+    assert not any(app.is_denied("writer", "keepalive", lease) for _ in range(2))
+    app.store.commit(encode_command(Write(b"secret", b"x", lifetime=lease_expiry(lease))))
+    app.store.commit(encode_command(Write(b"app/ab", None)))
+    assert app.is_denied("writer", "keepalive", lease)
+
+
 def test_a_lagging_node_sees_all_keys_before_it_revokes_a_lease(app: TwoApiApp) -> None:
     lease = app.grant_lease("writer")
 
