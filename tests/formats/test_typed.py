@@ -1,4 +1,4 @@
-"""``import --flatten --typed`` followed by ``--typed``, judged by each format's own parser."""
+"""``import --flatten --typed`` followed by ``--typed``, checked by each format's own parser."""
 
 import io
 import json
