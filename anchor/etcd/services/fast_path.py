@@ -288,7 +288,9 @@ class FastPathService:
             call.run_on_greenlet(message, partial(self._read_results, copy_context(), outcome))
 
     def _on_updated(self, call: UnaryCall, message: bytes, outcome: Result | Exception) -> None:
-        if isinstance(outcome, Exception) or not outcome.existed:
+        if isinstance(outcome, Exception):
+            _fail(call, outcome)
+        elif not outcome.existed:
             request = parse_txn(message)
             self._on_transacted(call, message, request, to_transaction(request), outcome)
         else:

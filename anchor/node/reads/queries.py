@@ -32,6 +32,7 @@ from anchor.node.reads.lock_queues import LockQueues, QueueWatch
 from anchor.node.reads.scanner import Cursor, Scanner
 from anchor.node.reads.session_keys import SessionKeys
 from anchor.replica.errors import Compacted, FutureRevision
+from anchor.security.permissions import is_single_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -93,11 +94,11 @@ class Reads:
 
         This never blocks. It gives up soon after either limit.
         """
-        machine, (start, end) = self._machine, key_range
+        machine, (start, _) = self._machine, key_range
         if revision < machine.recent.since:
             return None
         with self._loop.read_guard:
-            if end == start + b"\0":
+            if is_single_key(key_range):
                 record = machine.record_as_of(start, revision)
                 return [] if record is None else [(start, record)]
             found = machine.get_range(
