@@ -43,6 +43,7 @@ class ClientListener(Acceptor):
     """Calls ``serve`` on a new greenlet for each connection, and closes that afterwards.
 
     Beyond ``max_sockets``, connections wait in the kernel, so that file descriptors remain.
+    While ``is_behind`` says that established connections wait, each iteration sets up only one.
     """
 
     def __init__(
@@ -51,10 +52,12 @@ class ClientListener(Acceptor):
         serve: Callable[[socket, Any], None],
         max_sockets: int,
         on_abandoned: Callable[[], None],
+        is_behind: Callable[[], bool],
     ) -> None:
         super().__init__(listener, serve)
         self._serve = serve
         self._on_abandoned = on_abandoned
+        self._is_behind = is_behind
         self._kind = listener.family, listener.type, listener.proto
         self._free_sockets = max_sockets
         self._waiting: OrderedDict[object, deque[_Accepted]] = OrderedDict()  # by host
@@ -82,7 +85,7 @@ class ClientListener(Acceptor):
             self.loop.run_callback(self._set_up)
 
     def _set_up(self) -> None:
-        for _ in range(SETUPS_PER_ITERATION):
+        for _ in range(1 if self._is_behind() else SETUPS_PER_ITERATION):
             if not self._waiting:
                 break
             host, queue = self._waiting.popitem(last=False)

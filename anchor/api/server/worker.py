@@ -119,7 +119,11 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         [listener] = self.sockets
         serve = partial(self.dispatcher.serve, listener)
         server = ClientListener(
-            listener, serve, self.app.limits.max_sockets, self.grpc_server.admission.count_loss
+            listener,
+            serve,
+            self.app.limits.max_sockets,
+            self.grpc_server.admission.count_loss,
+            self.grpc_server.resources.read_turns.is_behind,
         )
         server.start()
         while self.alive:

@@ -9,6 +9,7 @@ connections wait, in order, until the callbacks of the earlier ones have run.
 from __future__ import annotations
 
 from collections import deque
+from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from gevent import get_hub
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 
 READS_PER_ITERATION = 96
 DEFERRAL_SECONDS = 0.08
+BEHIND_SECONDS = 0.1  # well below the time after which etcd's client repeats a renewal
 
 
 class ReadTurns:
@@ -29,9 +31,13 @@ class ReadTurns:
         self._loop: Any = get_hub().loop
         self._next_iteration = self._loop.timer(MIN_SLEEP_SECONDS)
         self._reads = 0
-        self._waiting: deque[Callable[[], None]] = deque()
+        self._waiting: deque[tuple[Callable[[], None], float]] = deque()  # and since when
         self._deferred: list[Callable[[], None]] = []
         self._deferral = self._loop.timer(DEFERRAL_SECONDS, DEFERRAL_SECONDS)
+
+    def is_behind(self) -> bool:
+        """Return whether a connection has waited for ``BEHIND_SECONDS``."""
+        return bool(self._waiting) and monotonic() - self._waiting[0][1] >= BEHIND_SECONDS
 
     def defer(self, read: Callable[[], None]) -> None:
         """Let a connection's input collect for up to ``DEFERRAL_SECONDS``, then call ``read``."""
@@ -49,7 +55,7 @@ class ReadTurns:
     def take(self, read_later: Callable[[], None]) -> bool:
         """Return whether the caller may read now. If not, ``read_later`` is called in its turn."""
         if self._reads >= READS_PER_ITERATION:
-            self._waiting.append(read_later)
+            self._waiting.append((read_later, monotonic()))
             return False
         if not self._reads:
             self._loop.run_callback(self._end_iteration)
@@ -65,6 +71,7 @@ class ReadTurns:
     def _read_waiting(self) -> None:
         try:
             for _ in range(min(len(self._waiting), READS_PER_ITERATION)):
-                self._waiting.popleft()()
+                read, _ = self._waiting.popleft()
+                read()
         finally:
             self._loop.run_callback(self._end_iteration)

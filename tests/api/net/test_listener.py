@@ -25,7 +25,7 @@ class Port:
         client = socket.create_connection(self._socket.getsockname(), source_address=(host, 0))
         return self._stack.enter_context(client)
 
-    def set_up(self, count, max_sockets=100):
+    def set_up(self, count, max_sockets=100, is_behind=lambda: False):
         """Return the addresses of the first connections that are served."""
         served = Queue()
 
@@ -33,7 +33,9 @@ class Port:
             self.iterations.append(gevent.get_hub().loop.iteration)
             served.put(address)
 
-        server = ClientListener(self._socket, serve, max_sockets, lambda: self.abandoned.append(1))
+        server = ClientListener(
+            self._socket, serve, max_sockets, lambda: self.abandoned.append(1), is_behind
+        )
         self._stack.callback(server.close)
         server.start()
         return [served.get(timeout=60) for _ in range(count)]
@@ -52,6 +54,12 @@ def test_addresses_take_turns_and_the_event_loop_polls_in_between(port):
     light = port.connect("127.0.0.2").getsockname()
     assert port.set_up(41) == [first, light, *others]
     assert max(map(port.iterations.count, port.iterations)) <= SETUPS_PER_ITERATION
+
+
+def test_one_connection_at_a_time_is_set_up_while_established_ones_wait(port):
+    addresses = [port.connect().getsockname() for _ in range(20)]
+    assert port.set_up(20, is_behind=lambda: True) == addresses
+    assert len(set(port.iterations)) == 20
 
 
 def test_a_backlog_is_served_newest_first_without_its_closed_connections(port, monkeypatch):

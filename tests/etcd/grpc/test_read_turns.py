@@ -5,7 +5,8 @@ from functools import partial
 import gevent
 from gevent.queue import Queue
 
-from anchor.etcd.grpc.read_turns import READS_PER_ITERATION, ReadTurns
+from anchor.etcd.grpc import read_turns
+from anchor.etcd.grpc.read_turns import BEHIND_SECONDS, READS_PER_ITERATION, ReadTurns
 
 
 def test_the_callbacks_of_earlier_reads_run_before_further_reads():
@@ -23,6 +24,18 @@ def test_the_callbacks_of_earlier_reads_run_before_further_reads():
     assert reads == list(numbers)
     gevent.idle()
     assert turns.take(lambda: None)
+
+
+def test_reading_is_behind_only_while_a_connection_has_waited_for_long(monkeypatch):
+    turns, reads = ReadTurns(), Queue()
+    monkeypatch.setattr(read_turns, "monotonic", lambda: 0.0)
+    for _ in range(READS_PER_ITERATION + 1):
+        turns.take(partial(reads.put, None))
+    assert not turns.is_behind()
+    monkeypatch.setattr(read_turns, "monotonic", lambda: BEHIND_SECONDS)
+    assert turns.is_behind()
+    reads.get(timeout=10)
+    assert not turns.is_behind()
 
 
 def test_deferred_connections_are_read_together_in_a_later_iteration():
