@@ -6,6 +6,7 @@ import zlib
 from collections import deque
 from typing import TYPE_CHECKING
 
+from gevent import get_hub
 from gevent.event import Event
 from google.protobuf.message import DecodeError
 
@@ -14,7 +15,7 @@ from anchor.event_loop.yielding import yield_fairly
 from anchor.http2.grpc_framing import CallFailed, Compressed, MessageAssembler
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from google.protobuf.message import Message
 
@@ -69,6 +70,10 @@ def decompress_small(message: bytes) -> bytes | None:
     return _decompress(message, SMALL_MESSAGE_BYTES)
 
 
+def _is_large_compressed(message: bytes) -> bool:
+    return isinstance(message, Compressed) and decompress_small(message) is None
+
+
 def decompress(message: bytes) -> bytes:
     """Return the content of a gzip message, which takes some milliseconds. Raises an EtcdError."""
     content = _decompress(message, MAX_REQUEST_BYTES)
@@ -110,6 +115,14 @@ class _Queue:
         self._on_drained = on_drained
         self._is_ended = False
         self._changed = Event()
+        self._on_changed: Callable[[], None] | None = None  # replaces that event for one change
+
+    def _notify(self) -> None:
+        on_changed, self._on_changed = self._on_changed, None
+        if on_changed is None:
+            self._changed.set()
+        else:
+            get_hub().loop.run_callback(on_changed)
 
     @property
     def has_unread(self) -> bool:
@@ -119,12 +132,13 @@ class _Queue:
     def end(self) -> None:
         """Mark the end of the requests or the body."""
         self._is_ended = True
-        self._changed.set()
+        self._notify()
 
     def close(self) -> None:
-        """Discard what is unread, and drop the callback, which refers back to the call."""
+        """Discard what is unread, and drop the callbacks, which refer back to the call."""
         self._unread.clear()
         self._on_drained = lambda: None
+        self._on_changed = None
 
 
 class RequestQueue(_Queue):
@@ -141,7 +155,21 @@ class RequestQueue(_Queue):
 
     def add(self, message: bytes) -> None:
         self._unread.append(message)
-        self._changed.set()
+        self._notify()
+
+    def poll(self, on_changed: Callable[[], None]) -> Iterator[Message | None]:
+        """Yield the requests without blocking. Raises an EtcdError for a large compressed one.
+
+        None means that no request is waiting. The event loop calls ``on_changed`` when that ends.
+        """
+        while self._unread or not self._is_ended:
+            if not self._unread:
+                self._on_changed = on_changed
+                yield None
+            elif _is_large_compressed(self._unread[0]):
+                raise EtcdError(Code.INVALID_ARGUMENT, TOO_LARGE)
+            else:
+                yield next(self)
 
     def __iter__(self) -> RequestQueue:
         return self
@@ -180,7 +208,7 @@ class BodyQueue(_Queue):
 
     def add(self, data: bytes) -> None:
         self._unread += data
-        self._changed.set()
+        self._notify()
 
     def take(self) -> bytes:
         """Wait for bytes and return all of them. The result is empty at the end of the body."""

@@ -4,12 +4,12 @@ A client renews all its leases on one stream. With thousands of them, sequential
 the last ones expire.
 
 etcd's client repeats a renewal every 500 ms until it gets a response, which multiplies the load of
-a slow cluster. A TTL must not start before its request was sent, so repeats cannot get the response
-of the running renewal. If that was slow, they get the TTL that it has left. Otherwise, or if
-little is left, they share one further renewal.
+a slow cluster. Repeats that are read together share a renewal. A TTL must not start before its
+request was sent, so later ones cannot get the response of the running renewal. If that was slow,
+they get the TTL that it has left. Otherwise, or if little is left, they share one further renewal.
 
-One greenlet reads the requests and submits them. A renewal's callback sends the response itself if
-that needs no waiting. The call's own greenlet sends the other responses, and raises the errors.
+Callbacks on the event loop read the requests, and send the responses if that needs no waiting. The
+call's own greenlet sends the other responses, and raises the errors.
 """
 
 from __future__ import annotations
@@ -30,7 +30,6 @@ from anchor.event_loop.request_trace import (
     Trace,
     current_requester,
     current_trace,
-    spawn_with_context,
     stream_reporter,
 )
 
@@ -67,45 +66,55 @@ class KeepAliveStream:
         self._report = stream_reporter.get()  # None over JSON, where the whole request is timed
         self._slots: deque[_Slot] = deque()
         self._repeats: dict[int, list[_Slot]] = {}  # by the lease whose renewal is in progress
-        self._context = copy_context()  # for repeats, which say nothing about the client's pace
-        self._context.run(current_requester.set, None)
+        self._context = copy_context()
+        self._requests: Iterator[pb.LeaseKeepAliveRequest | None] = iter(())
         self._has_read_all = False
+        self._is_paused = True  # the call's greenlet reads next, as soon as there is space
         self._has_work = Event()
-        self._has_space = Event()
 
     def serve(self, requests: Iterator[pb.LeaseKeepAliveRequest]) -> None:
-        """Respond to all requests, or raise the first error."""
-        slots, reader = self._slots, spawn_with_context(self._read, requests)
+        """Respond to all requests, or raise the first error.
+
+        ``requests`` must either never block, or have the method ``poll`` of a ``RequestQueue``.
+        """
+        slots = self._slots
+        self._requests = requests.poll(self._read) if hasattr(requests, "poll") else requests
         try:
             while slots or not self._has_read_all:
                 outcome = slots[0].outcome if slots else None
-                if outcome is None:
+                if isinstance(outcome, Exception):
+                    raise outcome
+                if outcome is not None:
+                    self._send(outcome)
+                    slots.popleft()
+                elif self._is_paused and len(slots) < MAX_CONCURRENT_RENEWALS:
+                    self._read()
+                else:
                     self._has_work.clear()
                     self._has_work.wait()
-                elif isinstance(outcome, Exception):
-                    raise outcome
-                else:
-                    self._send(outcome)
-                    self._remove_first()
-        finally:
+        finally:  # Renewals in progress finish on their own.
             self._repeats.clear()
-            reader.kill(block=False)  # renewals in progress finish on their own
+            self._requests = iter(())
 
-    def _read(self, requests: Iterator[pb.LeaseKeepAliveRequest]) -> None:
+    def _read(self) -> None:
+        """Start a renewal for each lease among the requests that have arrived."""
+        new: dict[int, list[_Slot]] = {}
+        self._is_paused = False
         try:
-            for request in requests:
+            while not self._is_paused and (request := next(self._requests)) is not None:
                 self._slots.append(slot := _Slot())
-                if request.ID in self._repeats:
-                    self._repeats[request.ID].append(slot)
-                else:
-                    self._start(request.ID, [slot])
-                while len(self._slots) >= MAX_CONCURRENT_RENEWALS:
-                    self._has_space.clear()
-                    self._has_space.wait()
+                by_lease = self._repeats if request.ID in self._repeats else new
+                by_lease.setdefault(request.ID, []).append(slot)
+                self._is_paused = len(self._slots) >= MAX_CONCURRENT_RENEWALS
+        except StopIteration:
+            self._has_read_all = True
         except Exception as error:  # noqa: BLE001 - any error ends the call
             self._slots.append(_Slot(error))
-        self._has_read_all = True
-        self._has_work.set()
+            self._has_read_all = True
+        for lease, slots in new.items():
+            self._context.copy().run(self._start, lease, slots)
+        if self._has_read_all:
+            self._has_work.set()
 
     def _start(self, lease: int, slots: list[_Slot]) -> None:
         now = monotonic()
@@ -141,7 +150,9 @@ class KeepAliveStream:
         ttl_left = outcome.TTL - math.ceil(seconds)
         has_most_left = ttl_left >= MIN_SHARE_LEFT * outcome.TTL and self._exists(lease)
         if seconds < SLOW_RENEWAL_SECONDS or not has_most_left:
-            self._context.copy().run(self._start, lease, repeats)
+            context = self._context.copy()
+            context.run(current_requester.set, None)  # A repeat does not show the client's pace.
+            context.run(self._start, lease, repeats)
             return
         remainder = pb.LeaseKeepAliveResponse(header=outcome.header, ID=lease, TTL=ttl_left)
         for slot in repeats:
@@ -150,15 +161,11 @@ class KeepAliveStream:
     def _respond(self, slot: _Slot, outcome: Outcome) -> None:
         slot.outcome, slots = outcome, self._slots
         if slot is slots[0] and self._send_now(outcome):
-            self._remove_first()
-        if self._has_read_all or (slots and slots[0].outcome is not None):
+            slots.popleft()
+        if self._has_read_all or self._is_paused or (slots and slots[0].outcome is not None):
             self._has_work.set()
 
     def _send_now(self, outcome: Outcome) -> bool:
         if self._try_send is None or isinstance(outcome, Exception):
             return False
         return bool(self._try_send([(outcome.SerializeToString(), b"")]))
-
-    def _remove_first(self) -> None:
-        self._slots.popleft()
-        self._has_space.set()

@@ -121,6 +121,7 @@ class LeaseService:
         send: Callable[[pb.LeaseKeepAliveResponse], None],
     ) -> None:
         """Renew the requested leases concurrently, and respond in request order."""
+        self._context.require_revisions()  # This may block, which ``renew`` must not.
         KeepAliveStream(self.renew, send, self._exists).serve(requests)
 
     def _exists(self, lease: int) -> bool:
@@ -133,11 +134,10 @@ class LeaseService:
         the client's own leases. As in etcd, it is an error if the caller may not write its keys.
         """
         # Take the header first, so that an expiry right after the renewal has a later revision.
-        self._context.require_revisions()
         header = self._context.encode_header()
 
         def respond(outcome: SessionResult | Exception) -> None:
-            if isinstance(outcome, SessionResult | NotSessionOwner):
+            if isinstance(outcome, (SessionResult, NotSessionOwner)):
                 response = pb.LeaseKeepAliveResponse.FromString(header)
                 response.ID = lease
                 response.TTL = outcome.ttl_ms // 1000 if isinstance(outcome, SessionResult) else 0

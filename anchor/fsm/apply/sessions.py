@@ -364,7 +364,9 @@ class Sessions:
     def describe(self, full_id: bytes, grace: Grace) -> SessionInfo:
         """Return the public description of an existing session."""
         session = self._by_id[full_id]
-        return SessionInfo(full_id, session[TTL_MS], _expires_at_ms(session, grace), session[OWNER])
+        fields = full_id, session[TTL_MS], _expires_at_ms(session, grace), session[OWNER]
+        described: SessionInfo = make_tuple(SessionInfo, fields)
+        return described
 
     def ids(self) -> list[bytes]:
         """Return the IDs of all sessions."""

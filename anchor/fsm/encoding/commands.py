@@ -178,7 +178,8 @@ def command_from_message(command: _Command) -> Command:
         return SetAccess(command.set_access.version, changes)
     if operation == "keep_alive":  # too frequent for the generic conversion
         renewal = command.keep_alive
-        return KeepAlive(renewal.session, renewal.token)
+        keep_alive: KeepAlive = make_tuple(KeepAlive, (renewal.session, renewal.token))
+        return keep_alive
     kind = _PLAIN_COMMANDS.get(operation)
     if kind is None:
         raise MalformedPayloadError("the batch has an operation this version does not know")

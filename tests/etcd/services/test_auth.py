@@ -24,6 +24,7 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.gateway.decoding import PATHS
+from anchor.etcd.grpc.request_body import RequestQueue
 from anchor.etcd.methods import AUTH_METHODS, METHODS
 from anchor.etcd.services.watch import WatchService
 from anchor.event_loop.request_trace import current_requester, spawn_with_context
@@ -140,16 +141,20 @@ def test_deleted_user_cannot_renew_leases_on_an_open_stream(etcd: Etcd) -> None:
     """Otherwise that user's locks would be held forever."""
     lease = etcd.call("writer", "lease_grant", pb.LeaseGrantRequest(TTL=60))
     assert isinstance(lease, pb.LeaseGrantResponse)
-    responses: Queue[pb.LeaseKeepAliveResponse] = Queue()
+    request = pb.LeaseKeepAliveRequest(ID=lease.ID).SerializeToString()
+    requests = RequestQueue(pb.LeaseKeepAliveRequest.FromString, lambda: None)
+    requests.add(request)
+    ttls = []
 
-    def requests() -> Iterator[pb.LeaseKeepAliveRequest]:
-        yield pb.LeaseKeepAliveRequest(ID=lease.ID)
-        assert responses.get(timeout=60).TTL == 60
+    def delete_user_and_renew(response):
+        ttls.append(response.TTL)
+        assert ttls == [60]
         etcd.api.set_access(USER + b"writer", b"")
-        yield pb.LeaseKeepAliveRequest(ID=lease.ID)
+        requests.add(request)
 
     with pytest.raises(EtcdError) as raised:
-        etcd.service.lease_keep_alive(requests(), responses.put)
+        etcd.service.lease_keep_alive(requests, delete_user_and_renew)
+    assert ttls == [60]
     assert raised.value.code is Code.UNAUTHENTICATED
 
 
