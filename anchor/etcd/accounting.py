@@ -81,7 +81,8 @@ class CallAccounting:
         seconds = monotonic() - (trace or call).started_at
         if seconds >= slow.threshold_seconds and name and slow.admits(seconds):
             trace = trace or Trace.of_callback(call.started_at, call.upload_seconds)
-            request = _parse(call.handler.name, message) if message and not trace.key else None
+            is_unnamed_range = call.handler.name == "range" and message and not trace.key
+            request = _parse("range", message) if is_unnamed_range else None
             if isinstance(request, pb.RangeRequest):  # Its request to the store had no key.
                 trace.key, trace.range_end = request.key, request.range_end
             slow.record(trace, GRPC, name, Code(code).name, failed=code != 0, client=host)

@@ -122,7 +122,7 @@ def _key_of(request: object) -> bytes:
 
 
 current_trace: ContextVar[Trace | None] = ContextVar("trace", default=None)
-"""The trace of the request that this greenlet serves. It is never set on the event loop."""
+"""The trace of the request that is being served. The event loop's own context has none."""
 
 stream_reporter: ContextVar[Callable[[Trace, int], None] | None] = ContextVar(
     "stream_reporter", default=None

@@ -113,7 +113,7 @@ class _Queue:
 
     def __init__(self, on_drained: Callable[[], None]) -> None:
         self._on_drained = on_drained
-        self._is_ended = False
+        self._is_ended = self._is_closed = False
         self._changed = Event()
         self._on_changed: Callable[[], None] | None = None  # replaces that event for one change
 
@@ -138,7 +138,7 @@ class _Queue:
         """Discard what is unread, and drop the callbacks, which refer back to the call."""
         self._unread.clear()
         self._on_drained = lambda: None
-        self._on_changed = None
+        self._on_changed, self._is_closed = None, True
 
 
 class RequestQueue(_Queue):
@@ -162,7 +162,7 @@ class RequestQueue(_Queue):
 
         None means that no request is waiting. The event loop calls ``on_changed`` when that ends.
         """
-        while self._unread or not self._is_ended:
+        while self._unread or not (self._is_ended or self._is_closed):
             if not self._unread:
                 self._on_changed = on_changed
                 yield None

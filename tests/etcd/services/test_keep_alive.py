@@ -85,6 +85,14 @@ def test_an_invalid_request_ends_the_stream_after_the_valid_ones(content, code):
     assert (stream.call.get(timeout=10), stream.sent) == (code, [(7, 0)])
 
 
+def test_a_stream_that_closes_before_its_request_is_read_stops_listening():
+    """A callback in the closed queue would keep the whole connection in a reference cycle."""
+    stream = Stream()
+    stream.requests.add(b"")
+    stream.requests.close()
+    assert (stream.call.get(timeout=10), stream.started) == (None, [])
+
+
 def test_an_error_ends_the_stream_after_the_earlier_responses():
     stream = Stream(7, 8, 8)
     stream.complete(1, EtcdError(Code.UNAVAILABLE, "no leader"))
