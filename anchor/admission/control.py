@@ -69,12 +69,20 @@ class AdmissionControl:
             get_hub().loop.run_callback(ticket.on_decided, True)
             return
         policy.enqueue(ticket)
+        self._activate()
+        if not self._is_scheduled and (policy.refused or policy.can_start):
+            self._schedule()
+
+    def note_unread(self) -> None:
+        """Report that new connections wait, whose requests the node has not read yet."""
+        self._ordinary.note_unread(monotonic())
+        self._activate()
+
+    def _activate(self) -> None:
         if not self.is_active:
             self.is_active = True
             self._measured_at, self._busy_seconds = monotonic(), busy_seconds()
             self._ticker.again(self._tick, update=True)
-        if not self._is_scheduled and (policy.refused or policy.can_start):
-            self._schedule()
 
     def release(self, requester: Requester) -> None:
         """Free the slot of a request. This does nothing for one that is not running."""

@@ -71,7 +71,7 @@ def latest_start(arrived_at: float, timeout_seconds: float | None) -> float:
 
 
 class AdmissionPolicy:
-    """Call ``tick`` every ``TICK_SECONDS`` from the first ``enqueue`` until ``is_at_rest``.
+    """Call ``tick`` every ``TICK_SECONDS`` whenever the policy is not ``is_at_rest``.
 
     The caller runs the tickets of ``start_next``, and takes and refuses those in ``refused``.
     """
@@ -89,6 +89,7 @@ class AdmissionPolicy:
         self._refused_at = self._calm_at = -math.inf
         self._rate = 0.0  # completed requests per second
         self._completed = self._lost = 0  # since the last tick
+        self._has_unread = False  # likewise
         self._recent_losses: deque[bool] = deque(maxlen=_RECENT_TICKS)
         self._recent_sizes: deque[int] = deque(maxlen=_RECENT_TICKS)
 
@@ -143,12 +144,23 @@ class AdmissionPolicy:
         else:
             self._overdue.discard(requester)
 
+    def note_unread(self, now: float) -> None:
+        """Record that requests wait unread, on connections that the node has not set up yet.
+
+        The limit then falls as it does with a queue. Otherwise slow requests would keep the backlog
+        there, where nothing can be refused.
+        """
+        self._wake(now)
+        self._has_unread = True
+
+    def _wake(self, now: float) -> None:
+        if self._ticked_at is None:
+            self._ticked_at, self._calm_at, self._completed = now, now, 0
+            self._rate = INITIAL_RUNNING / TARGET_SECONDS
+
     def enqueue(self, ticket: Ticket) -> None:
         """Let a request wait. In a full queue, it displaces the oldest one of its own flow."""
-        if self._ticked_at is None:
-            self._ticked_at, self._completed = ticket.arrived_at, 0
-            self._calm_at = ticket.arrived_at
-            self._rate = INITIAL_RUNNING / TARGET_SECONDS
+        self._wake(ticket.arrived_at)
         flow = self.queue.add(ticket)
         if self.queue.size > MAX_WAITING and len(flow) > 1:
             self.is_overloaded = True
@@ -191,7 +203,8 @@ class AdmissionPolicy:
         limit = self._next_limit(is_congested=is_congested, has_queue=bool(flows))
         self.limit = min(max(limit, MIN_RUNNING), MAX_RUNNING)
         self._ticked_at = now
-        is_quiet = not (any(self._recent_sizes) or self.is_overloaded)
+        is_quiet = not (any(self._recent_sizes) or self.is_overloaded or self._has_unread)
+        self._has_unread = False
         if is_quiet and len(self._running) < INITIAL_RUNNING / 2:
             self._ticked_at, self.limit = None, INITIAL_RUNNING
             self._heavy, self._overtakers = {}, []
@@ -239,7 +252,8 @@ class AdmissionPolicy:
     def _next_limit(self, *, is_congested: bool, has_queue: bool) -> float:
         if is_congested:
             # Without a queue, a low rate only shows that few requests arrive.
-            floor = MIN_RUNNING if has_queue else min(self.limit, INITIAL_RUNNING)
+            has_backlog = has_queue or self._has_unread
+            floor = MIN_RUNNING if has_backlog else min(self.limit, INITIAL_RUNNING)
             batch = min(FULL_BATCH, self._rate * RESPONSE_SECONDS)
             return _smoothed(self.limit, max(floor, batch, self._rate * TARGET_SECONDS))
         if not has_queue:

@@ -97,6 +97,21 @@ def test_a_queue_that_keeps_growing_is_an_overload_even_if_no_client_gives_up():
     assert node.policy.queue.size < 500
 
 
+@pytest.mark.parametrize("is_saturated", [True, False])
+def test_a_saturated_node_runs_fewer_requests_while_new_connections_wait(is_saturated):
+    admission, now = policy.AdmissionPolicy(), 0.0
+    while now < 1:
+        for _ in range(5):  # 100 requests per second, none of which is queued
+            assert admission.try_start(request := object(), now)
+            admission.release(request)
+        admission.note_unread(now)
+        now += policy.TICK_SECONDS
+        admission.tick(now, is_saturated=is_saturated, has_leader=True)
+    assert (admission.limit < policy.INITIAL_RUNNING / 2) == is_saturated
+    admission.tick(now + policy.TICK_SECONDS, is_saturated=is_saturated, has_leader=True)
+    assert (admission.is_at_rest, admission.limit) == (True, policy.INITIAL_RUNNING)
+
+
 def test_distant_members_do_not_lower_the_rate():
     node, sender = Node(capacity=4000, latency=0.4), Sender(rate=2000)
     node.run(5, sender)

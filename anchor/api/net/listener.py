@@ -25,6 +25,8 @@ from anchor.security.tls import has_handshake_backlog
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from anchor.admission.control import AdmissionControl
+
 SETUPS_PER_ITERATION = 8
 BACKLOG_SECONDS = 0.5  # until then, a client that has closed only its sending half is served too
 _HANDSHAKE_POLL_SECONDS = 0.005
@@ -51,12 +53,12 @@ class ClientListener(Acceptor):
         listener: socket,
         serve: Callable[[socket, Any], None],
         max_sockets: int,
-        on_abandoned: Callable[[], None],
+        admission: AdmissionControl,
         is_behind: Callable[[], bool],
     ) -> None:
         super().__init__(listener, serve)
         self._serve = serve
-        self._on_abandoned = on_abandoned
+        self._admission = admission
         self._is_behind = is_behind
         self._kind = listener.family, listener.type, listener.proto
         self._free_sockets = max_sockets
@@ -102,6 +104,7 @@ class ClientListener(Acceptor):
             return
         self._is_scheduled = bool(self._waiting)
         if self._is_scheduled:
+            self._admission.note_unread()
             self._next_iteration.start(self._set_up)
 
     def _take(self, queue: deque[_Accepted]) -> _Accepted | None:
@@ -123,7 +126,7 @@ class ClientListener(Acceptor):
             return False
         _close(accepted.descriptor)
         self._on_closed()
-        self._on_abandoned()
+        self._admission.count_loss()
         return True
 
     def _run(self, accepted: _Accepted) -> None:

@@ -122,7 +122,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
             listener,
             serve,
             self.app.limits.max_sockets,
-            self.grpc_server.admission.count_loss,
+            self.grpc_server.admission,
             self.grpc_server.resources.read_turns.is_behind,
         )
         server.start()

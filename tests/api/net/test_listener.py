@@ -1,6 +1,7 @@
 """The order in which a backlog of real connections is set up."""
 
 from contextlib import ExitStack
+from unittest.mock import Mock
 
 import gevent
 import pytest
@@ -15,7 +16,7 @@ class Port:
     """A listening socket whose clients connect before it accepts any."""
 
     def __init__(self, stack):
-        self.abandoned, self.iterations = [], []
+        self.admission, self.iterations = Mock(), []
         self._stack = stack
         self._socket = stack.enter_context(socket.socket())
         self._socket.bind(("127.0.0.1", 0))
@@ -33,9 +34,7 @@ class Port:
             self.iterations.append(gevent.get_hub().loop.iteration)
             served.put(address)
 
-        server = ClientListener(
-            self._socket, serve, max_sockets, lambda: self.abandoned.append(1), is_behind
-        )
+        server = ClientListener(self._socket, serve, max_sockets, self.admission, is_behind)
         self._stack.callback(server.close)
         server.start()
         return [served.get(timeout=60) for _ in range(count)]
@@ -56,6 +55,14 @@ def test_addresses_take_turns_and_the_event_loop_polls_in_between(port):
     assert max(map(port.iterations.count, port.iterations)) <= SETUPS_PER_ITERATION
 
 
+@pytest.mark.parametrize("count", [SETUPS_PER_ITERATION, 3 * SETUPS_PER_ITERATION])
+def test_admission_control_learns_of_connections_that_have_to_wait(port, count):
+    for _ in range(count):
+        port.connect()
+    port.set_up(count)
+    assert port.admission.note_unread.called == (count > SETUPS_PER_ITERATION)
+
+
 def test_one_connection_at_a_time_is_set_up_while_established_ones_wait(port):
     addresses = [port.connect().getsockname() for _ in range(20)]
     assert port.set_up(20, is_behind=lambda: True) == addresses
@@ -68,7 +75,7 @@ def test_a_backlog_is_served_newest_first_without_its_closed_connections(port, m
     for client in clients[::2]:
         client.close()
     assert port.set_up(3) == [client.getsockname() for client in clients[::-2]]
-    assert len(port.abandoned) == 3
+    assert port.admission.count_loss.call_count == 3
 
 
 def test_a_connection_that_has_waited_for_long_is_not_overtaken(port, monkeypatch):
