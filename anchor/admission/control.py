@@ -50,7 +50,7 @@ class AdmissionControl:
         loop: Any = get_hub().loop
         self._ticker = loop.timer(TICK_SECONDS, TICK_SECONDS)
         self._next_iteration = loop.timer(MIN_SLEEP_SECONDS)
-        self.is_active = False  # whether requests have had to wait recently
+        self.is_active = False  # whether requests or new connections have had to wait recently
         self._is_scheduled = False
         self._measured_at = self._busy_seconds = 0.0
 

@@ -251,7 +251,7 @@ class AdmissionPolicy:
 
     def _next_limit(self, *, is_congested: bool, has_queue: bool) -> float:
         if is_congested:
-            # Without a queue, a low rate only shows that few requests arrive.
+            # Without a backlog, a low rate only shows that few requests arrive.
             has_backlog = has_queue or self._has_unread
             floor = MIN_RUNNING if has_backlog else min(self.limit, INITIAL_RUNNING)
             batch = min(FULL_BATCH, self._rate * RESPONSE_SECONDS)

@@ -102,7 +102,8 @@ def test_a_saturated_node_runs_fewer_requests_while_new_connections_wait(is_satu
     admission, now = policy.AdmissionPolicy(), 0.0
     while now < 1:
         for _ in range(5):  # 100 requests per second, none of which is queued
-            assert admission.try_start(request := object(), now)
+            request = object()
+            assert admission.try_start(request, now)
             admission.release(request)
         admission.note_unread(now)
         now += policy.TICK_SECONDS

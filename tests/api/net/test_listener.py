@@ -8,6 +8,7 @@ import pytest
 from gevent import socket
 from gevent.queue import Queue
 
+from anchor.admission.control import AdmissionControl
 from anchor.api.net import listener
 from anchor.api.net.listener import SETUPS_PER_ITERATION, ClientListener
 
@@ -16,7 +17,7 @@ class Port:
     """A listening socket whose clients connect before it accepts any."""
 
     def __init__(self, stack):
-        self.admission, self.iterations = Mock(), []
+        self.admission, self.iterations = Mock(wraps=AdmissionControl()), []
         self._stack = stack
         self._socket = stack.enter_context(socket.socket())
         self._socket.bind(("127.0.0.1", 0))

@@ -49,11 +49,12 @@ def load(section: str) -> list[tuple[Row, Setup]]:
 
 
 def save(section: str, rows: Sequence[Row], setup: Setup) -> None:
-    """Replace a section. Workloads can be measured singly, so the other workloads are kept."""
+    """Replace a section. Where rows can be measured singly, the other rows are kept."""
     entries = [(row, setup) for row in rows]
-    if section == "workloads":
+    if section in {"workloads", "overload"}:
         by_name = {entry[0].name: entry for entry in (*load(section), *entries)}
-        entries = [by_name[name] for name in ROWS if name in by_name]
+        order = ROWS if section == "workloads" else by_name
+        entries = [by_name[name] for name in order if name in by_name]
     lines = (json.dumps({"row": row._asdict(), "setup": each._asdict()}) for row, each in entries)
     rounded = (
         json.loads(line, parse_float=lambda text: float(f"{float(text):.5g}")) for line in lines
