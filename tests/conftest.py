@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING
 import pytest
 from hypothesis import is_hypothesis_test, settings
 
+from anchor.api.auth.audit import AuditLog
+from anchor.node.recorders.slow_requests import SlowLog
 from anchor.system import gc_tuning
 from tests.branch_coverage import is_traced
 from tests.order import long_tests_first
@@ -67,6 +69,21 @@ def long_discovery_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     This also delays its failover from a paused node, but not from a killed one.
     """
     monkeypatch.setattr("anchor.client.core.retry.DISCOVERY_TIMEOUT_SECONDS", 60.0)
+
+
+@pytest.fixture(autouse=True)
+def _no_late_summaries() -> Generator[None]:
+    """Keep the timers that a test has started from writing into the log of a later test."""
+    has_ended = False
+
+    def until_the_end(summarize):
+        return lambda log: None if has_ended else summarize(log)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(AuditLog, "_log_summary", until_the_end(AuditLog._log_summary))
+        patch.setattr(SlowLog, "_log_slowest", until_the_end(SlowLog._log_slowest))
+        yield
+    has_ended = True
 
 
 @pytest.fixture(scope="module", autouse=True)
