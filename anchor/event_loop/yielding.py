@@ -10,7 +10,8 @@ from __future__ import annotations
 import math
 import time
 from collections import OrderedDict, deque
-from functools import partial
+from functools import cache, partial
+from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 import gevent
@@ -21,6 +22,7 @@ from anchor.event_loop.request_trace import Queueing
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from types import ModuleType
 
 YIELD_INTERVAL_SECONDS = 0.001  # the longest slice of a long task
 MIN_SLICE_SECONDS = 0.0002
@@ -34,6 +36,13 @@ def yield_to_loop() -> None:
     """Yield to the event loop, and make it poll the sockets."""
     with Queueing():
         gevent.sleep(MIN_SLEEP_SECONDS)
+
+
+@cache
+def import_in_thread(name: str) -> ModuleType:
+    """Return a module whose first import would stall the event loop. Call this on a greenlet."""
+    module: ModuleType = gevent.get_hub().threadpool.apply(import_module, (name,))
+    return module
 
 
 class FairLock:

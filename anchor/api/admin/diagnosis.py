@@ -15,6 +15,7 @@ from anchor.api.http.responses import (
 from anchor.api.http.target import parse_query
 from anchor.api.store import caller_permissions
 from anchor.diagnostics.cluster import describe_cluster
+from anchor.event_loop.yielding import import_in_thread
 from anchor.security.permissions import single_key_range
 
 if TYPE_CHECKING:
@@ -39,6 +40,8 @@ def get_findings(
     store: ApiStore, services: ServiceCounter, req: falcon.Request, resp: falcon.Response
 ) -> None:
     """Run the checks. With ``reports=true``, also return what they were given."""
+    for name in "diagnostics.doctor", "diagnostics.failed_rollouts", "client.history.points":
+        import_in_thread(f"anchor.{name}")
     from anchor.diagnostics.doctor import examine  # noqa: PLC0415 - rare
     from anchor.diagnostics.failed_rollouts import find_failed_rollouts  # noqa: PLC0415 - rare
 

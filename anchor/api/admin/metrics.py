@@ -7,17 +7,15 @@ so that the node keeps running.
 
 from __future__ import annotations
 
-import importlib
 import math
 from collections import Counter
 from typing import TYPE_CHECKING, Any, cast
-
-import gevent
 
 from anchor.conventions.instance_states import STATES
 from anchor.conventions.numeric_id import numeric_id
 from anchor.etcd.errors import Code
 from anchor.etcd.services.cluster import ETCD_VERSION
+from anchor.event_loop.yielding import import_in_thread
 from anchor.node.monitoring.metrics import METRICS, PREFIX, Family, Metric, family
 from anchor.node.recorders.timing import Histogram
 
@@ -55,7 +53,7 @@ class MetricsHandler:
 
     def scrape(self, _req: falcon.Request, resp: falcon.Response) -> None:
         if self._registry is None:
-            gevent.get_hub().threadpool.apply(importlib.import_module, ("prometheus_client",))
+            import_in_thread("prometheus_client")
             self._registry = _registry(self)
         from prometheus_client import exposition  # noqa: PLC0415 - see above
 

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import json
-from importlib import import_module
 from typing import TYPE_CHECKING
 
-import gevent
-
 from anchor.api.http.responses import Response, send
+from anchor.event_loop.yielding import import_in_thread
 from anchor.settings import VERSION
 
 if TYPE_CHECKING:
@@ -35,7 +33,7 @@ class DocumentHandler:
 
     def _encode(self) -> bytes:
         """Build the document. The import runs in a thread, as it reads files."""
-        module = gevent.get_hub().threadpool.apply(import_module, ("anchor.api.openapi.document",))
+        module = import_in_thread("anchor.api.openapi.document")
         document = module.build_document(self._routes)
         return json.dumps(document, separators=(",", ":")).encode() + b"\n"
 
