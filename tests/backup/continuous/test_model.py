@@ -11,7 +11,12 @@ pytestmark = pytest.mark.system
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(30), pytest.param(range(30, 300), marks=pytest.mark.extended)], ids=str
+    "seeds",
+    [
+        range(30),
+        *(pytest.param(range(n, n + 90), marks=pytest.mark.extended) for n in (30, 120, 210)),
+    ],
+    ids=str,
 )
 def test_whatever_is_reported_as_restorable_restores_exactly(tmp_path_factory, seeds):
     counts = Counter()
