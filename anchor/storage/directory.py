@@ -25,8 +25,10 @@ from anchor.storage.directory_lock import (
 from anchor.storage.disk_space import BALLAST_FILE, DiskSpace
 from anchor.storage.errors import (
     CorruptionError,
+    DiskFullError,
     ForeignDirectoryError,
     StorageError,
+    describe_full_disk,
     translate_os,
 )
 from anchor.storage.hard_links import TableLinker
@@ -228,6 +230,15 @@ class DataDirectory:
         """Return the space that must stay free for flushes and compactions. Non-blocking."""
         return self.disk.reserve_bytes(self.state.table_bytes() + self._database.table_bytes())
 
+    def can_flush(self) -> bool:
+        """Return whether a flush fits. One that fails would restart the node. Non-blocking."""
+        return self.free_bytes() >= self.disk.flush_reserve_bytes
+
+    def check_flush_space(self) -> None:
+        """Raise DiskFullError unless a flush fits. Non-blocking."""
+        if not self.can_flush():
+            raise DiskFullError(f"{self.path}: almost {describe_full_disk(self.path)}")
+
     def is_short_of_space(self) -> bool:
         """Return whether a second copy of the tables would not fit above the reserve.
 
@@ -282,7 +293,8 @@ class DataDirectory:
         return self.free_bytes() - self.reserve_bytes()
 
     def flushed_tables(self) -> set[Path]:
-        """Flush the state, and return its tables. Blocking."""
+        """Flush the state, and return its tables. Blocking. Raises DiskFullError."""
+        self.check_flush_space()
         state = self.state
         state.flush()
         return rocks.live_tables(state.family(), state.path)

@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 MEASURE_SECONDS = 0.5  # interval between queries of RocksDB's size estimates
 BALLAST_RETRY_SECONDS = 10.0  # after failing to refill the ballast, e.g. under a user quota
 CLEANUP_TIMEOUT_SECONDS = 10.0  # how long pending cleanup can keep a disk from counting as full
-COMPACTION_DELAY_SECONDS = 1.0  # how long writes wait for other cleanup before a compaction
+COMPACTION_DELAY_SECONDS = 1.0  # from the start of a shortage to a compaction
 WAITING_SHARE = 0.8  # the part of a write's timeout that it may spend waiting for cleanup
 QUOTA_RESUME_SHARE = 0.95  # fraction of the quota at which writes resume (hysteresis)
 
@@ -79,7 +79,8 @@ class DiskSpaceMonitor:
         self.alarms: Sequence[Alarm] = ()
         self.rejects_writes = False  # whether it lacks space for any writes; read for every write
         self.needs_cleanup = False  # writes that add data wait while this is set
-        self.needs_compaction = False  # whether that cleanup must include dead values
+        self.needs_compaction = False  # whether waiting or rejected writes need dead values freed
+        self._had_space_at = clock()
         self._cleanup_since: float | None = None
         self._cleanup_done = Event()
         self._measured_at = float("-inf")
@@ -174,6 +175,12 @@ class DiskSpaceMonitor:
         while self._directory.warnings:
             self._record_event(self._directory.warnings.popleft(), logging.WARNING)
         self._update_level()
+        if self.is_full:
+            # If another program is filling the disk fast, a compaction that started at once would
+            # lose the remaining space to it, and its failed flush would restart the node.
+            self.needs_compaction = self._clock() >= self._had_space_at + COMPACTION_DELAY_SECONDS
+        else:
+            self._had_space_at = self._clock()
         self.rejects_writes = self.is_full or self.is_over_quota
         self.needs_cleanup = self._cleanup_since is not None and not self.is_full
         if self.needs_cleanup:

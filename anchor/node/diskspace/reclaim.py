@@ -246,7 +246,7 @@ class StateCompactor:
         Non-blocking.
         """
         return (
-            (self._space.is_full or self._space.needs_compaction)
+            self._space.needs_compaction
             and not self.is_running
             and self._clock() >= self._due_at
             and self._compacted_index != applied_index
@@ -313,8 +313,7 @@ class StateCompactor:
         removed_bytes, (start, end) = self._machine.trimmed_history()
         try:
             state = self._directory.state
-            self._snapshots.run_exclusive(state.flush)
-            if self._directory.state is state and self._directory.slice_bytes():
+            if self._flush(state) and self._directory.slice_bytes():
                 self._snapshots.run_exclusive(partial(state.compact, start, end))
                 self._run_unless_replaced(state, state.compact_references)
         finally:
@@ -387,7 +386,8 @@ class StateCompactor:
         compact = state.rewrite if rewrite else state.compact
         removed_bytes, _ = self._machine.trimmed_history()
         is_purging = bool(self._machine.revocations)  # Such records count as removed already.
-        self._run_unless_replaced(state, state.flush)
+        if not self._flush(state):
+            return False
         start, is_complete = None, True
         while slice_bytes := self._directory.slice_bytes():
             if self._directory.state is not state:
@@ -401,6 +401,16 @@ class StateCompactor:
                 return is_complete
             start = end
         return False
+
+    def _flush(self, state: RocksState) -> bool:
+        """Flush the state; return False if that does not fit, or if the state was replaced."""
+
+        def flush_if_it_fits() -> bool:
+            if fits := self._directory.can_flush():
+                state.flush()
+            return fits
+
+        return bool(self._run_unless_replaced(state, flush_if_it_fits))
 
     def _collect_garbage(self, garbage: GarbagePolicy) -> bool:
         return self._relocate(garbage.choose(self._directory.state.blob_files()))

@@ -23,7 +23,6 @@ from anchor.event_loop import aligned_timers
 from anchor.node.recorders.timing import Histogram
 from anchor.replica.errors import Stopping
 from anchor.storage import CorruptionError, DiskFullError, StorageError
-from anchor.storage.errors import describe_full_disk
 from anchor.storage.log.rocks_log import max_log_bytes
 
 if TYPE_CHECKING:
@@ -131,7 +130,7 @@ class SnapshotManager:
             if newest and newest.last_included_index == self._raft.last_applied:
                 snapshot = self._find(newest)
             if snapshot is None:
-                self._check_space()
+                self._directory.check_flush_space()
                 started_at = time.monotonic()
                 self._before_taking()
                 snapshot = self._in_thread(self._directory.create_snapshot)
@@ -317,7 +316,7 @@ class SnapshotManager:
         A snapshot would pin all tables that compactions replace afterwards.
         """
         with self._lock:
-            self._check_space()
+            self._directory.check_flush_space()
             self._before_taking()
             metadata: SnapshotMetadata = self._directory.state_metadata()
             self._in_thread(self._directory.state.flush)
@@ -430,12 +429,6 @@ class SnapshotManager:
 
     def _is_in_demand(self) -> bool:
         return bool(self._retained_after) or time.monotonic() < self._demand_until
-
-    def _check_space(self) -> None:
-        """Raise DiskFullError if there is no space for the flush that starts a snapshot."""
-        if self._directory.free_bytes() < self._directory.disk.flush_reserve_bytes:
-            path = self._directory.path
-            raise DiskFullError(f"{path}: almost {describe_full_disk(path)}")
 
     def _wait_for_space(self, error: DiskFullError) -> None:
         if not self._disk_was_full:

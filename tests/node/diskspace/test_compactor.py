@@ -26,9 +26,10 @@ class FakeDisk:
         self.has_stopped_compacting = False
         self.now = 0.0
         self.log: list[str] = []
-        self.space = SimpleNamespace(is_full=True, needs_compaction=False)
+        self.space = SimpleNamespace(needs_compaction=True)
         self.directory = SimpleNamespace(
             slice_bytes=lambda: self.slices_that_fit and ORDINARY.slice_bytes,
+            can_flush=lambda: True,
             full_compaction_limit_bytes=lambda: self.spare_bytes,
             state=SimpleNamespace(
                 flush=lambda: None,
@@ -86,13 +87,12 @@ def test_compaction_is_due_only_after_new_entries_and_a_pause() -> None:
     disk.now += PAUSE_SECONDS
     assert not disk.compactor.is_due(5)
     assert disk.compactor.is_due(6)
-    disk.space.is_full = False
+    disk.space.needs_compaction = False
     assert not disk.compactor.is_due(6)
 
 
 def test_compaction_frees_the_dead_values_that_writes_wait_for() -> None:
     disk = FakeDisk()
-    disk.space.is_full, disk.space.needs_compaction = False, True
     disk.removed_bytes += 40
     assert disk.compactor.dead_blob_bytes() == 7 + 20
     assert disk.compactor.is_due(5)
@@ -165,13 +165,6 @@ def test_history_range_is_compacted_after_enough_history_was_removed() -> None:
     assert disk.log == ["flush", "compact"]
     disk.now += PAUSE_SECONDS
     assert not disk.compactor.is_history_due()
-
-
-def test_a_node_that_is_only_over_its_quota_does_not_compact() -> None:
-    """Dead data does not count against the quota, so a compaction would admit no write."""
-    disk = FakeDisk()
-    disk.space.is_full, disk.space.rejects_writes = False, True
-    assert not disk.compactor.is_due(5)
 
 
 def test_space_is_freed_again_after_the_keys_of_a_large_lease_are_purged() -> None:

@@ -82,3 +82,19 @@ def test_a_defragmentation_fails_while_the_disk_is_full(tmp_path, monkeypatch, p
         filling.unlink()
         assert node._reclaimer.reclaim_now(rewrite=True)
         assert not directory.log.rewrite() & directory.live_tables()
+
+
+def test_maintenance_starts_no_flush_on_a_full_disk(tmp_path):
+    """After a failed flush, RocksDB rejects all writes, and the node must restart."""
+    disk = tmp_path / "disk"
+    with small_disk(disk, 80), uncompacted_node(disk / "d") as node:
+        node.commit(encode_put(b"unflushed", os.urandom(VALUE_BYTES)))
+        with (disk / "filling").open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free)
+        assert not node._reclaimer.reclaim_now()
+        node._compactor.free_space(node.machine.applied_index)
+        node._compactor.compact_history_range()
+        with pytest.raises(DiskFullError, match="almost no space"):
+            node.directory.flushed_tables()
+        (disk / "filling").unlink()
+        assert node._reclaimer.reclaim_now()

@@ -36,6 +36,7 @@ class FakeDisk:
 
     def __init__(self) -> None:
         self.free = 100 * MIB
+        self.free_inodes = Inodes()
         self.used = self.table_bytes = 0
         self.after_compaction = 0
         self.ballast_left = self.ballast_bytes = 16 * MIB
@@ -52,7 +53,7 @@ class FakeDisk:
         return self.free
 
     def inodes(self) -> Inodes:
-        return Inodes()
+        return self.free_inodes
 
     def reserve_bytes(self) -> int:
         """Return the reserve for a disk without tables."""
@@ -100,6 +101,30 @@ class FakeDisk:
         if space._refill_greenlet is not None:
             with gevent.Timeout(10):
                 space._refill_greenlet.get()
+
+
+@pytest.mark.parametrize(
+    ("free", "inodes"), [(20 * MIB, Inodes()), (100 * MIB, Inodes(18, 37))], ids=["bytes", "inodes"]
+)
+def test_no_compaction_races_a_program_that_is_filling_the_disk(free: int, inodes: Inodes) -> None:
+    disk = FakeDisk()
+    space = disk.monitor()
+    disk.poll(space)
+    disk.free, disk.free_inodes = free, inodes
+    disk.poll(space)
+    assert (space.is_full, space.needs_compaction) == (True, False)
+    disk.poll(space)
+    assert space.needs_compaction
+
+
+def test_a_node_that_is_only_over_its_quota_does_not_compact() -> None:
+    """Dead data does not count against the quota, so a compaction would admit no write."""
+    disk = FakeDisk()
+    space = disk.monitor(quota_bytes=MIB)
+    disk.used = 2 * MIB
+    for _ in range(4):
+        disk.poll(space)
+        assert (space.rejects_writes, space.needs_compaction) == (True, False)
 
 
 def test_disk_is_full_below_the_reserve_and_recovers_with_hysteresis() -> None:
