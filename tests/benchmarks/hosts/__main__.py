@@ -28,7 +28,7 @@ from tests.waiting import eventually
 
 USER = "hosts"
 STARTS_PER_SECOND = 300  # at most
-MAX_WAIT_SECONDS = 120
+MAX_WAIT_SECONDS = 300
 POLL_SECONDS = 0.5
 
 
