@@ -253,7 +253,8 @@ class SnapshotManager:
                 if self._is_due():
                     self._compact()
                 self.limit_replay()
-                self._drop_prefix(at_least=self._thresholds.tail_entries // 2 + 1)
+                if self._directory.can_flush():
+                    self._drop_prefix(at_least=self._thresholds.tail_entries // 2 + 1)
                 if self._is_reclaim_due():
                     self._reclaim()
             except DiskFullError as error:

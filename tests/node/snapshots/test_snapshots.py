@@ -256,6 +256,20 @@ def test_no_snapshot_is_started_on_an_almost_full_disk(
         member.snapshots.take()
 
 
+def test_truncation_of_the_log_waits_for_the_space_of_its_flush(
+    member: Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    member.grow(50)
+    member.snapshots.take().release()
+    checks = []
+    with monkeypatch.context() as patch:
+        patch.setattr(member.directory, "free_bytes", lambda: 0)
+        patch.setattr(member.snapshots, "limit_replay", lambda: checks.append(None))
+        member.run_until(lambda: len(checks) >= 2)
+        assert member.first_index == 1
+    member.run_until(lambda: member.first_index == 41)
+
+
 def test_small_disk_needs_less_free_space_for_a_snapshot(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
