@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from anchor.fsm import StateMachine, encode_batch, revisions_suffix
+from anchor.fsm import Compact, StateMachine, encode_batch, encode_command, revisions_suffix
 from anchor.fsm.apply.batch import EntryKind
+from anchor.fsm.apply.history import MAX_TRIMMED_RECORDS
+from anchor.replica.replica import MAX_WORK_BYTES
 from tests.fsm.entries import command, delete, entry, put
 from tests.fsm.stores import DictStore
 
@@ -24,3 +26,12 @@ def test_apply_stops_after_the_entry_that_exceeds_the_limit() -> None:
     assert bounded.get(b"c") is not None
     assert len(bounded.apply(deletions[2:])) == 1
     assert (bounded.digest, bounded.work_bytes) == (unbounded.digest, unbounded.work_bytes)
+
+
+def test_one_compaction_of_many_small_records_uses_up_the_budget() -> None:
+    machine, last = StateMachine(DictStore()), 2 * MAX_TRIMMED_RECORDS
+    machine.apply([entry(1, EntryKind.COMMAND, encode_batch(0, 0, []) + revisions_suffix(1))])
+    machine.apply([command(index, put(b"k", b"v")) for index in range(2, last + 1)])
+    machine.max_apply_bytes = MAX_WORK_BYTES
+    batch = encode_batch(0, 0, [encode_command(Compact(machine.revision))])
+    assert len(machine.apply([entry(last + n, EntryKind.COMMAND, batch) for n in (1, 2)])) == 1

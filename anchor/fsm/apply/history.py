@@ -67,6 +67,9 @@ if TYPE_CHECKING:
 # The most history records, and bytes, that one Compact command removes.
 MAX_TRIMMED_RECORDS, MAX_TRIMMED_BYTES = 1000, 4 << 20
 
+# Removing even a small record takes up to 20 µs, so each counts as this much further work.
+TRIM_WORK_BYTES = 2 << 10
+
 # Since protocol 5, the changes of one author's large entry, such as an import, are split into
 # records of about this many. The log of a key reads a whole record for each of its changes.
 RECORD_CHANGES = 250
@@ -269,7 +272,7 @@ class StagedHistory:
         for last, key, record in _removable(items, self.compacted, command, now):
             if last > self.compacted and context.grace.has_protocol_5:
                 break
-            self.work_bytes += whole_bytes(record)
+            self.work_bytes += whole_bytes(record) + TRIM_WORK_BYTES
             self._remove(key, record)
             self.trimmed = last
             self.compacted = max(self.compacted, last)
