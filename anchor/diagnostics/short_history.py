@@ -88,7 +88,7 @@ def hide_unreadable_key(history: dict[str, Any] | None, may_read: Callable[[byte
 
 def _history_seconds(node: Node) -> float | None:
     """Return the age of the oldest change that can still be undone, if it is known."""
-    from anchor.client.history.points import Point  # noqa: PLC0415 - slows the start
+    from anchor.conventions.points import Point  # noqa: PLC0415 - slows the start
 
     state = node.store.state
     point = Point(min(state.compacted + 1, state.revision))

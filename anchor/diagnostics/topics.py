@@ -64,7 +64,7 @@ def _spare_revisions(store: Store, history: Compact) -> int | None:
 
     Such changes are kept only because they are among the most recent revisions.
     """
-    from anchor.client.history.points import Point  # noqa: PLC0415 - slows the start
+    from anchor.conventions.points import Point  # noqa: PLC0415 - slows the start
 
     retained = store.state.revision - store.state.compacted
     if not 0 < retained <= 2 * history.kept_revisions:

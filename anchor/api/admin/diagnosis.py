@@ -40,7 +40,7 @@ def get_findings(
     store: ApiStore, services: ServiceCounter, req: falcon.Request, resp: falcon.Response
 ) -> None:
     """Run the checks. With ``reports=true``, also return what they were given."""
-    for name in "diagnostics.doctor", "diagnostics.failed_rollouts", "client.history.points":
+    for name in "diagnostics.doctor", "diagnostics.failed_rollouts":
         import_in_thread(f"anchor.{name}")
     from anchor.diagnostics.doctor import examine  # noqa: PLC0415 - rare
     from anchor.diagnostics.failed_rollouts import find_failed_rollouts  # noqa: PLC0415 - rare

@@ -12,7 +12,7 @@ from anchor.api.http.target import parse_revision
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.client.history.points import Point
+    from anchor.conventions.points import Point
     from anchor.node.consistency import Consistency
     from anchor.node.store import Store
 
@@ -43,7 +43,7 @@ class Points:
         """Return the point in a parameter, or None if that is absent; raises Problem."""
         if name not in self._parameters:
             return None
-        from anchor.client.history import points  # noqa: PLC0415 - slows the start
+        from anchor.conventions import points  # noqa: PLC0415 - slows the start
 
         text = self._parameters[name].decode(errors="replace")
         try:

@@ -29,7 +29,7 @@ from anchor.cli.terminal.output import ERROR, OK, table, write_json
 from anchor.cli.terminal.progress import Progress
 from anchor.client import Entry
 from anchor.client.entries import logged_change_in
-from anchor.client.history.points import CLOCK_SKEW_MS
+from anchor.conventions.points import CLOCK_SKEW_MS
 from anchor.conventions.text import counted, printable
 from anchor.fsm import KEY_PREFIX, decode_value, export_entries, prefix_end
 from anchor.fsm.encoding.records import expires
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from anchor.backup.replay.verify import Report
     from anchor.cli.remote.history import ArchiveOptions, LogQuery
     from anchor.client import HistoryChange
-    from anchor.client.history.points import Point
+    from anchor.conventions.points import Point
     from anchor.fsm.queries import LoggedChange
     from anchor.settings import Settings
 

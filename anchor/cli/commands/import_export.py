@@ -58,8 +58,8 @@ from anchor.cli.undo.plan import PlanFileError
 from anchor.cli.undo.planned_import import import_changes
 from anchor.cli.undo.runs import UndoableRun
 from anchor.client import Client, ClientError, PreconditionFailed, Refused
-from anchor.client.history.points import Point
 from anchor.conventions.effects import Effect
+from anchor.conventions.points import Point
 from anchor.conventions.text import counted, printable
 from anchor.delivery.files import render, write_files
 from anchor.delivery.target import DeliveryError

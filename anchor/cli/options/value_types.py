@@ -312,7 +312,7 @@ def revision(text: str) -> int:
 
 def point(text: str) -> object:
     """Parse a point in history into a ``Point``."""
-    from anchor.client.history.points import parse_point  # noqa: PLC0415 - imports the client
+    from anchor.conventions.points import parse_point  # noqa: PLC0415 - slows the start
 
     return parse_point(text)
 
@@ -375,7 +375,7 @@ def cluster_id(text: str) -> str:
 
 def restore_point(text: str) -> object:
     """Parse a ``Point``. A future time passes, so that its error can give the archive's range."""
-    from anchor.client.history.points import parse_point  # noqa: PLC0415 - imports the client
+    from anchor.conventions.points import parse_point  # noqa: PLC0415 - slows the start
 
     return parse_point(text, now_ms=_END_OF_TIME_MS)
 

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from anchor.client import Client, HistoryChange
-    from anchor.client.history.points import Point
+    from anchor.conventions.points import Point
     from anchor.reports.lines import Line
 
 RESTRICTED_NOTE = "only the keys that you may read are shown"

@@ -37,7 +37,7 @@ from anchor.security.permissions import is_single_key
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from anchor.client.history.points import Point
+    from anchor.conventions.points import Point
     from anchor.event_loop.request_trace import Requester
     from anchor.fsm import KeyRange, KeyValue, ListQuery, SessionInfo, Transaction
     from anchor.fsm.queries import Difference, LoggedChange

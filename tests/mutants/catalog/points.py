@@ -8,7 +8,7 @@ POINTS = (
     Mutant(
         "repeated-local-time-is-guessed",
         "a local time that occurs twice is read as the first, so a restore can be an hour off",
-        "client/history/points.py",
+        "conventions/points.py",
         "if len(exact) == 1:",
         "if exact:",
         Tested(

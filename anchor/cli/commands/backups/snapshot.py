@@ -42,7 +42,7 @@ from anchor.settings import S3_SCHEME, Settings
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.client.history.points import Point
+    from anchor.conventions.points import Point
 
 RESTORE_OPTIONS = (
     Option("to", "POINT", value_types.restore_point, OWN,

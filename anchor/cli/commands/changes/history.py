@@ -25,7 +25,7 @@ from anchor.cli.remote.history import (
 )
 from anchor.cli.terminal.errors import print_note
 from anchor.cli.terminal.output import OK
-from anchor.client.history.points import format_time
+from anchor.conventions.points import format_time
 from anchor.conventions.text import counted, printable
 from anchor.reports.lines import Style, show_key
 

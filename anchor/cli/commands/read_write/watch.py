@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.client.history.points import Point
+    from anchor.conventions.points import Point
 
 SINCE_OPTION = point_option("since", "start after this point in history (default: now)")
 
