@@ -105,7 +105,7 @@ class StagedHistory:
         self.first_revision = 0  # the first revision, if these entries enabled revisions
         self.was_bumped = False
         self.revoked_at = 0  # the last revision at which these entries ended a large session
-        self.work_bytes = 0  # of the records that these entries replaced, deleted or compacted
+        self.work_bytes = 0  # the cost of the records that were replaced, deleted or compacted
         self.released_revision = 0  # the last change that has lost the body of its previous record
         # The changes of each entry that made any, with the approximate size of their records.
         self.recent: list[tuple[list[Change], int]] = []
