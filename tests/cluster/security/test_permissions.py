@@ -212,6 +212,14 @@ def test_the_history_is_paged_across_nodes_and_limited_to_readable_keys(cluster)
         assert status == 200, body
         return json.loads(body)
 
+    def get_all(nodes, target, field):
+        """Follow the cursor. A page has a time limit, so even the first one may be empty."""
+        items, after, turns = [], "", cycle(nodes)
+        while after is not None:
+            page = get(next(turns), f"{target}&after={after}")
+            items, after = items + page[field], page["next"]
+        return items
+
     since = get(first, "/revision")["revision"]
     assert request_as(first, token, "PUT", "/kv/past/flag", "1") == 200
     between = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
@@ -223,15 +231,12 @@ def test_the_history_is_paged_across_nodes_and_limited_to_readable_keys(cluster)
     assert first.request("DELETE", f"/sessions/{session}")[0] == 200
     assert request_as(first, token, "DELETE", "/kv/past/flag") == 200
 
-    changes, after, nodes = [], "", cycle(cluster.nodes)
-    while after is not None:
-        page = get(next(nodes), f"/history?since={since}&readable=true&limit=500&after={after}")
-        changes, after = changes + page["changes"], page["next"]
+    changes = get_all(cluster.nodes, f"/history?since={since}&readable=true&limit=500", "changes")
     assert Counter(each["type"] for each in changes) == {"put": 1201, "expire": 1200, "delete": 1}
     assert changes[0]["author"] == changes[-1]["author"] == "historian"
     for node in cluster.nodes:
-        assert len(get(node, "/history?key=past/flag&since=1h")["changes"]) == 2
+        assert len(get_all([node], "/history?key=past/flag&since=1h", "changes")) == 2
         assert get(node, f"/kv/past/flag?at={between}") == 1
-        (difference,) = get(node, f"/diff?prefix=past/&from={between}")["differences"]
+        (difference,) = get_all([node], f"/diff?prefix=past/&from={between}", "differences")
         assert (difference["type"], difference["old"]["value"]) == ("removed", "1")
         assert request_as(node, token, "GET", "/history?prefix=pas") == 403
