@@ -67,7 +67,7 @@ if TYPE_CHECKING:
 # The most history records, and bytes, that one Compact command removes.
 MAX_TRIMMED_RECORDS, MAX_TRIMMED_BYTES = 1000, 4 << 20
 
-# Removing even a small record takes up to 20 µs, so each counts as this much further work.
+# Removing even a small record takes about 20 µs, so each counts as this much further work.
 TRIM_WORK_BYTES = 2 << 10
 
 # Since protocol 5, the changes of one author's large entry, such as an import, are split into
