@@ -7,6 +7,7 @@ not run. So it is queued here first.
 from __future__ import annotations
 
 from collections import deque
+from math import ceil
 from time import monotonic
 from typing import TYPE_CHECKING, Any, TypeAlias
 
@@ -86,6 +87,9 @@ def mark_sent(waiters: Sequence[object]) -> None:
 class CompletionQueue:
     """Passes completions to ``deliver`` in chunks, in order.
 
+    A chunk cannot be interrupted, and a renewal waits for one in each of several loop iterations.
+    So chunks shrink while completions are slow or large, and then grow again gradually.
+
     ``deliver`` calls their callbacks with ``notify``, and returns the bytes that it has read.
     ``split`` takes the times at which a request was started, sent and decided.
     """
@@ -128,9 +132,15 @@ class CompletionQueue:
                 else:
                     chunk = [queue.popleft() for _ in range(self._chunk_size)]
                 extra = self._deliver(chunk) // BYTES_PER_COMPLETION
-                self._chunk_size = 1 if extra >= len(chunk) else CHUNK_SIZE  # large: one by one
+                began, now = now, monotonic()
+                if extra >= len(chunk):  # large values
+                    self._chunk_size = 1
+                elif now - began > MAX_ITERATION_SECONDS:
+                    self._chunk_size = ceil(len(chunk) * MAX_ITERATION_SECONDS / (now - began))
+                elif self._chunk_size < CHUNK_SIZE:
+                    self._chunk_size += 1
                 delivered += len(chunk) + extra
-                if queue and monotonic() > ends_at:
+                if now > ends_at:
                     break
         finally:
             delivery.clear()

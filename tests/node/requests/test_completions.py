@@ -7,9 +7,11 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
+from anchor.node.requests import completions
 from anchor.node.requests.completions import (
     BYTES_PER_COMPLETION,
     CHUNK_SIZE,
+    MAX_ITERATION_SECONDS,
     PendingRequest,
 )
 from anchor.node.requests.request import Write
@@ -44,12 +46,22 @@ def test_a_failing_callback_affects_no_other(caplog: pytest.LogCaptureFixture) -
 
 
 @pytest.mark.parametrize(
-    ("value_bytes", "chunk_sizes"),
-    [(1, [CHUNK_SIZE] * 5 + [3]), (BYTES_PER_COMPLETION, [CHUNK_SIZE, 1, 1, 1])],
+    ("value_bytes", "slow_count", "chunk_sizes"),
+    [
+        (1, 0, [CHUNK_SIZE] * 5 + [3]),
+        (BYTES_PER_COMPLETION, 0, [CHUNK_SIZE, 1, 1, 1]),
+        (1, CHUNK_SIZE + 2, [CHUNK_SIZE, 1, 1, *range(1, CHUNK_SIZE), CHUNK_SIZE, CHUNK_SIZE]),
+    ],
 )
-def test_large_values_are_delivered_one_by_one(value_bytes: int, chunk_sizes: list[int]) -> None:
+def test_chunks_shrink_for_large_or_slow_completions(
+    monkeypatch, value_bytes, slow_count, chunk_sizes
+):
     sizes: list[int] = []
     outcomes: list[int] = []
+    slow_seconds = 2 * MAX_ITERATION_SECONDS
+    monkeypatch.setattr(
+        completions, "monotonic", lambda: min(len(outcomes), slow_count) * slow_seconds
+    )
 
     def deliver(chunk: list[Completion]) -> int:
         sizes.append(len(chunk))
