@@ -419,7 +419,7 @@ class _Hedging:
                     raise TimeoutError
                 if clock() >= hedge_at and original in self._pending:
                     self._pool.distrust(self._endpoint, clock() - silence / 2)
-                    if await on_silence() and not await original.wait_readable(0):
+                    if await _needs_copy(original, on_silence):
                         copies = copies if len(self._pending) > 1 else 0  # those still unanswered
                         copies += await self._send_copy()
                     # The intervals grow, because each copy adds to the load of a slow node.
@@ -483,6 +483,16 @@ class _Hedging:
         self._pending.remove(connection)
         self._errors.add(error)
         connection.close()
+
+
+async def _needs_copy(original: Connection, on_silence: Callable[[], Awaitable[bool]]) -> bool:
+    """Return or raise what ``on_silence`` does, unless the response has arrived meanwhile."""
+    try:
+        return await on_silence() and not await original.wait_readable(0)
+    except ConnectionBroken:
+        if await original.wait_readable(0):  # A busy node serves its established connections first.
+            return False
+        raise
 
 
 @contextlib.contextmanager

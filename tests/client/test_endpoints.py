@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from threading import Event
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -208,6 +209,26 @@ def test_hanging_discovery_does_not_fail_the_call(monkeypatch: pytest.MonkeyPatc
             client.put("k", b"2")
         assert watch.seconds < 5
         assert client.get("k") == b"2"
+
+
+def test_a_response_that_arrives_during_a_failing_liveness_check_is_used(monkeypatch):
+    monkeypatch.setattr("anchor.client.connections.SILENCE_SECONDS", 0.01)
+    monkeypatch.setattr("anchor.client.core.retry.DISCOVERY_TIMEOUT_SECONDS", 2)
+    checked = Event()
+
+    def script(seen):
+        if seen.target == "/status":
+            checked.set()
+            return Act.HANG
+        checked.wait(60)
+        return Reply(200, b"late")
+
+    with (
+        FakeNode(script) as busy,
+        FakeNode(Reply(200, b"repeated")) as other,
+        Client([busy.endpoint, other.endpoint], timeout=60, sessions=False) as client,
+    ):
+        assert client.get("k") == b"late"
 
 
 def test_failed_discovery_is_repeated_soon_and_then_less_often() -> None:
