@@ -439,6 +439,8 @@ class WatchHub:
 
     def _send(self) -> None:
         """Encode and deliver in order for ``SENDING_SECONDS``, and continue after the next poll."""
+        if self._is_sending_later:
+            return  # Otherwise each caller would add its own time to this iteration.
         deadline = self._clock() + SENDING_SECONDS
         while self._deliveries:
             self._steps = self._steps or self._deliver(self._deliveries[0])

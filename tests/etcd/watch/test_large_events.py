@@ -210,6 +210,18 @@ def test_timers_run_while_a_large_transaction_is_encoded(
 
 
 @pytest.mark.usefixtures("one_step_at_a_time")
+def test_further_dispatches_do_not_lengthen_an_iteration(node):
+    subscribers = [Recorder() for _ in range(50)]
+    for subscriber in subscribers:
+        node.watches.subscribe(subscriber, EVERYTHING, EventFormat(), node.state.revision)
+    for _ in range(10):
+        node.put(b"k")
+        node.watches.sweep()
+    assert sum(bool(each.revisions) for each in subscribers) <= 1
+    run_until(lambda: subscribers[-1].revisions[-1:] == [node.state.revision])
+
+
+@pytest.mark.usefixtures("one_step_at_a_time")
 def test_changes_are_merged_while_a_delivery_is_under_way(node: MemoryNode) -> None:
     """A subscriber that joins meanwhile gets only the changes after its own revision."""
     subscribers, late = [Recorder() for _ in range(50)], Recorder()
