@@ -12,6 +12,7 @@ import pytest
 
 from anchor.api.kv.transactions import get_result
 from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.error_mapping import error_after_write
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.gateway.encoding import encode_large_response, encode_response
 from anchor.etcd.responses import large, sorting
@@ -328,6 +329,28 @@ def test_connections_take_turns_and_cancelled_requests_leave_the_queue(
     assert isinstance(last.get(), pb.RangeResponse)
     assert sum(each.dead for each in many) == 1
     assert all(isinstance(each.get(), pb.RangeResponse) for each in many)
+
+
+def test_a_cancelled_transaction_skips_its_remaining_reads(service, monkeypatch):
+    """Its write stays, so the error must not invite a retry."""
+    client, yields = _Client(), []
+
+    def cancel_during_yield(_):
+        client.is_gone = True
+        yields.append(None)
+        return True
+
+    def run():
+        current_requester.set(client)
+        operations = [{"request_put": {"key": b"k"}}, *[{"request_range": {"key": b"k"}}] * 30]
+        with pytest.raises(EtcdError) as raised:
+            service.txn(pb.TxnRequest(success=operations))
+        return raised.value
+
+    monkeypatch.setattr(yielding.Yielder, "maybe_yield", cancel_during_yield)
+    assert gevent.spawn(run).get().text == error_after_write().text
+    assert len(yields) == 1
+    assert service.range(pb.RangeRequest(key=b"k")).count == 1
 
 
 def test_a_cancelled_request_ends_its_scan(

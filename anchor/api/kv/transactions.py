@@ -285,7 +285,7 @@ def get_result(
     if context is None:
         entry = store.reads.get_as_of(key, revision)
     else:
-        context.yielder.maybe_yield()
+        context.maybe_yield()
         large = LargeGet(store, key, revision, context)
         entry = large.read()
         if entry is not None:

@@ -166,7 +166,7 @@ def _windows(source: WindowSource, key_range: KeyRange, keys: int) -> Iterator[R
             yield from reversed(held)
             keys *= 2 if 2 * size_bytes < MAX_WINDOW_BYTES else 1
         end = first
-        source.context.yielder.maybe_yield()
+        source.context.maybe_yield()
 
 
 def _one_by_one(source: WindowSource, window: KeyRange) -> Iterator[Record]:

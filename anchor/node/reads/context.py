@@ -129,7 +129,12 @@ class ReadContext:
             held = self._share[1] if self._budget is not None and self._share is not None else 0
             if size > held + held // 8:  # A value that has barely grown does not queue again.
                 self._acquire(CACHE_BYTES, size)
-        self.yielder.maybe_yield()
+        self.maybe_yield()
+
+    def maybe_yield(self) -> None:
+        """Let other requests run. Raises RequestTimeout if the client has given up meanwhile."""
+        if self.yielder.maybe_yield():
+            self.check_cancelled()
 
     def restart(self) -> None:
         """Forget what was read but keep the budget, so that the request can read again."""
