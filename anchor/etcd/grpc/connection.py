@@ -27,6 +27,7 @@ from anchor.etcd.errors import Code
 from anchor.etcd.grpc.call import KEEP_ALIVE, NEVER
 from anchor.etcd.grpc.flow_control import CONNECTION_WINDOW, STREAM_WINDOW, ReceiveFlowControl
 from anchor.etcd.grpc.frames import MAX_HEADER_BYTES, parse_request_headers
+from anchor.etcd.grpc.read_turns import BEHIND_SECONDS
 from anchor.etcd.grpc.request_body import MAX_REQUEST_BYTES, TOO_LARGE
 from anchor.etcd.grpc.writer import ResponseMemory
 from anchor.event_loop.yielding import MIN_SLEEP_SECONDS, YIELD_INTERVAL_SECONDS
@@ -92,7 +93,8 @@ class Connection(ReceiveFlowControl):
         self._server = server
         self._refusals = 0
         self._closed = Event()
-        self.slice_started_at = self._slice_ends_at = 0.0  # on the monotonic clock
+        self.received_at = self._slice_ends_at = 0.0  # on the monotonic clock
+        self.is_behind = False  # whether the frames that are being processed have waited long
         loop = get_hub().loop
         self._readable = loop.io(client.socket.fileno(), _READ)
         self._resume_timer = loop.timer(MIN_SLEEP_SECONDS)
@@ -240,7 +242,10 @@ class Connection(ReceiveFlowControl):
             self._pings.hurry()
         self.resources.active_connections.add(self)
         self._is_corked = True
-        self.slice_started_at = now = monotonic()
+        now = monotonic()
+        if data:
+            self.received_at = now
+        self.is_behind = now - self.received_at > BEHIND_SECONDS
         self._slice_ends_at = now + YIELD_INTERVAL_SECONDS
         try:
             if not http.receive(data, self._should_pause) and not self.is_closed:
@@ -258,7 +263,7 @@ class Connection(ReceiveFlowControl):
         self.received_bytes += window - http.receive_window
         if http.receive_window < CONNECTION_WINDOW // 2:
             http.open_window(None, CONNECTION_WINDOW - http.receive_window)
-        self._is_corked = False
+        self._is_corked = self.is_behind = False
         if self._output:
             self.client.flush_soon(self)
 

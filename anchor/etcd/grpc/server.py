@@ -214,7 +214,7 @@ class GrpcServer:
         # The clock lags by up to one sweep, so leave a margin: the client times out first.
         deadline = NEVER if timeout is None else self.now + timeout + 2 * SWEEP_SECONDS
         call = Call(handler, deadline, head.requires_leader, head.token, head.history_message)
-        call.started_at, call.timeout_seconds = connection.slice_started_at, timeout
+        call.started_at, call.timeout_seconds = connection.received_at, timeout
         if not head.is_ordinary:
             call.assembler = RequestBody(head.content_length, head.encoding)
         connection.add_call(call, stream_id)
@@ -247,9 +247,7 @@ class GrpcServer:
         if (
             self.admission.is_active
             and name in ALWAYS_ORDINARY_CALLS
-            and self.admission.try_refuse(
-                client.name, (connection, name), _ORDINARY, connection.slice_started_at
-            )
+            and self.admission.try_refuse(client.name, (connection, name), _ORDINARY, monotonic())
         ):
             connection.has_refused_calls = True
             return TOO_MANY
@@ -295,7 +293,9 @@ class GrpcServer:
         now = monotonic()
         # A large request may have used up its time in the queues for memory.
         is_late = call.is_dispatched and now > latest_start(call.started_at, call.timeout_seconds)
-        if not is_late and self.admission.try_start(call, now):
+        # Queueing a call is quicker than starting it. Otherwise a backlog could stay unread, along
+        # with its cancellations and the client's renewals, and nothing would be refused.
+        if not (is_late or connection.is_behind) and self.admission.try_start(call, now):
             self._start(connection, call, message)
             return
         call.message = message
