@@ -13,6 +13,7 @@ from collections import Counter
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
+from anchor.conventions.points import Point
 from anchor.event_loop.yielding import yield_fairly
 from anchor.fsm import KEY_PREFIX
 from anchor.fsm.encoding.records import HISTORY_PREFIX
@@ -88,8 +89,6 @@ def hide_unreadable_key(history: dict[str, Any] | None, may_read: Callable[[byte
 
 def _history_seconds(node: Node) -> float | None:
     """Return the age of the oldest change that can still be undone, if it is known."""
-    from anchor.conventions.points import Point  # noqa: PLC0415 - slows the start
-
     state = node.store.state
     point = Point(min(state.compacted + 1, state.revision))
     try:

@@ -6,6 +6,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
+from anchor.conventions.points import Point
 from anchor.diagnostics.report import TOPIC, Reporter
 from anchor.diagnostics.short_history import describe_short_history
 from anchor.node.consistency import Consistency
@@ -64,8 +65,6 @@ def _spare_revisions(store: Store, history: Compact) -> int | None:
 
     Such changes are kept only because they are among the most recent revisions.
     """
-    from anchor.conventions.points import Point  # noqa: PLC0415 - slows the start
-
     retained = store.state.revision - store.state.compacted
     if not 0 < retained <= 2 * history.kept_revisions:
         return None

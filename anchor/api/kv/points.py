@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 from anchor.api.http.responses import bad_request
 from anchor.api.http.revision_header import require_revisions
 from anchor.api.http.target import parse_revision
+from anchor.conventions.points import Point, parse_point
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.conventions.points import Point
     from anchor.node.consistency import Consistency
     from anchor.node.store import Store
 
@@ -43,19 +43,15 @@ class Points:
         """Return the point in a parameter, or None if that is absent; raises Problem."""
         if name not in self._parameters:
             return None
-        from anchor.conventions import points  # noqa: PLC0415 - slows the start
-
         text = self._parameters[name].decode(errors="replace")
         try:
-            point = points.parse_point(text, _END_OF_TIME_MS)
+            point = parse_point(text, _END_OF_TIME_MS)
         except ValueError as error:
             raise bad_request(f"{name}={text[:64]!r}: {error}") from None
         if point.revision is not None:
             return point
         absolute = (
-            point
-            if point.age_ms is None
-            else points.Point(time_us=self._now_us - 1000 * point.age_ms)
+            point if point.age_ms is None else Point(time_us=self._now_us - 1000 * point.age_ms)
         )
         self._readings.append(f"{name}={absolute}")
         return absolute if point.age_ms else point  # "now" holds even if this clock is behind

@@ -330,7 +330,8 @@ def encode_range(
     has_history = False
     while start < end and not 0 < limit <= count:
         if context.snapshot is not None:
-            context.maybe_yield()
+            if context.yielder.maybe_yield():
+                context.check_cancelled()
         elif (
             count > reads.MAX_RANGE_KEYS
             or size_bytes > _MAX_BYTES_AT_ONCE

@@ -8,6 +8,7 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
+from anchor.conventions.points import CLOCK_SKEW_MS, Point
 from anchor.fsm import Timeline
 from anchor.fsm.encoding.records import expires
 from anchor.fsm.queries import ChangesQuery, DifferencesQuery, read_changes, read_differences
@@ -16,7 +17,6 @@ from anchor.replica.errors import BeforeHistory, FutureRevision, NoTimes, Revers
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from anchor.conventions.points import Point
     from anchor.fsm import KeyRange
     from anchor.fsm.queries import Difference, HistorySource, LoggedChange, Position
     from anchor.replica.errors import NodeError
@@ -84,9 +84,7 @@ class ResolvedPoint(NamedTuple):
 
 def time_text(time_ms: float | None) -> str | None:
     """Format a Unix time for a response."""
-    from anchor.conventions import points  # noqa: PLC0415 - slows the start
-
-    return None if time_ms is None else str(points.Point(time_us=1000 * int(time_ms)))
+    return None if time_ms is None else str(Point(time_us=1000 * int(time_ms)))
 
 
 def permanent_changes(
@@ -174,8 +172,6 @@ class HistoryView:
         return Timeline(self._source, self._now_ms, leader_now_ms=self._leader_now_ms)
 
     def _is_ahead(self, point: Point) -> bool:
-        from anchor.conventions.points import CLOCK_SKEW_MS  # noqa: PLC0415 - slows the start
-
         return (
             point.time_ms is not None and point.time_ms > self._timeline.newest_ms + CLOCK_SKEW_MS
         )
