@@ -114,7 +114,7 @@ class StateMachine(KeyReader):
     def __init__(self, store: StateStore, entries_per_write: int = 1) -> None:
         self._entries_per_write = entries_per_write
         self._staged_type: Callable[..., StagedEntries] = StagedEntries
-        # The bytes of payloads and of replaced or compacted records that ``apply`` has processed.
+        # The cost of all applied entries: their payloads, and the records replaced or compacted.
         self.work_bytes = 0
         self.purge_steps = 0  # how often revoked keys have been purged
         # ``apply`` stops after the entry with which it has replaced or compacted more than this.
