@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 PROGRESS_SECONDS = 5.0
 """Watchers receive a progress notification after this long without a change."""
 
-SENDING_SECONDS = 0.002  # per loop iteration; a thousand watchers may receive a large value
+SENDING_SECONDS = 0.004  # per loop iteration; a thousand watchers may receive a large value
 
 PAUSE_SECONDS = 0.0003  # between two dispatches, per watcher that the first one served
 MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.002, 0.01  # a shorter pause is skipped
@@ -193,9 +193,15 @@ class WatchHub:
         """Whether subscriptions are subject to permission checks."""
         return False
 
-    def __init__(self, machine: StateMachine, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self,
+        machine: StateMachine,
+        clock: Callable[[], float] = time.monotonic,
+        call_later: Callable[[float, Callable[[], None]], object] = _call_later,
+    ) -> None:
         self._machine = machine
         self._clock = clock
+        self._call_later = call_later
         self.revision = machine.revision  # changes up to here are queued or delivered
         self._groups: dict[tuple[WatchScope, WatchFormat], _Group] = {}
         self._by_key: dict[bytes, dict[_Group, None]] = {}
@@ -370,7 +376,7 @@ class WatchHub:
             if pause_seconds <= 0:
                 get_hub().loop.run_callback(self._dispatch_and_pause)
             else:
-                _call_later(pause_seconds, self._dispatch_and_pause)
+                self._call_later(pause_seconds, self._dispatch_and_pause)
 
     def _dispatch_and_pause(self) -> None:
         self._is_dispatch_scheduled = False
@@ -463,7 +469,7 @@ class WatchHub:
 
         if not self._is_sending_later:
             self._is_sending_later = True
-            _call_later(MIN_SLEEP_SECONDS, resume)
+            self._call_later(MIN_SLEEP_SECONDS, resume)
 
     def _deliver(self, delivery: _Delivery) -> Iterator[None]:
         """Encode the payloads and give them to the group's watchers. Yields after each step."""
@@ -513,7 +519,7 @@ class WatchHub:
         if len(list(islice(self._dropping[0], DROP_STEP_WATCHERS))) < DROP_STEP_WATCHERS:
             self._dropping.popleft()
         if self._dropping:
-            _call_later(MIN_SLEEP_SECONDS, self._continue_dropping)
+            self._call_later(MIN_SLEEP_SECONDS, self._continue_dropping)
 
     def sweep(self) -> None:
         """Send progress notifications to idle groups. Call periodically."""

@@ -14,7 +14,6 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.grpc import GrpcServer
 from anchor.etcd.services.watch import WatchService
-from anchor.node.watch import fan_out
 from tests.etcd.grpc import slow_clients
 from tests.etcd.grpc.accounting import admit_all, discarding
 from tests.etcd.grpc.raw_client import DATA, END_HEADERS, HEADERS, WATCH, frame
@@ -118,7 +117,9 @@ def test_changes_are_batched_only_for_many_watchers(
 ) -> None:
     timers = []
     node.watches._clock = lambda: 1.0
-    monkeypatch.setattr(fan_out, "_call_later", lambda _seconds, callback: timers.append(callback))
+    monkeypatch.setattr(
+        node.watches, "_call_later", lambda _seconds, callback: timers.append(callback)
+    )
     with watching(node, 1 << 30, streams=1, per_stream=count) as watches:
         for _ in range(3):
             node.put(b"k")

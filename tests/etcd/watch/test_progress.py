@@ -135,7 +135,7 @@ def test_watches_that_are_dropped_in_steps_miss_no_event(node, service, monkeypa
             client.create(key)
             client.created()
         with monkeypatch.context() as patch:
-            patch.setattr(fan_out, "_call_later", lambda _seconds, step: steps.append(step))
+            patch.setattr(node.watches, "_call_later", lambda _seconds, step: steps.append(step))
             if cause == "no leader":
                 node.watches.cancel_all(NoLeader("none is known"))
                 node.watches.resume()

@@ -165,7 +165,11 @@ class Node(Machine):
         self._committed, self._role = 0, (Role.FOLLOWER, 0)  # as last traced
         machine = ObservedStateMachine(self.disk.state, entries_per_write=1 + self.start_count % 6)
         machine.observer = self._on_applied
-        self.watches = WatchHub(machine, self._read_clock)
+        self.watches = WatchHub(
+            machine,
+            self._read_clock,
+            lambda seconds, step: self.after(max(1000 * seconds, CLOCK_READ_MS), step),
+        )
         self._is_notify_scheduled = False
         first, last = self.disk.first_index(), self.disk.last_index()
         is_contiguous = (
