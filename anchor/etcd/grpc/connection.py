@@ -348,7 +348,7 @@ class Connection(ReceiveFlowControl):
             self.finish(call, Code.INTERNAL, "a call without a request")
         else:
             message, call.message = call.message, None
-            call.upload_seconds += monotonic() - call.started_at
+            call.upload_seconds += self.received_at - call.started_at
             call.message_deadline = NEVER
             if isinstance(message, Compressed):
                 self.submit_compressed(call, message)
