@@ -54,6 +54,11 @@ class FairLock:
     def __init__(self) -> None:
         self._queue: OrderedDict[Event, None] = OrderedDict()
 
+    @property
+    def tasks(self) -> int:
+        """The number of tasks that hold the lock or wait for it."""
+        return len(self._queue)
+
     def __enter__(self) -> None:
         turn = Event()
         self._queue[turn] = None
@@ -84,6 +89,11 @@ def yield_fairly() -> None:
     """
     with _yield_turn:
         yield_to_loop()
+
+
+def waiting_tasks() -> int:
+    """Return how many long tasks wait in ``Yielder.maybe_yield``."""
+    return _idle_turn.tasks
 
 
 def _await_idle_loop() -> None:

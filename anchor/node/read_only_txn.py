@@ -93,7 +93,7 @@ class _Evaluation:
                 raise AbortError(AbortReason.COMPACTED)
 
     def _holds(self, comparison: Comparison) -> bool:
-        self._context.yielder.maybe_yield()
+        self._context.maybe_yield()
         key_range, is_empty = key_range_of(comparison.key, comparison.range_end), True
         for _, record in self._store.reads.scan(key_range, self._revision, self._context).read():
             is_empty = False

@@ -347,6 +347,7 @@ def test_a_cancelled_transaction_skips_its_remaining_reads(service, monkeypatch)
             service.txn(pb.TxnRequest(success=operations))
         return raised.value
 
+    monkeypatch.setattr("anchor.node.requests.cancellation.MIN_WAIT_SECONDS", 0)
     monkeypatch.setattr(yielding.Yielder, "maybe_yield", cancel_during_yield)
     assert gevent.spawn(run).get().text == error_after_write().text
     assert len(yields) == 1

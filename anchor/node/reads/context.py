@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.event_loop.budget import ReclaimingBudget
 from anchor.event_loop.request_trace import Requester, current_requester
-from anchor.event_loop.yielding import Yielder
+from anchor.event_loop.yielding import Yielder, waiting_tasks
+from anchor.node.requests.cancellation import CLIENT_GONE, has_client_gone
 from anchor.replica.errors import RequestTimeout
 from anchor.system.cgroup_limits import memory_bytes
 
@@ -16,7 +17,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from types import TracebackType
 
-    from anchor.event_loop.request_trace import Requester
     from anchor.node.reads.snapshot import ReadSnapshot
 
 INLINE_BYTES = 64 << 10
@@ -46,7 +46,7 @@ SPARE_BYTES = ReclaimingBudget(min(memory_bytes() // 32, 64 << 20))
 def check_cancelled(requester: Requester | None, *, others_wait: bool) -> None:
     """Raise RequestTimeout if the client of a request has given up."""
     if requester is not None and requester.has_cancelled(others_wait=others_wait):
-        raise RequestTimeout("the client cancelled the request or closed its connection")
+        raise RequestTimeout(CLIENT_GONE)
 
 
 @dataclass(slots=True, weakref_slot=True, eq=False, repr=False)
@@ -66,6 +66,7 @@ class ReadContext:
     yielder: Yielder = field(default_factory=Yielder)
     waits: int = 0  # how often it has waited for a budget, and lost its cache
     requester: Requester | None = field(default_factory=current_requester.get)
+    _started_at: float = field(default_factory=time.monotonic)
     _budget: ReclaimingBudget | None = None
     _share: tuple[ReclaimingBudget, int] | None = None  # what it holds, or held until suspended
     _has_resumed: bool = False
@@ -134,7 +135,9 @@ class ReadContext:
     def maybe_yield(self) -> None:
         """Let other requests run. Raises RequestTimeout if the client has given up meanwhile."""
         if self.yielder.maybe_yield():
-            self.check_cancelled()
+            seconds = time.monotonic() - self._started_at
+            if has_client_gone(self.requester, seconds, waiting_tasks()):
+                raise RequestTimeout(CLIENT_GONE)
 
     def restart(self) -> None:
         """Forget what was read but keep the budget, so that the request can read again."""

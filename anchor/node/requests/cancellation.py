@@ -14,6 +14,8 @@ from anchor.fsm.transaction import contains
 if TYPE_CHECKING:
     from anchor.event_loop.request_trace import Requester
 
+CLIENT_GONE = "the client cancelled the request or closed its connection"
+
 MIN_WAIT_SECONDS = 0.1
 """A younger request is not checked, because that takes a system call for HTTP."""
 

@@ -51,7 +51,6 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.node")
 
 _STALE, _LEASE = Consistency.STALE, Consistency.LEASE
-_CLIENT_GONE = "the client cancelled the request or closed its connection"
 # One iteration of the event loop can read a renewal from each connection. Responses must keep up.
 _RENEWALS_PER_ITERATION = 1000
 
@@ -153,7 +152,7 @@ class RequestPipeline:
             # The write queue rejects outdated authorizations, but this write was not in it.
             raise PermissionsChanged("permissions changed meanwhile")
         if _is_abandoned(request, time.monotonic() - pending.started_at, 1):
-            raise RequestTimeout(_CLIENT_GONE)
+            raise RequestTimeout(cancellation.CLIENT_GONE)
         self._admit_write(request, pending)
 
     def _admit_write(self, request: WriteRequest, pending: PendingRequest) -> None:
@@ -195,7 +194,7 @@ class RequestPipeline:
                 # Only a transaction's response is expensive. A cancelled Lock needs its put's.
                 is_late_txn = seconds >= cancellation.MIN_WAIT_SECONDS and type(request) is Txn
                 if is_late_txn and _is_abandoned(request, seconds, len(completions)):
-                    outcome = CommitUnknown(_CLIENT_GONE)
+                    outcome = CommitUnknown(cancellation.CLIENT_GONE)
             delivery.completion = completion
             notify(on_done, outcome)
         return 0
@@ -283,7 +282,12 @@ def _fail_abandoned_reads(completions: list[Completion], now: float) -> None:
         if pending is None or error is not None:
             continue
         if _is_abandoned(request, now - pending.started_at, len(completions)):
-            completions[position] = request, on_done, pending, RequestTimeout(_CLIENT_GONE)
+            completions[position] = (
+                request,
+                on_done,
+                pending,
+                RequestTimeout(cancellation.CLIENT_GONE),
+            )
 
 
 def _run_step(step: Callable[..., None], request: WriteRequest, pending: PendingRequest) -> None:

@@ -2,11 +2,14 @@
 
 from types import SimpleNamespace
 
+import gevent
 import pytest
 
 from anchor import fsm
+from anchor.event_loop import yielding
 from anchor.fsm import DeleteRange, Put, Result, Transaction, encode_command, encode_put
 from anchor.node.consistency import Consistency
+from anchor.node.reads.context import ReadContext
 from anchor.node.requests import cancellation
 from anchor.node.requests.request import Read, Txn, Write, wait_for
 from anchor.replica.errors import CommitUnknown, Rejection, RequestTimeout
@@ -77,3 +80,24 @@ def test_a_half_closed_connection_counts_only_in_a_backlog():
     assert not cancellation.has_client_gone(HALF_CLOSED, 60, 3)
     assert not cancellation.has_client_gone(HALF_CLOSED, 0.2, 1000)
     assert cancellation.has_client_gone(HALF_CLOSED, 1, 1000)
+
+
+@pytest.mark.parametrize(("tasks", "dropped"), [(3, 0), (cancellation.BACKLOG_REQUESTS + 4, 4)])
+def test_a_long_response_to_a_half_closed_connection_ends_only_in_a_backlog(
+    monkeypatch, tasks, dropped
+):
+    monkeypatch.setattr(cancellation, "MIN_WAIT_SECONDS", 0)
+    monkeypatch.setattr(cancellation, "BACKLOG_SECONDS", 0)
+    monkeypatch.setattr(yielding, "YIELD_INTERVAL_SECONDS", 0)
+
+    def is_dropped():
+        try:
+            ReadContext(requester=HALF_CLOSED).maybe_yield()
+        except RequestTimeout:
+            return True
+        return False
+
+    with yielding._idle_turn:
+        responses = [gevent.spawn(is_dropped) for _ in range(tasks)]
+        run_until(lambda: yielding.waiting_tasks() > tasks)
+    assert sum(each.get() for each in responses) == dropped
