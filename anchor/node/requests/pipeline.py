@@ -282,12 +282,8 @@ def _fail_abandoned_reads(completions: list[Completion], now: float) -> None:
         if pending is None or error is not None:
             continue
         if _is_abandoned(request, now - pending.started_at, len(completions)):
-            completions[position] = (
-                request,
-                on_done,
-                pending,
-                RequestTimeout(cancellation.CLIENT_GONE),
-            )
+            timeout = RequestTimeout(cancellation.CLIENT_GONE)
+            completions[position] = request, on_done, pending, timeout
 
 
 def _run_step(step: Callable[..., None], request: WriteRequest, pending: PendingRequest) -> None:
