@@ -31,6 +31,7 @@ RELEASED = (
     Released("bc17e58ebe49bb6a26ccd4907416e2dbe10e597e", protocol=5),
     Released("6a110e139b4e8f77ad1411a663dafff25f11fabf", protocol=6),
     Released("1d8676c1cb69b2a4c64553ac8d48368050327905", protocol=7),
+    Released("dd3d6eec14af478a760b436dc608fcc1dcf212bc", protocol=7),  # 0.6.0
 )
 SINCE_PROTOCOL_5 = RELEASED[2:]
 """The releases with archives, a witness and ``anchor.testing``."""
