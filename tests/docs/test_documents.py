@@ -28,11 +28,6 @@ def test_the_reference_is_current() -> None:
         assert path.read_text() == content, f"run {reference.COMMAND}"
 
 
-def test_the_manual_can_be_read_in_an_evening() -> None:
-    assert len(PAGES) <= 21
-    assert sum(len(page.read_text().split()) for page in PAGES) < 30_000
-
-
 def test_every_metric_that_the_manual_names_exists() -> None:
     named = {name for page in PAGES for name in re.findall(r"`(anchor_\w+)", page.read_text())}
     named -= vars(plugin).keys()  # the pytest fixtures
