@@ -17,6 +17,7 @@ from tests.console import chromium
 from tests.etcd import servers
 from tests.etcd.clients.programs import go_program
 from tests.etcd.control_plane import kubeadm
+from tests.etcd.gateway.lua import unpack_lua
 from tests.packaging import interpreters
 
 STEPS = {
@@ -26,6 +27,7 @@ STEPS = {
     "SeaweedFS": seaweedfs.program,
     "MinIO": minio.program,
     "another Python": partial(interpreters.find_python, interpreters.OTHERS[-1]),
+    "Lua": unpack_lua,
     "age": age_program,
     "Chromium": chromium.unpack,
     "etcd's Go client": go_program,

@@ -34,6 +34,7 @@ from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.gateway.decoding import (
     MAX_BODY_BYTES,
     PATHS,
+    RoundedRequestError,
     method_at,
     parse_request,
     parse_requests,
@@ -62,6 +63,7 @@ if TYPE_CHECKING:
     from anchor.api.net.subscribers import WatchLimit
     from anchor.etcd.gateway import AnyMessage
     from anchor.etcd.methods import Service
+    from anchor.node.monitoring.limit_monitor import LimitMonitor
     from anchor.node.recorders.load_meter import LoadMeter
 
 _log = logging.getLogger("anchor.api")
@@ -154,9 +156,12 @@ class UnaryGateway:
 class GatewayHandler:
     """Serves the calls below ``/v3/`` that reach Falcon."""
 
-    def __init__(self, service: Service, unary: UnaryGateway, watch_limit: WatchLimit) -> None:
+    def __init__(
+        self, service: Service, unary: UnaryGateway, watch_limit: WatchLimit, monitor: LimitMonitor
+    ) -> None:
         self._service = service
         self._unary = unary
+        self._monitor = monitor
         self._watch_limit = watch_limit
 
     def serve(self, req: falcon.Request, resp: falcon.Response, call: str) -> None:
@@ -183,6 +188,9 @@ class GatewayHandler:
                 else self._watch(handler, requests, req, is_watch=method.name == "watch")
             )
         except EtcdError as error:
+            if isinstance(error, RoundedRequestError):
+                address, _, _ = current_client(ETCD_JSON)
+                self._monitor.record_rounded_watch(address, error.text)
             raise GatewayError(error, encode_stream_error) from None
         resp.content_type = "application/json"
 

@@ -112,7 +112,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
     session_use = partial(store.state.session_use, limits.max_sessions)
     store.admin.limits.register(session_use, watch_limit.use, subscribers.use)
     unary_gateway = UnaryGateway(etcd, key_values.error_response, store.admin.load_meter)
-    gateway = GatewayHandler(etcd, unary_gateway, watch_limit)
+    gateway = GatewayHandler(etcd, unary_gateway, watch_limit, store.admin.limits)
     importer = BulkImporter(store, limits)
     wait = partial(wait_for_lock, store, limits, watch_limit)
     routes = [

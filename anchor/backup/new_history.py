@@ -14,10 +14,19 @@ history. Nothing that they kept from it may match anything in the new one.
 from __future__ import annotations
 
 import time
+from dataclasses import replace
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.fsm import BumpRevision, CloseSession, ListQuery, encode_batch, encode_command
+from anchor.conventions.revisions import is_long
+from anchor.fsm import (
+    BumpRevision,
+    CloseSession,
+    ListQuery,
+    encode_batch,
+    encode_command,
+    revisions_suffix,
+)
 from anchor.fsm.commands import NUMBER_BYTES
 from anchor.fsm.listing import list_locks
 from anchor.fsm.mvcc.revision_bump import revision_after_restore
@@ -68,9 +77,14 @@ def new_cluster_entries(
 
     If the protocol has no revisions yet, the bump's batch is empty. It still has an origin, so that
     the state is not mistaken for a new one when revisions are enabled
-    (:mod:`anchor.fsm.mvcc.revision_bump` explains why that matters).
+    (:mod:`anchor.fsm.mvcc.revision_bump` explains why that matters). If long revisions followed
+    such a state, they are enabled at once, because a leader would later choose short ones.
     """
-    bump = []
+    bump, suffix = [], b""
+    if is_long(used_revision):
+        protocol_version = max(configuration.protocol_version, HISTORY_PROTOCOL)
+        configuration = replace(configuration, protocol_version=protocol_version)
+        suffix = revisions_suffix(1)  # which has no effect on a state with revisions
     if configuration.protocol_version >= HISTORY_PROTOCOL:
         bump = [encode_command(BumpRevision(revision_after_restore(used_revision, time.time())))]
     closes = [encode_command(CloseSession(number)) for number in waiters]
@@ -79,7 +93,7 @@ def new_cluster_entries(
     return [
         Entry(last_index + 1, term, EntryKind.CONFIGURATION, configuration.encode()),
         *(
-            Entry(index, term, EntryKind.COMMAND, encode_batch(_ORIGIN, index, commands))
+            Entry(index, term, EntryKind.COMMAND, encode_batch(_ORIGIN, index, commands) + suffix)
             for index, commands in enumerate(batches, last_index + 2)
         ),
     ]

@@ -29,7 +29,7 @@ from anchor.storage import inspection
 from anchor.storage.directory import MARK_FILE, RAFT_DATABASE, STATE, DataDirectory, generation_path
 from anchor.storage.directory_lock import FILE_SYSTEM_ENTRIES, DirectoryLock, check_owner
 from anchor.storage.errors import DiskFullError, ForeignDirectoryError, StorageError
-from anchor.storage.formats import with_format_for
+from anchor.storage.formats import protocol_of, with_format_for
 from anchor.storage.inspection import without_torn_tails
 from anchor.storage.log import stable
 from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, pack_index
@@ -203,7 +203,7 @@ def _start_log(
     identity = stable.Identity(
         initial.node_id, incarnation, initial.cluster_id, succeeds=header.cluster_id, restored=True
     )
-    identity = with_format_for(identity, configuration.protocol_version)
+    identity = with_format_for(identity, protocol_of(entries))
     changes = RaftBatch(database)
     changes.put(stable.IDENTITY, stable.encode_identity(identity))
     changes.put(stable.GENERATION, stable.encode_generation(_GENERATION))

@@ -80,6 +80,7 @@ class Reporter:
             "history": self._history(),
             "limits": [use._asdict() for use in node.limits.uses()],
             "overload": (overload := node.limits.overload()) and overload._asdict(),
+            "rounding_client": node.limits.rounding_client(),
             "certificate": self._certificate(),
             "tokens": self._tokens(),
             "backup": self._backup(),

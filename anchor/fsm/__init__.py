@@ -134,6 +134,7 @@ transaction's per-operation counts, preceded by their length (2 bytes).
 
 from __future__ import annotations
 
+from anchor.conventions.revisions import revision_by_clock
 from anchor.fsm.apply.batch import (
     EXPIRY_INTERVAL_MS,
     MIN_FAST_DIGEST_BYTES,
@@ -221,7 +222,6 @@ from anchor.fsm.machine import StateMachine, read_position
 from anchor.fsm.mvcc.changed_keys import ChangedKeys
 from anchor.fsm.mvcc.reader import HistoryReader, KeysAtRevision, RevokedChanges
 from anchor.fsm.mvcc.records import Change
-from anchor.fsm.mvcc.revision_bump import revision_by_clock
 from anchor.fsm.mvcc.revocations import LiveKeys, PurgeNeededError, attached_keys, load_revocations
 from anchor.fsm.mvcc.timeline import Timeline
 from anchor.fsm.store import StateStore

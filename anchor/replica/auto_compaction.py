@@ -17,11 +17,10 @@ from anchor.fsm import (
     encode_batch,
     encode_command,
     no_history_suffix,
-    revision_by_clock,
     revisions_suffix,
 )
 from anchor.fsm.apply.history import MAX_TRIMMED_BYTES
-from anchor.fsm.mvcc.revision_bump import may_be_restored
+from anchor.fsm.mvcc.revision_bump import may_be_restored, revision_after_restore
 from anchor.raft import FreeSpace, Role
 from anchor.settings import HISTORY_PROTOCOL, UNIQUE_IDS_PROTOCOL
 
@@ -72,7 +71,7 @@ class AutoCompactor:
             return b""
         # The entry that sets the protocol version precedes the batch, so it need not be committed.
         if raft.configuration.protocol_version >= HISTORY_PROTOCOL:
-            return revisions_suffix(revision_by_clock(self._wall_clock()))
+            return revisions_suffix(revision_after_restore(0, self._wall_clock()))
         return b""
 
     def etags_suffix(self) -> bytes:

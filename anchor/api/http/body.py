@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 from collections import Counter
+from decimal import Decimal
 from typing import TYPE_CHECKING, NoReturn, Protocol
 
 from anchor.api.http.responses import Problem, bad_request
+from anchor.conventions.revisions import RoundedRevisionError, check_not_rounded, is_long
 from anchor.conventions.text import counted
 from anchor.event_loop.json_limits import JsonLimitError, check_json_limits
 
@@ -81,6 +83,8 @@ def parse_json(body: bytes) -> object:
             parse_float=_parse_number,
             parse_constant=_reject_constant,
         )
+    except RoundedRevisionError as error:
+        raise bad_request(str(error)) from None
     except ValueError as error:
         raise bad_request(f"the body is not JSON: {error}") from None
 
@@ -114,7 +118,11 @@ def _reject_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
 def _parse_number(text: str) -> float:
     """Read ``5.0`` as 5, as JSON Schema does, unless a float may have rounded the integer."""
     number = float(text)
-    return int(number) if number.is_integer() and abs(number) < 2**53 else number
+    if not (number.is_integer() and abs(number) < 2**53):
+        return number
+    if is_long(int(number)):
+        check_not_rounded(Decimal(text))
+    return int(number)
 
 
 def _reject_constant(constant: str) -> NoReturn:

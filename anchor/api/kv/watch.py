@@ -14,6 +14,7 @@ from anchor.api.http.target import parse_query, parse_revision
 from anchor.api.kv.watch_format import ChangeFormat
 from anchor.api.net.streaming import StreamHandoff
 from anchor.fsm import KEY_PREFIX
+from anchor.fsm.mvcc.revision_bump import is_from_long_history
 from anchor.node.consistency import Consistency
 from anchor.node.recorders.load_meter import HTTP, Position
 from anchor.node.watch.fan_out import PROGRESS_SECONDS, WatchScope
@@ -89,6 +90,8 @@ class WatchHandler:
             return store.state.revision
         # The changes at the compaction revision are still available, but no earlier ones.
         if since < store.state.compacted - 1 or not store.watches.has_changes_after(since):
+            raise Compacted(store.state.compacted)
+        if is_from_long_history(since, store.state.revision):
             raise Compacted(store.state.compacted)
         return since
 

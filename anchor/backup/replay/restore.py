@@ -12,6 +12,8 @@ from anchor.backup.replay.archive import UnusableError
 from anchor.backup.replay.catalog import index_of, mark_of
 from anchor.backup.replay.rebuild import state_at
 from anchor.backup.restore import check_empty, restore_state
+from anchor.backup.timelines import cluster_of
+from anchor.conventions.revisions import is_long
 from anchor.fsm import (
     ACCESS_PREFIX,
     MalformedPayloadError,
@@ -19,7 +21,7 @@ from anchor.fsm import (
     decode_batch,
     records_without_history,
 )
-from anchor.fsm.encoding.records import encode_access
+from anchor.fsm.encoding.records import APPLIED_KEY, decode_applied, encode_access
 from anchor.raft import Configuration, EntryKind
 from anchor.security.users import ENTERED, TOKEN, TOKEN_ID_DIGITS
 from anchor.storage.errors import translate_os
@@ -62,12 +64,44 @@ def restore_archive(
     with state_at(archive, target) as state:
         catalog = next(each for each in archive.catalogs if each.cluster == state.backup.cluster)
         revoked = keep_revoked(archive, catalog, state)
-        used = max(each.last_revision for each in archive.all_catalogs)
+        used = _used_revision(archive, catalog)
         initial = replace(initial, used_revision=max(used, initial.used_revision))
         name = state.backup.name
         restore_state(name, _header_of(state), lambda new: _copy(state, new), path, initial)
         has_users = bool(state.machine.access())
         return Restored(state.header.cluster_id, name, state.mark, has_users, revoked)
+
+
+def _used_revision(archive: Archive, own: Catalog) -> int:
+    """Return the highest revision that the clients of a timeline may have seen.
+
+    The location may lack the link between two relatives, so all clusters count. Only the long
+    revisions of another cluster that existed when this timeline began are ignored: the timeline
+    has either continued above them, or has never used their scale.
+    """
+    older = (own.marker and own.marker.extents()) or {}
+    revisions = {
+        each: max(each.last_revision, _last_single_revision(archive, each))
+        for each in archive.all_catalogs
+    }
+
+    def is_on_another_scale(other: Catalog) -> bool:
+        is_older = other.cluster in older and cluster_of(other.cluster) != cluster_of(own.cluster)
+        return is_older and is_long(revisions[other]) and not is_long(revisions[own])
+
+    return max(used for each, used in revisions.items() if not is_on_another_scale(each))
+
+
+def _last_single_revision(archive: Archive, catalog: Catalog) -> int:
+    """Return the revision of the newest readable ordinary backup, or 0."""
+    for backup in reversed(catalog.singles):
+        with suppress(UnusableError), archive.open_backup(backup) as reader:
+            if reader.header.revision is not None:  # since release 0.4.0
+                return reader.header.revision
+            for key, record in chain.from_iterable(reader.batches()):
+                if key == APPLIED_KEY:
+                    return decode_applied(record).revision
+    return 0
 
 
 def _header_of(state: ScratchState) -> BackupHeader:

@@ -33,6 +33,7 @@ CHECKS: Mapping[str, Callable[[Cluster], list[Finding]]] = {
     "disk_space": disks.check_space,
     "quota": disks.check_quota,
     "history": history.check_history,
+    "revisions": history.check_revisions,
     "limits": clients.check_limits,
     "overload": clients.check_overload,
     "round_trips": timing.check_round_trips,

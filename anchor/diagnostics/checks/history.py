@@ -1,9 +1,10 @@
-"""Checks that the history reaches as far back as ``--history`` says."""
+"""Checks that the history reaches as far back as ``--history`` says, and the size of revisions."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from anchor.conventions.revisions import is_long
 from anchor.conventions.text import printable
 from anchor.conventions.units import format_duration, format_size
 from anchor.diagnostics.deployments import deployment_of
@@ -46,6 +47,24 @@ def check_history(cluster: Cluster) -> list[Finding]:
         f"{deployment.restart_advice}"
     )
     return [Finding(Result.WARN, message, [member_id], Fix(advice, deployment.restart(change)))]
+
+
+def check_revisions(cluster: Cluster) -> list[Finding]:
+    """Warn about clients that round revisions. Long revisions alone do no harm."""
+    problems = []
+    for member_id, document in cluster.documents.items():
+        if client := document.get("rounding_client"):
+            message = (
+                f"{member_id} rejects the watches of {client}, which rounds revisions to 14 "
+                "digits as APISIX does, and so receives no changes"
+            )
+            advice = "Follow 'Revisions of 15 digits' in the manual"
+            fix = Fix(advice, deployment_of(cluster).subcommand("help", "etcd"))
+            problems.append(Finding(Result.WARN, message, [member_id], fix))
+    summary = "no watch has had a rounded revision in the last 5 minutes"
+    if is_long(cluster.local["status"].get("revision") or 0):
+        summary += ", but revisions have 15 digits: read 'help etcd' before you use APISIX"
+    return problems or passed(summary)
 
 
 def _cause(history: dict[str, Any]) -> str:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypeVar
 
 from google.protobuf.descriptor import FieldDescriptor
 
+from anchor.conventions.revisions import RoundedRevisionError, check_not_rounded
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.gateway.encoding import is_repeated
 from anchor.etcd.methods import METHODS
@@ -34,6 +35,10 @@ _Reader: TypeAlias = "Callable[[Any], Any]"
 _MAX_DEPTH = 100  # the nesting limit of protobuf parsers
 _INTEGER = re.compile(r"-?[0-9]{1,20}")
 _WHITESPACE = re.compile(r"[ \t\r\n]*")
+
+
+class RoundedRequestError(EtcdError):
+    """A request has a revision that may be rounded."""
 
 
 def parse_request(message_type: type[_M], body: bytes) -> _M:
@@ -62,6 +67,8 @@ def parse_requests(message_type: type[_M], body: bytes) -> Iterator[_M]:
             raise _invalid_request(
                 f"it is not JSON: {problem} at character {error.pos + 1}"
             ) from None
+        except RoundedRevisionError as error:
+            raise RoundedRequestError(Code.INVALID_ARGUMENT, f"invalid request: {error}") from None
         except (ValueError, TypeError, RecursionError) as error:
             raise _invalid_request(error) from None
         if len(body) > MAX_MESSAGE_BYTES < request.ByteSize():
@@ -170,6 +177,8 @@ def _value_reader(field: FieldDescriptor) -> _Reader:
         return lambda parsed: _parse_fields(fields, parsed)
     if field.enum_type is not None:
         return _enum_reader(field.enum_type)
+    if field.name.endswith("revision") or field.name == "rev":
+        return _read_revision
     readers: dict[int, _Reader] = {
         FieldDescriptor.TYPE_BYTES: _read_bytes,
         FieldDescriptor.TYPE_STRING: _read_string,
@@ -215,6 +224,12 @@ def _read_number(parsed: Any) -> int:  # noqa: ANN401 - any JSON
     if type(parsed) is Decimal and -1 << 63 <= parsed < 1 << 64 and parsed == int(parsed):  # 1e3
         return int(parsed)
     raise ValueError("it is not a whole number")
+
+
+def _read_revision(parsed: Any) -> int:  # noqa: ANN401 - any JSON
+    if type(parsed) is Decimal:
+        check_not_rounded(parsed)
+    return _read_number(parsed)
 
 
 def _enum_reader(enum: EnumDescriptor) -> _Reader:

@@ -40,6 +40,7 @@ from anchor.etcd.services.watcher import (
 )
 from anchor.event_loop.request_trace import client_address, spawn_with_context
 from anchor.event_loop.yielding import Yielder
+from anchor.fsm.mvcc.revision_bump import is_from_long_history
 from anchor.node.consistency import Consistency
 from anchor.node.recorders.load_meter import ETCD_JSON, GRPC, Position
 from anchor.node.watch.unsynced import ChunkCache, HistoryChunk
@@ -415,7 +416,8 @@ class _WatchStream:
         self._watchers[watcher.watch_id] = watcher
         self._service.holdings.add(self._client)
         self._queue_response(pb.WatchResponse(watch_id=watcher.watch_id, created=True))
-        if start and start < self._store.state.compacted:
+        is_abandoned = is_from_long_history(start, self._store.state.revision)
+        if is_abandoned or 0 < start < self._store.state.compacted:
             self._cancel_with(
                 watcher, pb.WatchResponse(compact_revision=self._store.state.compacted)
             )

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.limits")
 
 WARNING_SECONDS = 60.0  # the least time between warnings about one limit
+ROUNDING_SECONDS = 300.0  # for how long ``doctor`` reports a client that rounds revisions
 
 
 class LimitMonitor:
@@ -25,6 +26,8 @@ class LimitMonitor:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.refusals = Refusals()  # by admission control, for lack of time
         self._logged_refusals = 0
+        self._rounding_client: str | None = None
+        self._rounded_at = 0.0
         self._clock = clock
         self._sources: list[Callable[[], LimitUse]] = []
         self._next_warning_at: dict[str, float] = {}
@@ -40,6 +43,17 @@ class LimitMonitor:
     def overload(self) -> Overload | None:
         """Return the recent refusals, if there were any."""
         return self.refusals.recent(self._clock())
+
+    def record_rounded_watch(self, client: str, reason: str) -> None:
+        """Report a watch that was rejected for a rounded revision. APISIX logs only the status."""
+        self._rounding_client, self._rounded_at = client, self._clock()
+        if self._may_warn("rounding"):
+            _log.warning("rejected a watch of %s: %s", client, reason)
+
+    def rounding_client(self) -> str | None:
+        """Return the client whose watch was recently rejected for a rounded revision, if any."""
+        is_recent = self._clock() < self._rounded_at + ROUNDING_SECONDS
+        return self._rounding_client if is_recent else None
 
     def poll(self) -> None:
         """Log refusals, and the limits that are nearly reached. Call periodically."""

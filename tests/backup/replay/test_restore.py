@@ -5,6 +5,7 @@ from contextlib import closing
 import pytest
 
 from anchor.backup.replay import LATEST, Archive, Target, restore_archive
+from anchor.backup.timelines import Marker, list_extents, marker_name
 from anchor.fsm import BumpRevision, SetAccess, StateMachine, Write, decode_batch
 from anchor.storage.directory import DataDirectory
 from anchor.storage.errors import ForeignDirectoryError
@@ -14,8 +15,8 @@ from tests.fsm.random_log import START_SECONDS, backup_records
 
 @pytest.fixture
 def restore(old, tmp_path):
-    def run(target):
-        archive = Archive(old.location)
+    def run(target, **options):
+        archive = Archive(old.location, **options)
         run.result = restore_archive(archive, target, tmp_path / "new", MEMBER)
         run.warnings = archive.warnings
         with closing(DataDirectory.open(tmp_path / "new", "new")) as directory:
@@ -46,6 +47,25 @@ def test_revisions_stay_above_all_old_ones_although_the_clock_is_behind(old, res
     old.segment()
     restore(Target(2))
     assert restore.bump.by_clock > 2**51 + 1
+
+
+def test_revisions_stay_above_those_of_a_later_ordinary_backup(old, restore):
+    target = old.now()
+    old.execute(BumpRevision(2 * 10**14))
+    old.backup(continuous=False)
+    restore(target)
+    assert restore.bump.by_clock > 2 * 10**14
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+def test_long_revisions_of_another_cluster_count_unless_it_is_older(old, path, restore, is_older):
+    other = Archived(path, "b" * 32)
+    other.execute(BumpRevision(2 * 10**14))
+    other.backup()
+    marker = Marker(others=list_extents(old.location) if is_older else "none")
+    old.location.create(marker_name(old.cluster_id), [marker.encode()])
+    restore(LATEST, cluster_id=old.cluster_id)
+    assert (restore.bump.by_clock < 10**14) == is_older
 
 
 @pytest.mark.parametrize("revoked_in", ["segment", "gap", "before a backup", "successor"])

@@ -76,6 +76,7 @@ PROBLEMS = [
     ("history", "WARN", {"*.history": SHORT_HISTORY}),
     ("history", "WARN", {"node2.history": SHORT_HISTORY | {"is_disk_low": True, "key": None}}),
     ("overload", "WARN", {"node2.overload": Overload(900, "user ci", 800, 3.0)._asdict()}),
+    ("revisions", "WARN", {"node2.rounding_client": "10.0.0.7"}),
     ("limits", "WARN", {"node2.limits": [LimitUse("connections", 9, 8, "::1", 7)._asdict()]}),
     ("round_trips", "WARN", {"node2.min_round_trip_seconds": {"node3": 0.21}}),
     ("round_trips", "FAIL", {"node2.min_round_trip_seconds": {"node3": 0.34}}),

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from anchor.conventions.revisions import time_ms_of
 from anchor.fsm import (
     UNIQUE_ETAGS_SUFFIX,
     BumpRevision,
@@ -20,12 +21,18 @@ from anchor.fsm import (
     revisions_suffix,
 )
 from anchor.fsm.commands import BATCH_POSITION_BITS, random_session_number
-from anchor.fsm.mvcc.revision_bump import FALLBACK_BUMP, revision_after_restore, unused_revision
+from anchor.fsm.mvcc.revision_bump import (
+    FALLBACK_BUMP,
+    is_from_long_history,
+    revision_after_restore,
+    unused_revision,
+)
 from anchor.raft import Entry
 from tests.fsm.entries import BY_CLOCK, entry_of
 from tests.fsm.stores import DictStore
 
 RESTORED = datetime(2027, 1, 1, tzinfo=UTC)
+LONG = 220_924_800_000_000  # what release 0.6.0 chose at that time
 
 
 def at(time: datetime) -> int:
@@ -34,18 +41,18 @@ def at(time: datetime) -> int:
 
 
 def test_each_restore_starts_after_all_earlier_ones() -> None:
-    """This holds at 100,000 changes per second, also for a backup of a restored cluster."""
+    """This holds at 99,000 changes per second, also for a backup of a restored cluster."""
     backup, seen = 5000, 0
     for seconds in (0, 1, 2, 60, 3600):
         begin = unused_revision(backup, at(RESTORED + timedelta(seconds=seconds)))
         assert begin > seen
-        seen = begin + 100_000
+        seen = begin + 99_000
         if seconds == 2:
             backup = begin + 7
-    assert seen < 2**53
+    assert seen < 10**14
 
 
-@pytest.mark.parametrize("year", [1970, 2019, 2026, 2200, 9999])
+@pytest.mark.parametrize("year", [1970, 2019, 2026, 9999])
 def test_an_implausible_clock_gives_a_bump_of_one_billion(year: int) -> None:
     """The clock is behind the state's revision or absurdly far ahead."""
     known = at(RESTORED)
@@ -70,13 +77,32 @@ def test_only_a_new_store_starts_at_revision_1(
     assert (machine.revision, machine.compacted) == (begin, begin)
 
 
-@pytest.mark.parametrize("year", [1970, 2020, 2026, 2027, 2200])
-@pytest.mark.parametrize("known", [5000, at(RESTORED)])
+@pytest.mark.parametrize("year", [1970, 2020, 2026, 2027, 2051, 2052, 2200])
+@pytest.mark.parametrize("known", [0, 5000, at(RESTORED), LONG])
 def test_a_backup_is_restored_twice_with_any_clock_that_advances(year: int, known: int) -> None:
     seconds = RESTORED.replace(year=year).timestamp()
     first, second = (revision_after_restore(known, seconds + each) for each in (1, 61))
     assert max(known, FALLBACK_BUMP) < first < second - 100_000 < 2**52
     assert unused_revision(known, first) == first
+    assert (second < 10**14) == (known != LONG)
+
+
+@pytest.mark.parametrize(("known", "expected"), [(5000, LONG // 10), (LONG - 10**12, LONG)])
+def test_a_restore_keeps_the_scale_and_shows_its_time(known: int, expected: int) -> None:
+    assert revision_after_restore(known, RESTORED.timestamp()) == expected
+    assert time_ms_of(expected) == RESTORED.timestamp() * 1000
+
+
+def test_only_a_revision_of_the_other_scale_is_not_worth_waiting_for() -> None:
+    assert is_from_long_history(LONG, 5)
+    assert is_from_long_history(LONG, at(RESTORED))
+    for revision, current in [
+        (10**12, 5),
+        (2**63 - 1, 5),
+        (LONG + 9, LONG),
+        (10**14 + 1, 10**14 - 1),
+    ]:
+        assert not is_from_long_history(revision, current)
 
 
 @pytest.mark.parametrize(

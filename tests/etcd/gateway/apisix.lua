@@ -1,0 +1,61 @@
+-- lua apisix.lua PORT: sends the requests of APISIX, and prints how many of them worked.
+--
+-- As in APISIX's core/config_etcd.lua and core/etcd.lua, revisions become Lua numbers, and lease
+-- IDs stay strings. lua-resty-etcd encodes both with cjson.safe.
+
+local json = require("cjson.safe")
+local http = require("socket.http")
+local mime = require("mime")
+local socket = require("socket")
+
+local PORT, ROUNDS = arg[1], 10  -- with 3 writes in a round, each step sees every last digit
+local FIRST, END = mime.b64("/apisix/"), mime.b64("/apisix0")
+local counts = {}
+
+local function count(outcome)
+    counts[outcome] = (counts[outcome] or 0) + 1
+end
+
+local function post(path, request)
+    local url = "http://127.0.0.1:" .. PORT .. "/v3/" .. path
+    local body, status = assert(http.request(url, json.encode(request)))
+    return json.decode(body), status
+end
+
+-- Returns the first event of a watch, if any, and the status.
+local function first_event(start_revision)
+    local create = {key = FIRST, range_end = END, start_revision = start_revision}
+    local body = json.encode({create_request = create})
+    local stream = assert(socket.connect("127.0.0.1", PORT))
+    stream:settimeout(10)
+    stream:send("POST /v3/watch HTTP/1.0\r\nContent-Length: " .. #body .. "\r\n\r\n" .. body)
+    local status, event = stream:receive():match(" (%d+)"), nil
+    while status == "200" and not event do
+        local line = stream:receive()
+        if not line then break end
+        local response = json.decode(line)
+        event = response and (response.result.events or {})[1]
+    end
+    stream:close()
+    return event, status
+end
+
+for round = 1, ROUNDS do
+    local key, value = mime.b64("/apisix/routes/" .. round), (mime.b64("{}"))
+    local listed = tonumber(post("kv/range", {key = FIRST, range_end = END}).header.revision)
+    local written = post("kv/put", {key = key, value = value}).header.revision
+    local event, status = first_event(listed + 1)
+    count(event and event.kv.mod_revision == written and "seen" or "missed with " .. status)
+
+    local swap, swap_status = post("kv/txn", {
+        compare = {{key = key, target = "MOD", result = "EQUAL", mod_revision = tonumber(written)}},
+        success = {{requestPut = {key = key, value = value}}},
+    })
+    count(swap.succeeded and "swapped" or "not swapped with " .. swap_status)
+
+    local lease = post("lease/grant", {TTL = 600, ID = 0}).ID
+    local info = mime.b64("/apisix/data_plane/server_info/1")
+    assert(post("kv/put", {key = info, lease = lease}).header)
+    assert(post("lease/keepalive", {ID = lease}).result.TTL == "600")
+end
+print(json.encode(counts))

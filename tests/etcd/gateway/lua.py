@@ -1,0 +1,26 @@
+"""Runs ``apisix.lua`` with Debian's Lua and lua-cjson."""
+
+import json
+import subprocess
+from pathlib import Path
+
+from tests.debian import require_packages
+
+ALL_WORKED = {"seen": 10, "swapped": 10}
+ALL_REJECTED = {"missed with 400": 10, "not swapped with 400": 10}
+
+
+def unpack_lua():
+    return require_packages("bookworm", "lua5.1", "lua-cjson", "lua-socket", "libreadline8")
+
+
+def run_apisix(node):
+    """Watch and swap 10 routes, and return the number of each outcome."""
+    root = unpack_lua()
+    environment = {
+        "LUA_PATH": f"{root}/usr/share/lua/5.1/?.lua",
+        "LUA_CPATH": f"{next(root.glob('usr/lib/*/lua/5.1'))}/?.so",
+        "LD_LIBRARY_PATH": str(next(root.glob("lib/*"))),
+    }
+    words = [root / "usr/bin/lua5.1", Path(__file__).with_name("apisix.lua"), str(node.http_port)]
+    return json.loads(subprocess.check_output(words, env=environment))
