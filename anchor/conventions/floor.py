@@ -8,6 +8,8 @@ A leaver's address may be dead, or belong to another service by now. So it stops
 instance replaces it, or when the service has done without it for ``SETTLE_SECONDS`` without falling
 below the floor. Both follow from the history of the keys, and neither from a reader's clock or
 memory. So all readers agree, also after a restart.
+
+A leaver does not count either once another service is known to hold its address (``is_taken``).
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ import re
 from fractions import Fraction
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.conventions.instance_states import HEALTHY
+from anchor.conventions.instance_states import FAILING, HEALTHY, LOST
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -25,6 +27,8 @@ if TYPE_CHECKING:
     from anchor.conventions.instance_states import InstanceState
 
 SETTLE_SECONDS = 600
+DETECTION_SECONDS = 60  # how long a key may outlive its server, until a check fails or it expires
+STARTUP_SECONDS = 2  # between the registrations of one process under two names
 
 
 class Event(NamedTuple):
@@ -33,6 +37,8 @@ class Event(NamedTuple):
     key: bytes
     is_created: bool
     time: float
+    revision: int = 0
+    address: str = ""  # empty if the value is malformed
 
 
 def parse_share(value: object) -> Fraction:
@@ -101,3 +107,81 @@ def _earlier_leavers(
         if key in unknown:
             leavers.append(key)
     return leavers
+
+
+# --------------------------------------------------------------------- reused addresses
+# Two services with one address are either one process under two names, or one has succeeded the
+# other. No key tells which, so the order of the events decides. In doubt the address is dropped: a
+# missing fallback costs capacity, but a wrong one gives clients another service's responses.
+
+
+def is_taken(
+    leaver: InstanceState, states: Sequence[InstanceState], events: Sequence[Event]
+) -> bool:
+    """Return whether another service holds a leaver's address, or has held it after the leaver.
+
+    ``states`` and ``events`` are those of all services at that address.
+    """
+    others = [each for each in states if _is_foreign(each.key, leaver.key)]
+    left = _last_event(events, leaver.key, is_created=False)
+    for event in _foreign_events_after(events, leaver.key, left.revision if left else 0):
+        was_stopped = all(each.key != event.key for each in others)  # It may still be draining.
+        if event.is_created or was_stopped:
+            return True
+    return any(_displaces(each, leaver, events) for each in others)
+
+
+def last_departures(events: Sequence[Event]) -> list[Event]:
+    """Return the removals with which a service became empty."""
+    recent = (each for each in events if each.time >= events[-1].time - DETECTION_SECONDS)
+    return [each for each in recent if each.address and not each.is_created]
+
+
+def is_reused(departure: Event, states: Sequence[InstanceState], events: Sequence[Event]) -> bool:
+    """Like ``is_taken``, for an instance of which only the removal is known."""
+    later = _foreign_events_after(events, departure.key, departure.revision)
+    starting = (each for each in states if each.state == FAILING and not each.was_healthy)
+    return any(each.is_created for each in later) or any(
+        _is_foreign(each.key, departure.key) for each in starting
+    )
+
+
+def _displaces(other: InstanceState, leaver: InstanceState, events: Sequence[Event]) -> bool:
+    if leaver.state == FAILING and _is_same_process(other, leaver, events):
+        return False
+    if other.state != LOST:
+        return True
+    # Both are gone, so the address is that of the one which was clearly there last.
+    left, other_left = (_last_event(events, e.key, is_created=False) for e in (leaver, other))
+    if left and other_left:
+        return other_left.time > left.time + DETECTION_SECONDS
+    return _since(other) > (left.time if left else _since(leaver)) + STARTUP_SECONDS
+
+
+def _is_same_process(other: InstanceState, failing: InstanceState, events: Sequence[Event]) -> bool:
+    """Return whether the other one was there from the start, or well before the check failed."""
+    if not other.was_healthy:
+        return False
+    came, other_came = (_last_event(events, e.key, is_created=True) for e in (failing, other))
+    if other_came is None and other.state != HEALTHY:
+        return _since(other) <= _since(failing) + DETECTION_SECONDS  # They failed together.
+    other_came_at = other_came.time if other_came else _since(other)
+    came_together = came is not None and other_came_at <= came.time + STARTUP_SECONDS
+    return came_together or other_came_at <= _since(failing) - DETECTION_SECONDS
+
+
+def _since(state: InstanceState) -> float:
+    """Return when an instance last reported a change of health, by the clock of its host."""
+    return state.instance.since.timestamp() if state.instance.since else math.inf
+
+
+def _last_event(events: Sequence[Event], key: bytes, *, is_created: bool) -> Event | None:
+    return next((e for e in reversed(events) if e.key == key and e.is_created == is_created), None)
+
+
+def _foreign_events_after(events: Sequence[Event], key: bytes, revision: int) -> list[Event]:
+    return [each for each in events if each.revision > revision and _is_foreign(each.key, key)]
+
+
+def _is_foreign(key: bytes, own_key: bytes) -> bool:
+    return key.rpartition(b"/")[0] != own_key.rpartition(b"/")[0]

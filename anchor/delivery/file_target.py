@@ -60,7 +60,7 @@ class FileTarget:
         return _digest(self._content_for(replace(keys, is_past=True)))  # without warnings
 
     def _content_for(self, keys: Input) -> Content:
-        if not (keys.keys or self.allows_empty or keys.is_in_maintenance):
+        if not (keys.keys or self.allows_empty or keys.may_be_empty):
             reason = f"there are no keys, so {self._path} stays as it is"
             raise NoKeysError(f"{reason}; --allow-empty would write it without any")
         return self.render(keys)

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
     from anchor.client import Client, ClientError, Entry, HistoryChange
     from anchor.client.config.blocking import Config
+    from anchor.client.config.snapshot import ConfigUpdate
 
 
 @dataclass(frozen=True)
@@ -42,10 +43,19 @@ class Input(Keys):
         }
 
     @property
-    def is_in_maintenance(self) -> bool:
-        """Whether an operator has taken all instances out. Only a reader with a floor knows."""
-        listings = self.prefixes.values()
-        return all(isinstance(each, Listing) and each.is_in_maintenance for each in listings)
+    def listings(self) -> list[Listing]:
+        """The keys of each prefix if they were read with a floor, and otherwise nothing."""
+        return [each for each in self.prefixes.values() if isinstance(each, Listing)]
+
+    @property
+    def may_be_empty(self) -> bool:
+        """Whether an empty list of instances is better than the last one.
+
+        It is if an operator has taken all out, or if another service has taken an address.
+        """
+        listings = self.listings
+        is_in_maintenance = bool(listings) and all(each.is_in_maintenance for each in listings)
+        return is_in_maintenance or any(each.has_taken_address for each in listings)
 
     @property
     def empty_prefixes(self) -> set[bytes]:
@@ -135,8 +145,8 @@ class Source:
         self._watch: KeyWatch | None = None
         self._last: Input | None = None
         self._min_healthy = min_healthy
-        self._unopened_records = [*map(state_prefix, prefixes)] if min_healthy else []
-        self._records: list[Config[bytes]] = []
+        self._unopened_records = [*{*map(state_prefix, prefixes)}] if min_healthy else []
+        self._floor_mirrors: dict[bytes, Config[bytes]] = {}  # of the records and other services
         self._is_outdated = False  # whether a mirror has changed since the floor was read
 
     def read(self) -> Input:
@@ -166,16 +176,26 @@ class Source:
 
     def _read_with_floor(self) -> Input:
         while self._unopened_records:
+            prefix = self._unopened_records[-1]
             with if_permitted():
-                self._records.append(self._open(self._unopened_records[-1]))
+                self._floor_mirrors[prefix] = self._open(prefix)
             self._unopened_records.pop()
-        if self._last is None or self._is_outdated:
+        if self._is_outdated:
             self._last, self._is_outdated = None, False  # A read that fails is repeated.
-            self._last = read_input(self._client, self.prefixes, min_healthy=self._min_healthy)
+        while self._last is None:
+            keys = read_input(self._client, self.prefixes, min_healthy=self._min_healthy)
+            others = {prefix for each in keys.listings for prefix in each.other_prefixes}
+            unwatched = others - {*self.prefixes, *self._floor_mirrors}
+            for prefix in unwatched:  # It may have changed meanwhile, so the read is repeated.
+                self._floor_mirrors[prefix] = self._open(prefix, is_other=True)
+            self._last = None if unwatched else keys
         return self._last
 
-    def _open(self, prefix: bytes) -> Config[bytes]:
-        def on_change(_update: object) -> None:
+    def _open(self, prefix: bytes, *, is_other: bool = False) -> Config[bytes]:
+        def on_change(update: ConfigUpdate[bytes]) -> None:
+            last = self._last if is_other else None
+            if last and not any(each.depends_on(prefix, update) for each in last.listings):
+                return
             self._is_outdated = True
             self._on_change()
 
@@ -194,5 +214,5 @@ class Source:
         """Stop mirroring."""
         if self._watch:
             self._watch.close()
-        for mirror in self._mirrors + self._records:
+        for mirror in (*self._mirrors, *self._floor_mirrors.values()):
             mirror.close()

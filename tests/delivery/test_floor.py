@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from anchor.conventions.floor import Event, kept_instances, may_keep, parse_share
+from anchor.conventions.floor import Event, is_taken, kept_instances, may_keep, parse_share
 from anchor.conventions.instance_states import FAILING, HEALTHY, LOST, MAINTENANCE, InstanceState
 from anchor.conventions.instances import Instance
 
@@ -78,3 +78,65 @@ def test_the_floor_is_rounded_up_exactly(share, count):
 def test_an_ambiguous_or_impossible_share_is_rejected(share):
     with pytest.raises(ValueError, match="such as 50%"):
         parse_share(share)
+
+
+def is_taken_after(story):
+    """All services use one address. Return whether ``web`` has lost it. A step takes 3 s."""
+    now, events, states = 0, [], {}
+    for action, *names in map(str.split, story.split(", ")):
+        now += 3600 if action == "wait" else 3
+        if action == "compact":
+            events.clear()
+        for name in names:
+            key, old = f"{name}/a".encode(), states.get(name)
+            if action == "up" or (old and old.state == HEALTHY):
+                events.append(Event(key, action == "up", now, len(events) + 1))
+            since = old.instance.since if action == "lose" else datetime.fromtimestamp(now, UTC)
+            instance = Instance(name, "a", "a", 80, since=since)
+            was_healthy = action == "up" or bool(old and old.was_healthy)
+            states[name] = InstanceState(key, instance, STATES[action], None, "", was_healthy)
+    return is_taken(states["web"], [each for each in states.values() if each.state], events)
+
+
+@pytest.mark.parametrize("departure", ["lose web", "fail web"])
+@pytest.mark.parametrize(
+    "story",
+    [
+        "up web, {}, up api",
+        "up web, {}, fail api",
+        "up web, {}, fail api, lose api",
+        "up web, {}, up api, fail api",
+        "up web, {}, up api, maintain api",
+        "up web, {}, up api, stop api",
+        "up web, {}, up api, lose api",
+        "up web, {}, up api, compact",
+        "up web, {}, wait, up api, lose api, compact",
+        "up web, {}, up api, compact, stop api",
+        "up web, wait, up api, {}",
+        "up web, wait, up api, {}, stop api",
+        "up web, wait, up api, {}, wait, lose api",
+        "up api, lose api, up web, {}, up api",
+    ],
+)
+def test_an_address_belongs_to_the_service_that_registered_it_later(story, departure):
+    assert is_taken_after(story.format(departure))
+
+
+@pytest.mark.parametrize(
+    "story",
+    [
+        "up web admin, fail web",
+        "up web admin, fail web, fail admin",
+        "up web admin, lose web, lose admin",
+        "up web admin, lose web admin, compact",
+        "up web, up admin, wait, fail web",
+        "up web admin, wait, compact, fail web",
+        "up web admin, wait, compact, fail web, fail admin",
+        "up api, stop api, up web, lose web",
+        "up api, lose api, up web, lose web",
+        "up api, lose api, up web, lose web, compact",
+        "up web, lose web, up api, lose api, up web, lose web",
+    ],
+)
+def test_a_second_name_or_an_earlier_holder_does_not_take_an_address(story):
+    assert not is_taken_after(story)

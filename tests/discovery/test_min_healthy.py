@@ -1,7 +1,8 @@
 """``min_healthy`` in both clients, and ``sync --min-healthy`` with proxies under load."""
 
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from uuid import uuid4
 
 import pytest
 
@@ -10,7 +11,7 @@ from tests.cli.processes import run
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.harness.relay import Relay
 from tests.cluster.harness.secure import new_token, running_secure_cluster
-from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
+from tests.cluster.processes import RESPONSE_SECONDS, ROOT, command, running_cluster
 from tests.discovery.programs import SERVER, Load, Proxy, new_address, running, server_pid
 from tests.security.pki import create_pki
 from tests.waiting import eventually
@@ -58,6 +59,72 @@ def test_a_view_keeps_failing_instances_if_it_may_read_their_records(secure, sta
     assert min(map(len, changes)) == 2
     assert caplog.text.count("grant read access to 'instance-states/services/web/'") == 1
     assert (view.error, plain.error) == (None, None)
+
+
+def crash(client, root, hosts):
+    """Leave a lost instance of ``web`` on each host."""
+    with suppress(OSError), ExitStack() as opened:
+        for host in hosts:
+            registration = opened.enter_context(client.register("web", f"{host}:80", prefix=root))
+            registration.wait_registered()
+        raise OSError
+
+
+def test_a_view_drops_an_address_that_a_service_which_it_may_read_takes(secure, stack, caplog):
+    (node, ca), root = secure, f"{uuid4().hex}/"
+
+    def client_for(*parts):
+        prefixes = [f"{top}{root}{part}" for top in ("", "instance-states/") for part in parts]
+        token = new_token(node, f"user-{uuid4().hex}", *prefixes)["token"]
+        return stack.enter_context(Client(node.url, ca=ca, token=token, timeout=RESPONSE_SECONDS))
+
+    def view_of(reader):
+        return stack.enter_context(reader.service("web", prefix=root, min_healthy=1))
+
+    def hosts(view):
+        return "".join(each.host for each in view.instances)
+
+    client = client_for("")
+    views = [view_of(client)]
+    for name in ("web", "api"):
+        client.register(name, "a:80", prefix=root).wait_registered()
+    crash(client, root, "bcd")
+    assert "grant read access" not in caplog.text
+    views.append(view_of(client_for("web/", "api/")))
+    client.register("api", "d:81", prefix=root).wait_registered()
+    eventually("all are kept", lambda: {*map(hosts, views)} == {"abcd"})
+    api = client.register("api", "b:80", prefix=root)
+    eventually("the healthy one's is dropped", lambda: {*map(hosts, views)} == {"acd"})
+    api.close()
+    client.register("api", "c:80", prefix=root, healthy=False)
+    eventually("the failing one's is dropped", lambda: {*map(hosts, views)} == {"ad"})
+    assert hosts(view_of(client)) == "ad"
+    caplog.clear()
+    assert hosts(view_of(client_for("web/"))) == "abcd"
+    assert f"grant read access to '{root}' and 'instance-states/{root}'" in caplog.text
+
+
+@pytest.mark.blocking
+@pytest.mark.parametrize(("is_lost", "flags"), [(True, ()), (True, ("--rollout=r",)), (False, ())])
+def test_sync_empties_its_file_when_the_last_address_is_taken(
+    secure, stack, tmp_path, is_lost, flags
+):
+    (node, ca), root, out = secure, f"{uuid4().hex}/", tmp_path / "out"
+    client = Client(node.url, ca=ca, token=node.token, timeout=RESPONSE_SECONDS)
+    stack.enter_context(client)
+    (tmp_path / "token").write_text(node.token)
+    (tmp_path / "t").write_text("[{% for each in instances %}{{ each.host }}{% endfor %}]")
+    words = "sync", f"{root}web/", f"--template={tmp_path}/t", f"--to={out}", "--min-healthy=50%"
+    access = f"--endpoints={node.url}", f"--ca={ca}", f"--token-file={tmp_path}/token"
+    with ExitStack() as registered:
+        if is_lost:
+            crash(client, root, "a")
+        else:
+            registered.enter_context(client.register("web", "a:80", prefix=root))
+        stack.enter_context(running([*command(), *words, *access, *flags], ROOT))
+        eventually("it is listed", lambda: out.exists() and out.read_text() == "[a]")
+    client.register("api", "a:80", prefix=root)
+    eventually("it is dropped", lambda: out.read_text() == "[]")
 
 
 def test_sync_without_access_to_the_records_warns_and_writes(secure, tmp_path):

@@ -14,10 +14,10 @@ from anchor.client.core.awaitable import AsyncClosing, AwaitsToSelf
 from anchor.client.core.fork_safety import call_after_fork, detect_fork
 from anchor.client.discovery.floor_view import BaseFloorService
 from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
-from anchor.client.discovery.listing import if_permitted
 from anchor.client.discovery.manager import WAIT_SECONDS, RegistrationManager
 
 if TYPE_CHECKING:
+    from anchor.client.config.snapshot import ConfigUpdate
     from anchor.client.core.operations import Operations
 
 _managers: set[_TaskManager] = set()  # also keeps their tasks alive
@@ -142,18 +142,22 @@ class FloorService(BaseFloorService[Config[bytes]], Service):
             if self._listing is None:
                 await self._config
                 on_failure.push_async_callback(self.close)
-                with if_permitted():
-                    self._records = await self._open_records()
-                await self._load()
+                await self._start()
                 on_failure.pop_all()
         return self
 
     async def close(self) -> None:
-        await super().close()
-        if self._records is not None:
-            await self._records.close()
+        async with contextlib.AsyncExitStack() as stack:  # A cancellation must skip none.
+            for mirror in self._mirrors.values():
+                stack.push_async_callback(mirror.close)
+            await super().close()
 
-    async def _report(self, _update: object) -> None:
+    async def _add_mirror(self, prefix: bytes, mirror: Config[bytes]) -> None:
+        self._mirrors[prefix] = await mirror
+        if self._is_closed:  # ``close`` may have missed it.
+            await mirror.close()
+
+    async def _report(self, update: ConfigUpdate[bytes] | None, other: bytes | None = None) -> None:
         async with self._loading:
-            if inspect.isawaitable(result := await self._refresh()):
+            if inspect.isawaitable(result := await self._refresh(update, other)):
                 await result

@@ -14,11 +14,11 @@ from anchor.client.config.blocking import Config, Stopped, ThreadRuntime, reject
 from anchor.client.core.fork_safety import call_after_fork, detect_fork, reset_after_fork
 from anchor.client.discovery.floor_view import BaseFloorService
 from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
-from anchor.client.discovery.listing import if_permitted
 from anchor.client.discovery.manager import WAIT_SECONDS, RegistrationManager
 from anchor.client.sync_io import Closing, run_sync
 
 if TYPE_CHECKING:
+    from anchor.client.config.snapshot import ConfigUpdate
     from anchor.client.core.credentials import Credentials
     from anchor.client.core.operations import Operations
 
@@ -157,9 +157,7 @@ class FloorService(BaseFloorService[Config[bytes]], Service):
         with contextlib.ExitStack() as on_failure, self._loading:
             super().__init__(*arguments)
             on_failure.callback(self.close)
-            with if_permitted():
-                self._records = self._open_records()
-            run_sync(self._load())
+            run_sync(self._start())
             on_failure.pop_all()
 
     def forked(self) -> None:
@@ -169,9 +167,14 @@ class FloorService(BaseFloorService[Config[bytes]], Service):
 
     def close(self) -> None:
         super().close()
-        if self._records is not None:
-            self._records.close()
+        for mirror in list(self._mirrors.values()):
+            mirror.close()
 
-    def _report(self, _update: object) -> None:
+    async def _add_mirror(self, prefix: bytes, mirror: Config[bytes]) -> None:
+        self._mirrors[prefix] = mirror
+        if self._is_closed:  # ``close`` may have missed it.
+            mirror.close()
+
+    def _report(self, update: ConfigUpdate[bytes] | None, other: bytes | None = None) -> None:
         with self._loading, contextlib.suppress(Stopped):
-            run_sync(self._refresh())
+            run_sync(self._refresh(update, other))

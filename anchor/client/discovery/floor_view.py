@@ -1,10 +1,11 @@
 """The view of a service with ``min_healthy``, as far as it is the same in both clients.
 
-The mirrors of the instances and of their records only tell when to read a new listing.
+The mirrors of the instances, their records and the other services only tell when to read again.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
@@ -12,7 +13,7 @@ from anchor.client.config.follower import RETRY_SECONDS
 from anchor.client.config.mirror import sleep
 from anchor.client.core.backoff import jittered
 from anchor.client.discovery.handles import BaseService, ConfigT
-from anchor.client.discovery.listing import read_listing
+from anchor.client.discovery.listing import if_permitted, read_listing
 from anchor.client.discovery.manager import log
 from anchor.client.errors import ClientError
 from anchor.conventions.floor import parse_share
@@ -21,13 +22,14 @@ from anchor.conventions.instance_states import state_prefix
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from anchor.client.config.snapshot import ConfigUpdate
     from anchor.client.core.operations import Operations
     from anchor.client.discovery.listing import Listing
     from anchor.conventions.instances import Instance
 
 
 class BaseFloorService(BaseService[ConfigT]):
-    """A subclass calls ``_load`` once, and ``_refresh`` from ``_report``, one call at a time."""
+    """A subclass calls ``_start`` once, and ``_refresh`` from ``_report``, one call at a time."""
 
     def __init__(
         self,
@@ -41,7 +43,7 @@ class BaseFloorService(BaseService[ConfigT]):
         except ValueError as error:
             raise ValueError(f"min_healthy {error} or 0.5, not {min_healthy!r}") from None
         self._operations, self._open_config = operations, open_config
-        self._records: ConfigT | None = None
+        self._mirrors: dict[bytes, ConfigT] = {}  # by prefix, besides that of the instances
         self._listing: Listing | None = None
         self._listed: tuple[Instance, ...] = ()
         self._read_at = clock()
@@ -51,9 +53,8 @@ class BaseFloorService(BaseService[ConfigT]):
     @property
     def instances(self) -> tuple[Instance, ...]:
         """The healthy instances and those that the floor keeps, sorted by ID."""
-        for mirror in (self._config, self._records):
-            if mirror is not None:
-                mirror.snapshot()  # notices a fork, and starts any threads that were deferred
+        for mirror in (self._config, *self._mirrors.values()):
+            mirror.snapshot()  # notices a fork, and starts any threads that were deferred
         return self._listed
 
     @property
@@ -68,23 +69,48 @@ class BaseFloorService(BaseService[ConfigT]):
         """Why updates are interrupted, or None."""
         return self._config.error or self._read_error
 
-    def _open_records(self) -> ConfigT:
-        return self._open_config(
-            state_prefix(self._prefix),
-            on_change=self._report,
-            on_error=lambda _: None,  # The other mirror reports an outage.
-        )
+    @property
+    def _is_closed(self) -> bool:
+        return self._config._current_mirror().is_closed  # noqa: SLF001 - not for applications
+
+    async def _add_mirror(self, prefix: bytes, mirror: ConfigT) -> None:
+        """Load a new mirror and put it into ``_mirrors``, so that it is closed with the view."""
+        raise NotImplementedError
+
+    def _report(self, update: ConfigUpdate[bytes] | None, other: bytes | None = None) -> object:
+        """Handle an update of this service, or of the ``other`` prefix."""
+        raise NotImplementedError
+
+    async def _watch(self, prefix: bytes, on_change: Callable[..., object]) -> None:
+        # The mirror of the instances reports an outage.
+        mirror = self._open_config(prefix, on_change=on_change, on_error=lambda _: None)
+        await self._add_mirror(prefix, mirror)
+
+    async def _start(self) -> None:
+        with if_permitted():
+            await self._watch(state_prefix(self._prefix), self._report)
+        await self._load()
 
     async def _load(self) -> None:
         started_at = clock()
-        listing = await read_listing(self._operations, self._prefix, self._share)
+        while True:
+            listing = await read_listing(self._operations, self._prefix, self._share)
+            if not (unwatched := listing.other_prefixes - {self._prefix, *self._mirrors}):
+                break
+            for prefix in unwatched:  # It may have changed meanwhile, so the read is repeated.
+                await self._watch(prefix, partial(self._report, other=prefix))
         for message in listing.news_since(self._listing):
             log.warning("%s", message)
         self._listed = self._parse_all(sorted(listing.items()))
         self._listing, self._read_at, self._read_error = listing, started_at, None
 
-    async def _refresh(self) -> object:
+    async def _refresh(self, update: ConfigUpdate[bytes] | None, other: bytes | None) -> object:
         """Load through any error. Return the result of ``on_change`` if instances have changed."""
+        listing = self._listing
+        if listing is None:  # The start has failed.
+            return None
+        if update and other is not None and not listing.depends_on(other, update):
+            return None
         mirror, before = self._config._current_mirror(), self._listed  # noqa: SLF001 - not for applications
         while not mirror.is_closed:
             try:

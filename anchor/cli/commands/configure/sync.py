@@ -103,7 +103,7 @@ def _preview(keys: Input, plan: RunSubcommand, reporter: StderrReporter) -> None
         raise DeliveryError("--to - only prints the content; remove --check and the command")
     warn_of_empty(keys, None, reporter.warning)
     warn_of_floor(keys, None, reporter.warning)
-    if not (keys.keys or keys.is_in_maintenance or _renders_without_keys(plan)):
+    if not (keys.keys or keys.may_be_empty or _renders_without_keys(plan)):
         raise NoKeysError("there are no keys; --allow-empty would print the content without any")
     write(cast("bytes", _renderer(plan, reporter)(keys)))  # The format is not dir.
 
