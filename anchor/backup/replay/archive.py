@@ -20,7 +20,7 @@ from anchor.backup.replay.catalog import (
     named,
     selector,
 )
-from anchor.backup.replay.lineage import Lineage, branches
+from anchor.backup.replay.lineage import Lineage, branches, unused_clusters
 from anchor.backup.restore import check_protocol
 from anchor.backup.segments import MAX_SEGMENT_BYTES, SegmentError, decode_segment
 from anchor.backup.timelines import MARKER_SECONDS, cluster_of
@@ -107,21 +107,24 @@ class Archive:
 
     @property
     def relevant(self) -> list[Catalog]:
-        """The selected timelines, except replaced ones of which only the marker is left."""
+        """The selected timelines, except replaced or unused ones that have no data left."""
         current = self._lineage().candidates(self.catalogs, LATEST)
-        return [each for each in self.catalogs if each.backups or each.segments or each in current]
+        unused = unused_clusters(self.catalogs)
+        expected = [e for e in self.catalogs if (e.segments or e in current) and e not in unused]
+        return [each for each in self.catalogs if each.backups or each in expected]
 
     def choose(self, target: Target, *, onward: bool = False) -> Catalog:
         """Return the timeline that a target belongs to. Raises AmbiguousError.
 
         With ``onward``, everything after the target is asked for too.
         """
-        if not self.restorable:
-            names = ", ".join(each.cluster for each in self.catalogs)
-            raise ArchiveError(f"{self.location}: cluster {names} has no full backup to start from")
         for each in self.all_catalogs if len(self.all_catalogs) > 1 else ():
             ends = {*each.singles[:1], *each.singles[-1:]}
             each.single_revisions = [h.revision or 0 for h in map(self._header, ends) if h]
+        self._ignore_unused()
+        if not self.restorable:
+            names = ", ".join(each.cluster for each in self.catalogs)
+            raise ArchiveError(f"{self.location}: cluster {names} has no full backup to start from")
         lineage = self._lineage()
         chosen = self._only_candidate(lineage, target, onward=onward)
         if self._await_markers(lineage, chosen, target):
@@ -131,6 +134,15 @@ class Archive:
             names = ", ".join(selector(each, self.all_catalogs) for each in others)
             self.warn(f"cluster {chosen.cluster} is used; --cluster-id selects another: {names}")
         return chosen
+
+    def _ignore_unused(self) -> None:
+        """Drop the unused clusters, unless one is asked for or is the running one."""
+        unused = unused_clusters(self.all_catalogs)
+        for cluster_id in filter(None, (self._cluster_id, cluster_of(self._own_cluster))):
+            unused = [each for each in unused if not named([each], cluster_id)]
+        for each in unused:
+            self.warn(f"cluster {each.cluster} is ignored, because its backups have no keys")
+        self._select([each for each in self.all_catalogs if each not in unused])
 
     def _lineage(self) -> Lineage:
         return Lineage(self.all_catalogs, time.time() * 1000)

@@ -15,14 +15,15 @@ from anchor.backup.timelines import Marker, cluster_of, list_timelines, number_o
 from anchor.storage.errors import StorageError
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Iterator, Sequence
+    from collections.abc import Container, Iterable, Iterator, Sequence
 
-    from anchor.backup.locations import Location
+    from anchor.backup.locations import Location, StoredObject
     from anchor.backup.locations.backups import FullBackup
     from anchor.backup.segments import SegmentName
     from anchor.backup.timelines import Extent
 
 MAX_LISTED_PERIODS = 6  # in an error message
+MAX_STARTUP_ENTRIES = 10  # a new cluster writes fewer log entries before its first backup
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _MAX_TIME_MS = 253_402_300_799_999  # the end of the year 9999
@@ -164,6 +165,15 @@ class Catalog:
         """The highest revision of which the archive knows."""
         return max([0, *self._start_revisions(), *(each.end_revision for each in self.segments)])
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether the objects show that no key was ever written. Missing ones show nothing."""
+        lacks_headers = len(self.single_revisions) < min(2, len(self.singles))
+        marked_index = max(self.marker.log_index, self.marker.quiet_index) if self.marker else 0
+        lacks_entries = marked_index > self.last_index + MAX_STARTUP_ENTRIES
+        is_exact = all(self.single_revisions) and all(e.is_exact for e in self.segments[-1:])
+        return self.last_revision <= 1 and is_exact and not (lacks_headers or lacks_entries)
+
     def _start_revisions(self) -> list[int]:
         revisions = [*self.single_revisions, *(mark_of(each).revision or 0 for each in self.bases)]
         return [*revisions, self.marker.start_revision] if self.marker else revisions
@@ -234,10 +244,11 @@ class Catalog:
         return Period(periods[0].first, last)
 
 
-def list_catalogs(location: Location) -> list[Catalog]:
+def list_catalogs(location: Location, *, only_recent: bool = False) -> list[Catalog]:
     """List a location. Each timeline comes after those that existed when it began.
 
     The backups are listed last: retention deletes only segments that those do not need.
+    ``only_recent`` omits the segments before each timeline's newest backup.
     """
     found: dict[str, Catalog] = {}
 
@@ -245,7 +256,9 @@ def list_catalogs(location: Location) -> list[Catalog]:
         return found.get(cluster) or found.setdefault(cluster, Catalog(cluster))
 
     markers = {timeline: read_marker(location, timeline) for timeline in list_timelines(location)}
-    for stored in location.list("segments/"):
+    for stored in (
+        _recent_segments(location, markers) if only_recent else location.list("segments/")
+    ):
         if (segment := parse_segment_name(stored.name)) is not None:
             catalog_of(segment.cluster).segments.append(segment)
     for backup in list_full_backups(location):
@@ -262,6 +275,14 @@ def list_catalogs(location: Location) -> list[Catalog]:
         ordered.append(next(ready, left[0]))
         left.remove(ordered[-1])
     return ordered
+
+
+def _recent_segments(location: Location, timelines: Iterable[str]) -> Iterator[StoredObject]:
+    newest = dict.fromkeys(timelines, 0)
+    for backup in list_full_backups(location):
+        newest[backup.cluster] = max(newest.get(backup.cluster, 0), index_of(backup))
+    for timeline, index in newest.items():
+        yield from location.list(segment_prefix(timeline), segments_after(timeline, index))
 
 
 def _precedes(earlier: Catalog, later: Catalog) -> bool:

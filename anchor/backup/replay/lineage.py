@@ -18,13 +18,15 @@ never stands in for it.
 
 from __future__ import annotations
 
+from collections import Counter
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.backup.locations.backups import short_id
 from anchor.backup.replay.catalog import Catalog, format_ms, index_of, mark_of
 from anchor.backup.timelines import cluster_of, number_of
-from anchor.fsm.mvcc.revision_bump import FALLBACK_BUMP, revision_by_clock
+from anchor.conventions.revisions import revision_by_clock
+from anchor.fsm.mvcc.revision_bump import FALLBACK_BUMP
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -135,7 +137,7 @@ class Lineage:
         if target.time_us is None or catalog.marker is not None:
             return False
         if is_related:  # it was restored, so its revisions show when
-            by_clock = revision_by_clock(target.time_us / 1e6)
+            by_clock = revision_by_clock(target.time_us / 1e6, catalog.first_revision)
             return not catalog.bases and FALLBACK_BUMP < catalog.first_revision <= by_clock
         return all((mark_of(each).revision or 0) > 1 for each in catalog.bases)
 
@@ -153,6 +155,27 @@ class Lineage:
         if cluster_of(later.cluster) == cluster_of(earlier.cluster):
             return number_of(later.cluster) > number_of(earlier.cluster)
         return cluster_of(earlier.cluster) in self._ancestry(later)
+
+
+def unused_clusters(catalogs: Sequence[Catalog]) -> list[Catalog]:
+    """Return the clusters that never had a key, and that no point means because another is there.
+
+    A node leaves such a cluster behind if it starts alone and is then added to another. But an
+    empty cluster remains a choice if it may have taken the other's place, after a lost disk.
+    """
+    timelines = Counter(cluster_of(each.cluster) for each in catalogs)
+    empty = [e for e in catalogs if e.is_empty and timelines[cluster_of(e.cluster)] == 1]
+    used = [each for each in catalogs if each not in empty]
+    last_used_ms = max((each.span().last.time_ms for each in used), default=0)
+    if not used:  # The cluster that the others have joined has the longest log.
+        used = [max(catalogs, key=attrgetter("last_index"))]
+    node_ids = {backup.node_id for each in used for backup in each.backups}
+
+    def may_be_replacement(catalog: Catalog) -> bool:
+        has_same_node = any(each.node_id in node_ids for each in catalog.backups)
+        return has_same_node and catalog.started_ms >= last_used_ms
+
+    return [each for each in empty if each not in used and not may_be_replacement(each)]
 
 
 def _parent_clusters(catalogs: Sequence[Catalog]) -> dict[str, str]:

@@ -42,13 +42,13 @@ class Archived(Original):
         changes = tuple((name.replace("_", "/").encode(), each) for name, each in records.items())
         self.execute(SetAccess(self.machine.access_version, changes))
 
-    def backup(self, *, continuous=True, records=None):
+    def backup(self, *, continuous=True, records=None, node_id="old"):
         machine = self.machine
         header = backup_header(machine, Identity("old", 1, self.cluster_id), "", "test")
         position = Position(machine.applied_index, machine.revision, to_ms(self.now().time_us))
         name = backup_name(
             self.cluster_id,
-            "old",
+            node_id,
             datetime.fromtimestamp(self.seconds, UTC),
             position if continuous else None,
             encrypted=bool(self.recipients),

@@ -5,6 +5,8 @@ import random
 import pytest
 
 from anchor.backup.replay import Archive, ArchiveError, Target, state_at
+from anchor.backup.replay.choice_worker import choice_problem
+from anchor.backup.timelines import Marker, marker_name
 from anchor.fsm import BumpRevision, Write
 from anchor.fsm.encoding.records import APPLIED_KEY
 from anchor.fsm.mvcc.timeline import Timeline
@@ -176,3 +178,34 @@ def test_cluster_whose_older_backups_have_expired_remains_a_candidate(old, path)
     for target in at(2), Target(2):
         with pytest.raises(ArchiveError, match="may mean 2 clusters"):
             value_at(path, target)
+
+
+@pytest.mark.parametrize("continuous", [True, False])
+@pytest.mark.parametrize(("seconds", "node_id"), [(-9, "new"), (1, "old"), (100, "new")])
+def test_empty_cluster_of_a_node_that_has_joined_is_ignored(
+    old, path, continuous, seconds, node_id
+):
+    old.fill(range(2, 8))
+    joined = Archived(path, "b" * 32, seconds=START_SECONDS + seconds)
+    joined.backup(continuous=continuous, node_id=node_id)
+    assert [value_at(path, each) for each in (Target(), at(4), Target(2))] == [7, 4, 2]
+    assert value_at(path, cluster_id="b") is value_at(path, own_cluster="b" * 32) is None
+    assert choice_problem(old.location, old.cluster_id) == ""
+    assert "not in bbbbbbbb" in choice_problem(old.location, joined.cluster_id)
+    joined.fill((8, 9))
+    assert "may mean 2 clusters" in choice_problem(old.location, old.cluster_id)
+
+
+def test_cluster_without_a_backup_is_ignored_unless_it_has_lost_data(old, path):
+    old.fill((2, 3))
+    old.location.replace(marker_name("b" * 32), Marker(start_revision=1, log_index=3).encode())
+    assert value_at(path) == 3
+    assert len(Archive(old.location).relevant) == 1
+    old.location.replace(marker_name("b" * 32), Marker(start_revision=1, log_index=99).encode())
+    assert "may mean 2 clusters" in choice_problem(old.location, old.cluster_id)
+
+
+def test_cluster_with_an_unreadable_backup_does_not_count_as_empty(old, path):
+    old.fill((2, 3))
+    Archived(path, "b" * 32).backup(continuous=False, node_id="new").write_bytes(b"damaged")
+    assert "may mean 2 clusters" in choice_problem(old.location, old.cluster_id)
