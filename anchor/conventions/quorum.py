@@ -41,7 +41,7 @@ WITNESS_ADVICE = {
     "rolled_back": _RESET,
     "foreign": "if 'recover' has replaced this cluster, stop this node; if another cluster uses "
     f"the location, move the witness with 'witness set LOCATION'; otherwise {_RESET}",
-    "fenced": "stop this node, and join it to the recovered cluster with an empty data directory",
+    "fenced": "stop this node, keep its directory, and join the recovered cluster with a new --dir",
 }
 """What the operator should do about a node that reports the state."""
 

@@ -10,7 +10,8 @@ from anchor.storage.disk_space import lacks_inodes
 
 _CORRUPTION_HINT = (
     "stop using this copy: move the data directory away, remove this node from the cluster "
-    "and let it join again"
+    "and let it join again. If no other member has the data, keep the directory and restore a "
+    "backup"
 )
 _FILE_BELOW = r"/((?:[^\s:/]+/)*(?:\d+\.(?:sst|blob|log)|MANIFEST-\d+|CURRENT))"
 _NAME_IN_MESSAGE = re.compile(r"\b(\d{6,}\.(?:sst|blob|log)|MANIFEST-\d+)\b")

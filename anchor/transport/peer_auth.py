@@ -150,8 +150,9 @@ class PeerAuthenticator:
             raise Rejection(
                 Status.PERMISSION_DENIED,
                 "certificate",
-                "a node with --secure accepts an invitation only over TLS; start it with an empty "
-                "--dir and --peers instead",
+                "a node with --secure accepts an invitation only over TLS; if it has the data "
+                "to keep, join in the other direction, and otherwise start it with a new --dir and "
+                "--peers",
             )
         self.check_certificate(header, nodes)
         self._check_version(header)

@@ -152,7 +152,7 @@ class CommandRunner:
         def remove() -> None:
             self._submit(
                 lambda client: client.remove(member_id, timeout=MEMBERSHIP_TIMEOUT_SECONDS),
-                lambda _: f"{member_id} is removed; stop it and wipe its directory",
+                lambda _: f"{member_id} is removed; stop it",
             )
 
         consequences = removal_consequences(cluster, member_id)

@@ -167,7 +167,7 @@ class MemberAdder:
             if request.incarnation in self._removed:
                 raise MembershipError(
                     f"{request.member_id} was removed from the cluster: to add it back, start "
-                    "it with an empty --dir, or join it again"
+                    "it with a new --dir, or join it again"
                 )
             return None
         if request.incarnation and known.incarnation not in {0, request.incarnation}:

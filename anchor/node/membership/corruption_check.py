@@ -69,7 +69,8 @@ class CorruptionCheck:
             self._die(
                 f"what this node applied up to entry {index} differs from the majority "
                 f"(digest {own.hex()} here, {expected.hex()} there); stopping to avoid serving "
-                "wrong data: wipe its directory and let it join again"
+                "wrong data: move its directory aside and let it join again. If all members have "
+                "stopped, keep their directories and restore a backup"
             )
 
     def compare(self, voters: frozenset[str]) -> None:

@@ -53,14 +53,17 @@ EMPTY_REVISION = 1  # of a cluster in which no key was ever written
 class Inviter:
     """The leader's side."""
 
-    def __init__(self, coordinator: ChangeCoordinator, cluster_id: Callable[[], str]) -> None:
+    def __init__(
+        self, loop: WorkLoop, deps: NodeDependencies, coordinator: ChangeCoordinator
+    ) -> None:
+        self._loop = loop
+        self._deps = deps
         self._coordinator = coordinator
-        self._cluster_id = cluster_id
         self.pending = 0  # the number of invitations in progress
 
     def invite(self, address: str, node: Identification, deadline: float) -> None:
         """Return once the node accepts this cluster's messages. Raises a NodeError."""
-        if node.cluster_id == self._cluster_id():
+        if node.cluster_id == self._deps.directory.identity.cluster_id:
             return
         self.pending += 1
         try:
@@ -86,11 +89,27 @@ class Inviter:
         if response.obstacle:
             raise MembershipError(
                 f"the node at {address} is in another cluster, which {response.obstacle}, so it "
-                "was left unchanged. To add it, save any keys that you need with `export`, remove "
-                "it from that cluster if there are other members, and restart it with an empty "
-                "--dir and this cluster's addresses in --peers"
+                f"was left unchanged. {self._advice(node.member_id)}"
             )
         return response.accepted
+
+    def _advice(self, other: str) -> str:
+        """Return what to do about a node that has declined. Its data may be the valuable one."""
+        own = self._deps.local_member
+        with self._loop.read_guard:
+            is_used = bool(_sign_of_use(self._deps))
+        if not is_used:
+            return (
+                f"{own.id} is unused, so you probably meant the other direction: send /join to "
+                f"{other}, with the id {own.id} and the addr {own.address}"
+            )
+        return (
+            "This cluster has been used, and two clusters cannot be merged. To keep the data of "
+            f"{other}, join in the other direction. In either direction, first save the joining "
+            "node's keys with `export`, and remove it from its cluster if that has other members. "
+            "Then keep its directory, and restart it with a new --dir and the remaining cluster's "
+            "addresses in --peers"
+        )
 
 
 class Invitee:
@@ -120,7 +139,10 @@ class Invitee:
         if deps.directory.identity.cluster_id == cluster_id:
             return InviteResponse(accepted=True)
         with self._loop.read_guard:
-            obstacle = self._obstacle()
+            obstacle = _sign_of_use(deps)
+        # Two nodes that invite each other must not both give up their clusters.
+        if not obstacle and self._inviter.pending:
+            obstacle = "is adding a member"
         is_applied = deps.machine.applied_index == deps.raft.last_log_index
         has_pending_writes = len(self._loop.replica.writes) > 0 or not is_applied
         if not obstacle and not has_pending_writes:
@@ -129,23 +151,22 @@ class Invitee:
             self._leave_for(cluster_id)
         return InviteResponse(obstacle=obstacle)
 
-    def _obstacle(self) -> str:
-        """Describe what makes this node's cluster worth keeping; return "" if it is unused."""
-        raft, machine, directory = self._deps.raft, self._deps.machine, self._deps.directory
-        if raft.configuration.members.keys() != {raft.id}:
-            return "has other members"
-        machine.flush()
-        has_keys = next(list_keys(directory.state, ListQuery()), None) is not None
-        obstacles = {
-            "has keys or their history": has_keys or machine.revision > EMPTY_REVISION,
-            "has leases or sessions": machine.session_count > 0,
-            "has users, roles, tokens or alarms": _has_client_records(machine.access()),
-            "was restored or recovered": bool(directory.identity.succeeds),
-            "has had other members or a witness": not _was_always_alone(directory.log),
-            # Two nodes that invite each other must not both give up their clusters.
-            "is adding a member": self._inviter.pending > 0,
-        }
-        return next((text for text, applies in obstacles.items() if applies), "")
+
+def _sign_of_use(deps: NodeDependencies) -> str:
+    """Describe what makes this node's cluster worth keeping; return "" if it is unused."""
+    raft, machine, directory = deps.raft, deps.machine, deps.directory
+    if raft.configuration.members.keys() != {raft.id}:
+        return "has other members"
+    machine.flush()
+    has_keys = next(list_keys(directory.state, ListQuery()), None) is not None
+    obstacles = {
+        "has keys or their history": has_keys or machine.revision > EMPTY_REVISION,
+        "has leases or sessions": machine.session_count > 0,
+        "has users, roles, tokens or alarms": _has_client_records(machine.access()),
+        "was restored or recovered": bool(directory.identity.succeeds),
+        "has had other members or a witness": not _was_always_alone(directory.log),
+    }
+    return next((text for text, applies in obstacles.items() if applies), "")
 
 
 def _has_client_records(access: Mapping[bytes, bytes]) -> bool:

@@ -184,7 +184,7 @@ class BootstrapState:
             return (
                 f"this node was restored from a backup and accepts writes once {self._expect} "
                 f"members vote; {counted(1 + len(promotable(raft)), 'of them is', 'of them are')} "
-                "up to date. Start the others with empty data directories, or restart this node "
+                "up to date. Start the others with new data directories, or restart this node "
                 "without --bootstrap-expect"
             )
         configuration = raft.configuration

@@ -83,7 +83,7 @@ class Membership:
         self.leader_transfer = LeaderTransfer(coordinator, deps.election_timeout_seconds)
         self._remover = MemberRemover(coordinator, self.leader_transfer)
         replace_check = AutoReplaceCheck(coordinator, deps.election_timeout_seconds)
-        self.inviter = Inviter(coordinator, lambda: self.cluster_id)
+        self.inviter = Inviter(loop, deps, coordinator)
         self._adder = MemberAdder(
             coordinator, self._remover, replace_check, lambda: self.cluster_id, self.inviter
         )

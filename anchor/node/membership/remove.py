@@ -170,7 +170,7 @@ MAX_PAUSE_SECONDS = 10.0
 MAX_HOPS = 4  # rounds of following the members named in responses
 REMOVED_MESSAGE = (
     "this node was removed from its cluster and now responds with 410. Stop it; to add it back, "
-    "start it with an empty --dir, or join it again"
+    "start it with a new --dir, or join it again"
 )
 
 

@@ -130,7 +130,7 @@ def warn_about_lost_entries(raft: Raft, events: Events) -> None:
             "membership",
             f"{member_id} has lost entry {index}, which it had acknowledged: its disk was rolled "
             "back to an older copy. The entries are replicated again, but it may have lost a vote: "
-            "start it with an empty --dir and --replace",
+            "start it with a new --dir and --replace",
             logging.WARNING,
         )
 
@@ -202,5 +202,5 @@ def duplicate_member_message(duplicate: Identification, address: str) -> str:
     return (
         f"{duplicate.member_id} is already running at {duplicate.address}, and this data "
         "directory is a copy of that node's. A member must not run twice: stop that node first, "
-        f"or start {address} with an empty --dir and another --id"
+        f"or start {address} with a new --dir and another --id"
     )

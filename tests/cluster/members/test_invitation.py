@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from tests.cluster.backups.support import await_archived, run_cli
 from tests.cluster.harness.secure import make_secure, running_secure_cluster
 from tests.cluster.members.support import post
 from tests.cluster.processes import RESPONSE_SECONDS, Cluster, NodeProcess, running_cluster
@@ -107,11 +108,29 @@ def test_node_with_data_keeps_it_and_does_not_become_a_member(cluster):
         status, problem = join(leader, node)
         assert status == 409
         assert obstacle in str(problem)
-        assert "empty --dir" in str(problem)
+        assert "other direction" in str(problem)
+        assert "keep its directory" in str(problem)
     assert value_at(node) == b"w"
     assert node.request("DELETE", "/kv/k")[0] == 200
     assert "history" in str(join(leader, node))
     assert leader.status()["peers"] == []
+
+
+def test_join_in_the_advised_direction_leaves_an_archive_that_restores(tmp_path):
+    (location := tmp_path / "archive").mkdir()
+    flags = f"--backup-to={location}", "--backup-continuous"
+    with running_cluster(tmp_path, 1, *flags) as cluster:
+        leader, node = cluster.nodes[0], start_alone(new_node(cluster, ALONE, *flags))
+        assert leader.request("PUT", "/kv/k", b"v")[0] == 200
+        cluster_id = leader.status()["cluster_id"]
+        await_archived(node)
+        advice = str(join(node, leader))
+        assert f"send /join to node1, with the id node2 and the addr {node.address}" in advice
+        assert "--dir" not in advice
+        assert join(leader, node)[0] == 200
+        await_archived(leader)
+    done = run_cli("snapshot", "restore", location, "--id=new", f"--dir={tmp_path}/new")
+    assert (done.returncode, cluster_id[:8] in done.stdout) == (0, True), done
 
 
 def test_node_that_has_or_had_another_member_declines(cluster):

@@ -196,13 +196,13 @@ def _warning(state: Survivor, witness: WitnessReport | None, plan: RunRecover) -
         )
     if removed and len(plan.members) > 1:
         lines.append(
-            f"{removal} and must NEVER be restarted with the current data: wipe the data "
-            "directories. Do not recover the other members: they will follow this node."
+            f"{removal} and must NEVER be restarted with the current data: move the data "
+            "directories aside. Do not recover the other members: they will follow this node."
         )
     elif removed:
         lines.append(
-            f"{removal} and cannot join the new cluster with the current data. Wipe the data "
-            "directories, then join the nodes again."
+            f"{removal} and cannot join the new cluster with the current data. Move the data "
+            "directories aside, because they may have later writes, then join the nodes again."
         )
     if witness is not None:
         lines.append(witness.warning(removed, may_fence=plan.may_fence))
@@ -279,9 +279,10 @@ and choose the one whose last log entry has the highest term, then the highest
 index. recover shows what may be lost and asks for confirmation.
 
 If --members lists only this node, it starts a new cluster with a new cluster
-ID, which rejects members of the old one. Wipe the other nodes' data directories
-and join them again. If it lists several nodes, the others keep their data and
-follow this one; never start the omitted members again. Recover only one node.
+ID, which rejects members of the old one. Move the other nodes' data directories
+aside and join them again. If it lists several nodes, the others keep their data
+and follow this one; never start the omitted members again.
+Recover only one node.
 
 If the cluster has a witness, recover fences it, so that an omitted member
 cannot lead again. Pass the node's --witness flags and AWS_* variables.

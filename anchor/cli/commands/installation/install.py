@@ -229,7 +229,8 @@ def _check_directory(directory: Path) -> None:
         if (before / LOCK_FILE).exists():
             raise StartError(
                 f"--dir {directory}: is empty, but the service has data in {before}; stop the "
-                f"service (systemctl stop {NAME}), then move or delete that data"
+                f"service (systemctl stop {NAME}), then move that data there, or aside to start "
+                "without it"
             )
 
 
