@@ -32,6 +32,7 @@ from anchor.client.entries import entry_of, path_of
 from anchor.client.errors import ClientError, Refused
 from anchor.client.ticks.schedule import seconds_of, to_datetime, to_ms
 from anchor.client.transactions import Key
+from anchor.conventions.revisions import time_ms_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -45,8 +46,6 @@ LOGGER = "anchor.client.ticks"
 
 KEY_SUFFIX = b".ticks"
 """The key is not below ``NAME/``, where it would count as a holder of the lock ``NAME``."""
-
-_REVISION_EPOCH_MS = 1_577_836_800_000  # a revision from the clock counts microseconds since 2020
 
 POLL_SECONDS = 1.0
 REPEAT_WARNING_SECONDS = 300.0
@@ -93,9 +92,7 @@ class _Reading(NamedTuple):
 
     def may_lack_claim(self, time_ms: int, now_ms: int) -> bool:
         """Return whether the cluster was restored after a time, from a record that is older."""
-        written_ms, restored_ms = (
-            _REVISION_EPOCH_MS + each // 1000 for each in (self.mod_revision, self.revision)
-        )
+        written_ms, restored_ms = time_ms_of(self.mod_revision), time_ms_of(self.revision)
         # A restore whose clock was far ahead must not stop the schedule until then.
         return written_ms < time_ms <= restored_ms <= max(now_ms, self.node_ms) + MAX_SKEW_MS
 
