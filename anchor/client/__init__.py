@@ -43,8 +43,9 @@ Guarantees
 - The holder of a lock, or an election's leader, sees it as lost before another client can get it.
 - ``ticks`` gives each scheduled time to at most one process, whatever the clocks do.
 - All errors derive from :class:`ClientError`: :class:`PreconditionFailed`, :class:`NoLeader`,
-  :class:`Unreachable`, :class:`CommitUnknown`, :class:`Locked`, :class:`BadCredentials` and
-  :class:`Refused`, with its subclass :class:`Compacted`.
+  :class:`Unreachable`, with its subclass :class:`ConnectionBroken`, :class:`CommitUnknown`,
+  :class:`Locked`, :class:`BadCredentials`, :class:`ConfigTimeout` and :class:`Refused`,
+  with its subclass :class:`Compacted`.
 - A :class:`Client` can be shared by threads and greenlets, and used after a fork. It keeps
   connections open and reuses them.
 
@@ -68,6 +69,7 @@ from anchor.client import compat
 from anchor.client.client import Client
 from anchor.client.config.blocking import Config
 from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
+from anchor.client.connections import ConnectionBroken
 from anchor.client.core.elections import Leader
 from anchor.client.core.log_index import LogIndex
 from anchor.client.discovery.blocking import Registration, Service
@@ -102,6 +104,7 @@ __all__ = [
     "ConfigSnapshot",
     "ConfigTimeout",
     "ConfigUpdate",
+    "ConnectionBroken",
     "Difference",
     "Effect",
     "Election",

@@ -8,8 +8,9 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
-from anchor.client.config.blocking import Config, reject_async
+from anchor.client.config.blocking import Config
 from anchor.client.connections import ConnectionPool
+from anchor.client.core.callbacks import reject_async, synchronous
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.operations import TIMEOUT_SECONDS
 from anchor.client.core.operations.factories import Factories
@@ -44,6 +45,7 @@ class _Operations(
 ):
     """The calls of the blocking client, before ``Client`` makes its coroutines block."""
 
+    _adapt_callback = staticmethod(synchronous)
     _make_items = Items
     _make_log = History
     _make_diff = History
@@ -107,6 +109,7 @@ class Client(Closing):
         token: str | None = None,
         token_file: StrPath | None = None,
     ) -> None:
+        reject_async(sleep)
         options = {"ca": ca, "cert": cert, "key": key, "token": token, "token_file": token_file}
         resolved, credentials = find_credentials(parse_endpoints(endpoints), options)
         self._credentials = credentials
@@ -178,6 +181,7 @@ class Client(Closing):
         retry, restore a lost key, and call ``on_error`` once for each kind of failure. The user
         must be allowed to read and write the key.
         """
+        on_error = synchronous(on_error)
         registration = Registration(service, address, meta, ttl, prefix, healthy, on_error)
         return registration._start(self._operations, self._credentials)  # noqa: SLF001 - not for applications
 
@@ -198,8 +202,7 @@ class Client(Closing):
         While less than the share ``min_healthy`` (``"50%"`` or 0.5) is healthy, the instances that
         failed or were lost most recently stay listed, up to that share.
         """
-        reject_async(on_change)
-        arguments = self.config, name, prefix, on_change, on_error
+        arguments = self.config, name, prefix, synchronous(on_change), on_error
         if min_healthy is None:
             return Service(*arguments)
         return FloorService(self._operations, min_healthy, *arguments)

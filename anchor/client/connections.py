@@ -71,8 +71,8 @@ _NOT_IN_A_TARGET = re.compile("[^!-~]")
 _LINE_END = re.compile("[\r\n\0]")
 
 
-class ExchangeError(Exception):
-    """The request got no response. ``certificate`` is as in :class:`Unreachable`."""
+class ExchangeError(Unreachable):
+    """One attempt got no response. The retry logic decides what that means for a write."""
 
     def __init__(self, message: str = "", *, certificate: str = "") -> None:
         super().__init__(message)
@@ -95,7 +95,7 @@ class NotResolved(NotSent):
 
 
 class ConnectionBroken(ExchangeError):  # noqa: N818 - reads as a condition
-    """The connection failed or timed out after the request may have been sent."""
+    """A kind of ``Unreachable``: the connection failed, and the request may have been sent."""
 
 
 class NotHTTP(ConnectionBroken):
@@ -441,7 +441,7 @@ class _Hedging:
         seconds = min(self._connect_timeout, 2 * SILENCE_SECONDS, self._deadline - clock())
         try:
             connection = await self._pool.take(self._endpoint, seconds)
-        except (NotSent, ClientError):
+        except ClientError:
             return False
         self._pending.append(connection)
         if len(self._pending) > 1 + MAX_HEDGES:

@@ -14,14 +14,16 @@ from __future__ import annotations
 import math
 import re
 import threading
+from collections.abc import Iterable
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
+from anchor.client.core.arguments import wrong_type
 from anchor.client.core.fork_safety import detect_fork, reset_after_fork
 from anchor.settings import join_address, split_address
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Sequence
     from collections.abc import Set as AbstractSet
 
 
@@ -152,9 +154,15 @@ class Endpoints:
         ]
 
 
-def parse_endpoints(endpoints: str | Iterable[str]) -> tuple[str, ...]:
-    """Parse ``"host1:8001,https://host2:8001"`` or an iterable. Raises ValueError."""
-    parts = endpoints.split(",") if isinstance(endpoints, str) else endpoints
+def parse_endpoints(endpoints: object) -> tuple[str, ...]:
+    """Parse ``"host1:8001,https://host2:8001"`` or an iterable. Raises TypeError or ValueError."""
+    if isinstance(endpoints, str | bytes) or not isinstance(endpoints, Iterable):
+        endpoints = [endpoints]
+    parts = []
+    for each in endpoints:
+        if not isinstance(each, str):
+            raise wrong_type(each, "an endpoint", 'a str such as "localhost:8001"')
+        parts += each.split(",")
     parsed = tuple(dict.fromkeys(parse_endpoint(part.strip()) for part in parts if part.strip()))
     if not parsed:
         raise ValueError("a client needs at least one endpoint, such as localhost:8001")

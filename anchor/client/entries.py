@@ -95,6 +95,10 @@ class KeyPage:
     next: bytes | None
     revision: int = _uncompared_field()
 
+    def __bool__(self) -> bool:
+        """Return whether this page has keys, or a later page may."""
+        return bool(self.entries) or self.next is not None
+
 
 def path_of(key: str | bytes, query: str = "") -> str:
     """Return the target of a request for a key. ``query`` has any other parameters."""

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import threading
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 from anchor.client.core.arguments import to_bytes
+from anchor.client.core.callbacks import synchronous
 from anchor.client.core.elections import leader_of
 from anchor.client.core.fork_safety import detect_fork, prepare_for_threads, reset_after_fork
 from anchor.client.core.lock_protocol import Held
@@ -32,9 +33,9 @@ class Lock(Held):
     """
 
     def __init__(
-        self, holding: LockProtocol, wait: float | None, on_lost: Callable[[], None] | None
+        self, holding: LockProtocol, wait: float | None, on_lost: Callable[[], object] | None
     ) -> None:
-        super().__init__(holding, wait, on_lost)
+        super().__init__(holding, wait, synchronous(on_lost))
         self.forked()
         reset_after_fork(self)
 
@@ -42,8 +43,11 @@ class Lock(Held):
         """Reset in a forked child. The lock and its renewal thread stay with the parent."""
         self._released = threading.Event()
 
-    def acquire(self) -> None:
-        """Wait for the lock. Raises Locked if ``wait`` expires, or another ClientError."""
+    def acquire(self) -> Literal[True]:
+        """Wait for the lock and return True, or raise Locked if ``wait`` expires.
+
+        It can also raise another ClientError.
+        """
         prepare_for_threads()
         run_sync(self._protocol.acquire(self._wait))
         try:
@@ -52,6 +56,7 @@ class Lock(Held):
         except BaseException:  # too many threads, or a signal: the caller will not release it
             self.release()
             raise
+        return True
 
     def release(self) -> None:
         """Release the lock."""
@@ -95,7 +100,7 @@ class Election:
         value: str | bytes,
         *,
         wait: float | None = None,
-        on_lost: Callable[[], None] | None = None,
+        on_lost: Callable[[], object] | None = None,
     ) -> Leadership:
         """Wait until elected. ``value`` identifies this candidate to the others.
 

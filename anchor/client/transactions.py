@@ -52,6 +52,10 @@ class Compared:
         self._key = key
         self._name = name
 
+    def __bool__(self) -> NoReturn:
+        """Raise TypeError, because a ``Key`` has not read anything."""
+        raise TypeError(f"Key.{self._name} has no truth value; read it with Client.entry()")
+
     def __eq__(self, other: object) -> Condition:  # type: ignore[override]
         return self._compared("=", other)
 
@@ -144,14 +148,18 @@ class Result:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The result of a transaction: whether its conditions were true, and each operation's result.
+    """The result of a transaction and of each operation, which is true if ``succeeded`` is.
 
-    ``revision`` is the revision that it created, or the one that it read if it changed nothing.
+    ``succeeded`` is whether its conditions were true. ``revision`` is the revision that it created,
+    or the one that it read if it changed nothing.
     """
 
     succeeded: bool
     revision: int
     results: tuple[Result, ...]
+
+    def __bool__(self) -> bool:
+        return self.succeeded
 
 
 def ttl_text(seconds: float) -> str:

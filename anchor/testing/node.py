@@ -145,9 +145,13 @@ class Node:
         """Return the last 64 KiB of the node's log, including its earlier runs."""
         return self._request("log").log
 
-    def wait_ready(self, timeout: float | None = START_SECONDS) -> None:
-        """Wait until the node is a voter, has a leader and has caught up. Raises ServerError."""
+    def wait_ready(self, timeout: float | None = START_SECONDS) -> bool:
+        """Return True once the node is a voter, has a leader and has caught up.
+
+        Raises ServerError after ``timeout`` seconds.
+        """
         self._wait_for("/readyz", timeout)
+        return True
 
     # ----------------------------------------------------------------- control
 

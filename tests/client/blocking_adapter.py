@@ -68,6 +68,10 @@ class BlockingClient:
         self._loop = loop
         self._operations = aio.Client(*arguments, **keywords)
 
+    def __setattr__(self, name: str, value: object) -> None:
+        is_option = name in {"timeout", "patience"}
+        object.__setattr__(self._operations if is_option else self, name, value)
+
     def __getattr__(self, name: str) -> Any:
         attribute = getattr(self._operations, name)
         if not inspect.iscoroutinefunction(attribute):
@@ -140,9 +144,9 @@ class BlockingLock:
     def __exit__(self, *_: object) -> None:
         self.release()
 
-    def acquire(self) -> None:
+    def acquire(self) -> bool:
         """Acquire the lock."""
-        self._loop.run(self._lock.acquire())
+        return self._loop.run(self._lock.acquire())
 
     def release(self) -> None:
         """Release the lock."""

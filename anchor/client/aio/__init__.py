@@ -13,7 +13,8 @@
 It has the same names, arguments, errors, results and guarantees as :class:`anchor.client.Client`,
 with these differences:
 
-- Blocking methods are coroutines. Callbacks (``on_lost``, ``on_quiet``) are ordinary functions.
+- Blocking methods are coroutines. Every callback may be a function or a coroutine function.
+  Those of a watch run in the task that iterates over it.
 - A watch, ``items``, ``log`` or ``diff`` starts when it is awaited, entered with ``async with`` or
   first iterated.
 - Locks, campaigns and watches work in ``async with``, with or without ``await``. Awaiting a lock
@@ -21,6 +22,8 @@ with these differences:
 - Any call can be canceled, for example by ``asyncio.timeout``. A canceled write may have been
   applied, as with :class:`~anchor.client.CommitUnknown`; later writes are unaffected. A watch
   continues with the next change.
+- Cancellation, even by an AnyIO cancel scope, does not stop a cleanup: leaving a lock's queue,
+  ``release``, ``resign`` and ``close`` finish in the background if necessary.
 - Any number of tasks can share a client. At most ``MAX_CONCURRENT_CALLS`` reads, and as many
   writes, are in flight; other calls queue, and the wait counts against their timeout.
 """
@@ -34,6 +37,7 @@ from anchor.client import (
     ConfigSnapshot,
     ConfigTimeout,
     ConfigUpdate,
+    ConnectionBroken,
     Difference,
     Entry,
     HistoryChange,
@@ -71,6 +75,7 @@ __all__ = [
     "ConfigSnapshot",
     "ConfigTimeout",
     "ConfigUpdate",
+    "ConnectionBroken",
     "Difference",
     "Effect",
     "Election",

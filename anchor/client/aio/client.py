@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Self
 from anchor.client.aio.connection import connect
 from anchor.client.aio.iterators import History, Items, Ticks, Watch
 from anchor.client.aio.lock import Election, Lock
+from anchor.client.aio.tasks import shielded
 from anchor.client.config.aio import Config
 from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
@@ -126,11 +127,11 @@ class Client(
         return FloorService(self, min_healthy, *arguments)
 
     async def close(self) -> None:
-        """See :meth:`anchor.client.Client.close`."""
+        """See :meth:`anchor.client.Client.close`. Canceling this call does not stop it."""
         try:
             await close_registrations(self, "the client was closed")
         finally:
-            await super().close()
+            await shielded(super().close)
 
 
 def limit_concurrency(send: Send) -> Send:

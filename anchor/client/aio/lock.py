@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+import logging
 import math
 from contextlib import ExitStack, asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Literal, Self
 from weakref import WeakValueDictionary
 
 from anchor.client.aio.iterators import Leaders
+from anchor.client.aio.tasks import shielded, start_task
 from anchor.client.clock import clock
 from anchor.client.core.arguments import to_bytes
 from anchor.client.core.awaitable import ContextCoroutine
+from anchor.client.core.callbacks import run_callback
 from anchor.client.core.elections import leader_of
 from anchor.client.core.lock_protocol import Held
 
@@ -84,11 +87,12 @@ async def _pace(kind: object, since: float, deadline: float) -> AsyncIterator[bo
 class Lock(Held):
     """See :class:`anchor.client.Lock`. ``await`` acquires it and returns it.
 
-    ``on_lost`` is called in the event loop.
+    ``on_lost`` runs in the event loop, and may be a coroutine function. ``release`` neither cancels
+    it nor waits for it.
     """
 
     def __init__(
-        self, holding: LockProtocol, wait: float | None, on_lost: Callable[[], None] | None
+        self, holding: LockProtocol, wait: float | None, on_lost: Callable[[], object] | None
     ) -> None:
         super().__init__(holding, wait, on_lost)
         self._keepalive_task: asyncio.Task[None] | None = None
@@ -104,13 +108,17 @@ class Lock(Held):
         self._is_awaited = True
         return self
 
-    async def acquire(self) -> None:
-        """Wait for the lock. Raises Locked if ``wait`` expires, or another ClientError."""
-        await self._protocol.acquire(self._wait, _pace)
-        self._keepalive_task = asyncio.create_task(self._keep_alive())
+    async def acquire(self) -> Literal[True]:
+        """Wait for the lock and return True, or raise Locked if ``wait`` expires.
+
+        It can also raise another ClientError.
+        """
+        await self._protocol.acquire(self._wait, _pace, shielded)
+        self._keepalive_task = start_task(self._keep_alive())
+        return True
 
     async def release(self) -> None:
-        """Release the lock."""
+        """Release the lock. Canceling this call does not stop the release."""
         self._is_awaited = False
         task, self._keepalive_task = self._keepalive_task, None
         try:
@@ -135,8 +143,11 @@ class Lock(Held):
             return False
 
         await self._protocol.keep_alive(is_released)
-        if self._on_lost is not None:
-            self._on_lost()
+        self._keepalive_task = None  # ``release`` must not cancel the callback, which may call it.
+        try:
+            await run_callback(self._on_lost)
+        except Exception:
+            logging.getLogger("anchor.client").exception("the on_lost callback of a lock failed")
 
 
 class Leadership(Lock):
@@ -165,7 +176,7 @@ class Election:
         value: str | bytes,
         *,
         wait: float | None = None,
-        on_lost: Callable[[], None] | None = None,
+        on_lost: Callable[[], object] | None = None,
     ) -> ContextCoroutine[Leadership]:
         """Wait until elected, with ``await`` or ``async with``, which resigns at its end.
 

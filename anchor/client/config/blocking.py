@@ -5,7 +5,6 @@ from __future__ import annotations
 import _thread
 import atexit
 import contextlib
-import inspect
 import os
 import socket
 import threading
@@ -19,6 +18,7 @@ from anchor.client.config.follower import Callbacks, Follower, Prober
 from anchor.client.config.mirror import ConfigView, Mirror, sleep
 from anchor.client.config.snapshot import K
 from anchor.client.connections import ConnectionPool
+from anchor.client.core.callbacks import reject_async, synchronous  # noqa: F401
 from anchor.client.core.fork_safety import (
     call_after_fork,
     call_in_uwsgi_worker,
@@ -57,10 +57,9 @@ class Config(ConfigView[K], Closing):
         on_change: Callable[[ConfigUpdate[K]], object] | None,
         on_error: Callable[[ClientError], object] | None,
     ) -> None:
-        reject_async(on_change, on_error)
         super().__init__(operations)
         self._credentials = credentials
-        self._callbacks: Callbacks[K] = Callbacks(on_change, on_error)
+        self._callbacks: Callbacks[K] = Callbacks(synchronous(on_change), synchronous(on_error))
         self._runtime = ThreadRuntime(credentials)
         self._mirror: Mirror[K] = Mirror(prefix, self._runtime)
         run_sync(Follower(operations, self._mirror).load())
@@ -144,12 +143,6 @@ class Config(ConfigView[K], Closing):
         except RuntimeError as error:  # too many threads, or the interpreter is exiting
             self._runtime.stop()
             self._mirror.record_error(ClientError(f"updates stopped after a fork: {error}"))
-
-
-def reject_async(*callbacks: object) -> None:
-    """Raise TypeError for a coroutine function, which a thread would never await."""
-    if any(map(inspect.iscoroutinefunction, callbacks)):
-        raise TypeError("a callback must be a function; async def needs anchor.client.aio")
 
 
 def close_all_of(operations: Operations[Any] | None) -> None:

@@ -13,6 +13,7 @@ from anchor.client.clock import clock
 from anchor.client.config.mirror import STEP_KEYS, sleep, tree_of
 from anchor.client.config.snapshot import EMPTY, ConfigUpdate, K, TreeBuilder, key_like
 from anchor.client.core.backoff import jittered
+from anchor.client.core.callbacks import check_callable
 from anchor.client.errors import ClientError, Compacted
 
 if TYPE_CHECKING:
@@ -274,9 +275,3 @@ async def _call(mirror: Mirror[K], callback: Callable[[T], object], argument: T)
 def _kind(error: ClientError | None) -> tuple[type, object] | None:
     """Return what repetitions of an error have in common."""
     return None if error is None else (type(error), getattr(error, "code", None))
-
-
-def check_callable(callback: object, name: str) -> None:
-    """Raise TypeError unless an optional callback can be called."""
-    if callback is not None and not callable(callback):
-        raise TypeError(f"{name} must be a function or None, not {type(callback).__name__}")

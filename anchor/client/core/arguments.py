@@ -6,6 +6,7 @@ Beyond the documented types, these functions accept what earlier releases handle
 from __future__ import annotations
 
 import contextlib
+import math
 import numbers
 import operator
 from collections.abc import Iterator
@@ -16,6 +17,9 @@ from uuid import UUID
 
 from anchor.client.core.log_index import DeletedCount, LogIndex
 from anchor.settings import check_message
+
+MAX_TIMEOUT_SECONDS = 20 * 86_400.0
+"""The longest timeout of a call. That of a socket must fit into 31 bits of milliseconds."""
 
 _CONVERSIONS = (
     ((dict, list, tuple, bool), "json.dumps()"),
@@ -89,10 +93,28 @@ def message_headers(message: object) -> dict[str, str]:
 
 
 def check_seconds(value: object, name: str) -> None:
-    """Raise TypeError unless a duration is a number."""
+    """Raise TypeError unless a duration is a number, or ValueError if it is NaN."""
     if isinstance(value, (bool, complex)) or not isinstance(value, (float, int, numbers.Number)):
         hint = "; call its total_seconds()" if hasattr(value, "total_seconds") else ""
         raise wrong_type(value, name, "a number of seconds (int or float)", hint)
+    if isinstance(value, float) and math.isnan(value):
+        raise ValueError(f"{name} must be a number of seconds, not nan")
+
+
+def to_timeout(seconds: float) -> float:
+    """Return a timeout that a socket accepts. Raises TypeError or ValueError."""
+    check_seconds(seconds, "timeout")
+    return min(seconds, MAX_TIMEOUT_SECONDS)
+
+
+def to_wait(wait: float | bool | None) -> float:  # noqa: FBT001 - the caller's argument
+    """Return the seconds of a ``wait``, for which None and True mean no limit, and False 0."""
+    if wait is None or wait is True:
+        return math.inf
+    if wait is False:
+        return 0.0
+    check_seconds(wait, "wait")
+    return wait
 
 
 def wrong_type(value: object, name: str, accepted: str, hint: str = "") -> TypeError:

@@ -27,11 +27,13 @@ import json
 import math
 import threading
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
 from anchor.client.connections import JSON_CONTENT, Request
-from anchor.client.core.arguments import check_seconds, to_bytes
+from anchor.client.core.arguments import check_seconds, to_bytes, to_wait
+from anchor.client.core.callbacks import check_callable
 from anchor.client.core.fork_safety import detect_fork, reset_after_fork
 from anchor.client.core.lock_queue import GONE, HOLDING, WAITING, LockQueue, check_limit, limit_key
 from anchor.client.core.responses import SessionLost, is_session_lost, is_transient
@@ -53,6 +55,9 @@ if TYPE_CHECKING:
     It takes the kind, that time and a deadline. At the deadline the block runs without a slot, and
     the context's value is False.
     """
+
+    Shield = Callable[[Callable[[], Awaitable[object]]], Awaitable[None]]
+    """Runs a cleanup to its end, even if the caller is canceled."""
 
 TTL_SECONDS = 15.0
 """The default time from a holder's death until its lock is released."""
@@ -93,6 +98,10 @@ def _unpaced(*_: object) -> contextlib.nullcontext[bool]:
     return contextlib.nullcontext(enter_result=True)
 
 
+async def _unshielded(cleanup: Callable[[], Awaitable[object]]) -> None:
+    await cleanup()
+
+
 class LockProtocol:
     """Acquires, renews and releases a lock. The caller must serialize calls.
 
@@ -112,6 +121,7 @@ class LockProtocol:
         self._ttl_seconds = ttl_seconds
         self._limit = limit
         self._pace: Pace = _unpaced
+        self._shield: Shield = _unshielded
         self._acquiring = threading.Lock()  # never waited for
         self._session: Session | None = None
         self._lost_session: Session | None = None  # the last session that lost the lock
@@ -149,7 +159,9 @@ class LockProtocol:
             return 0.0
         return max(0.0, session.used_at + fraction * session.ttl_seconds - clock())
 
-    async def acquire(self, wait_seconds: float | None, pace: Pace = _unpaced) -> None:
+    async def acquire(
+        self, wait_seconds: float | None, pace: Pace = _unpaced, shield: Shield = _unshielded
+    ) -> None:
         """Wait for the lock. Raises Locked after ``wait_seconds``, or another ClientError."""
         detect_fork()
         acquiring = self._acquiring
@@ -158,7 +170,7 @@ class LockProtocol:
                 "this lock is already held or being acquired; release it first, or call lock() or "
                 "semaphore() separately in each thread or task"
             )
-        self._pace = pace
+        self._pace, self._shield = pace, shield
         deadline = math.inf if wait_seconds is None else clock() + wait_seconds
         try:
             while not await self._wait_in_queue(deadline):
@@ -375,19 +387,18 @@ class LockProtocol:
         session, self._session = self._session, None
         self.token = 0
         if session is not None:
-            await session.close(TimeBudget.start(RELEASE_SECONDS))
+            await self._shield(partial(session.close, TimeBudget.start(RELEASE_SECONDS)))
 
 
 class Held:
     """The state of a lock, shared by the blocking and the asyncio ``Lock``."""
 
     def __init__(
-        self, holding: LockProtocol, wait: float | None, on_lost: Callable[[], None] | None
+        self, holding: LockProtocol, wait: float | None, on_lost: Callable[[], object] | None
     ) -> None:
-        if wait is not None and not isinstance(wait, bool):  # programs pass False for 0
-            check_seconds(wait, "wait")
+        check_callable(on_lost, "on_lost")
         self._protocol = holding
-        self._wait = wait
+        self._wait = to_wait(wait)
         self._on_lost = on_lost
 
     @property

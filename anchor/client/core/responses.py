@@ -177,7 +177,8 @@ def check_response(request: Request, response: Response) -> Response:
     code = str(problem.get("code") or "")
     if not _is_from_node(request, response, problem):
         raise _foreign_error(request, response)
-    if request.path.startswith("/kv/") and (response.status, code) in _RESULTS[request.method]:
+    is_result = (response.status, code) in _RESULTS.get(request.method, ())
+    if is_result and request.path.startswith("/kv/"):
         if problem.get("unknown_route"):
             detail = "there is no such route; check the path of the endpoint"
             raise Refused("not_anchor", detail, 404)

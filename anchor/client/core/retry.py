@@ -46,7 +46,7 @@ from anchor.client.core.responses import (
     more_informative,
     rejects_key_in_query,
 )
-from anchor.client.errors import ClientError, CommitUnknown, Refused, Unreachable
+from anchor.client.errors import BadCredentials, ClientError, CommitUnknown, Refused, Unreachable
 from anchor.conventions.effects import Effect
 from anchor.conventions.key_paths import is_normalized, path_form
 
@@ -262,6 +262,7 @@ class RetryingCaller:
         """Raise ConnectionBroken unless the endpoint responds, as even a busy node does.
 
         A recent response is proof enough. A check for each slow request would add to the load.
+        Raises BadCredentials if the check cannot be sent.
         """
         if clock() < self._responded_at.get(endpoint, -math.inf) + SILENCE_SECONDS:
             return
@@ -269,7 +270,7 @@ class RetryingCaller:
             await self._fetch_members(endpoint, DISCOVERY_TIMEOUT_SECONDS)
         except (NotSent, ConnectionBroken):
             raise ConnectionBroken(f"{endpoint} does not respond") from None
-        except (TryAgain, ClientError):
+        except (TryAgain, Refused):
             pass  # an error response still shows that it is alive
         self._responded_at[endpoint] = clock()
 
@@ -295,6 +296,8 @@ class RetryingCaller:
         except ConnectionBroken:
             if len(self._endpoints.all()) > 1:
                 raise
+        except BadCredentials:
+            return False  # Only the open connection can bring a response.
         if clock() < self._leaderless_at.get(endpoint, -math.inf) + 1.5 * SILENCE_SECONDS:
             return False  # The node is waiting for a leader.
         return hedge_from <= clock() < hedge_until
@@ -353,7 +356,7 @@ class RetryingCaller:
             return
         try:
             await self._fetch_members(endpoint, seconds)
-        except (ConnectionBroken, TryAgain, ClientError) as error:
+        except (ConnectionBroken, TryAgain, Refused, BadCredentials) as error:
             raise NotSent(f"{endpoint} could not be identified: {error}") from None
         if self._endpoints.is_unverified(endpoint):
             raise NotSent(f"{endpoint} is not the member that the cluster advertised")

@@ -25,6 +25,7 @@ from urllib.parse import urlencode
 
 from anchor.client.clock import clock
 from anchor.client.connections import Request
+from anchor.client.core.callbacks import run_callback
 from anchor.client.core.responses import PARSE_ERRORS, is_transient, not_anchor, revision_of
 from anchor.client.core.retry import TimeBudget
 from anchor.client.entries import Change, change_of
@@ -75,8 +76,8 @@ class ResumingWatch:
         caller: RetryingCaller,
         parameters: Mapping[str, str | bytes],
         timeouts: tuple[float, float],
-        on_lost: Callable[[ClientError], None] | None,
-        on_quiet: Callable[[int], None] | None,
+        on_lost: Callable[[ClientError], object] | None,
+        on_quiet: Callable[[int], object] | None,
     ) -> None:
         self.revision = 0
         self._caller = caller
@@ -110,8 +111,13 @@ class ResumingWatch:
             while not (self._closed or self._failed):
                 if not self._ready:
                     await self._read()
-                elif (change := self._deliver()) is not None:
-                    return change
+                elif isinstance(event := self._ready.popleft(), int):
+                    self.revision = event
+                    await run_callback(self._on_quiet, event)
+                else:
+                    if not event.more:
+                        self.revision = event.revision
+                    return event
         except ClientError:
             self._failed = True
             raise
@@ -151,17 +157,6 @@ class ResumingWatch:
         stream, self._stream = self._stream, None
         self._partial_line, self._incomplete = [], []
         return stream
-
-    def _deliver(self) -> Change | None:
-        event = self._ready.popleft()
-        if isinstance(event, int):
-            self.revision = event
-            if self._on_quiet is not None:
-                self._on_quiet(event)
-            return None
-        if not event.more:
-            self.revision = event.revision
-        return event
 
     # ----------------------------------------------------------------- reading
 
@@ -268,8 +263,8 @@ class ResumingWatch:
                     raise revoked from None
                 if not is_transient(error):
                     raise
-                if self._on_lost is not None and not self._is_loss_reported:
-                    self._on_lost(error)
+                if not self._is_loss_reported:
+                    await run_callback(self._on_lost, error)
                 self._is_loss_reported = True
                 await self._backoff.pause()
             else:

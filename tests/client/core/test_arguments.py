@@ -7,6 +7,7 @@ import copy
 import datetime as dt
 import io
 import json
+import math
 import pickle
 import uuid
 from pathlib import PurePosixPath
@@ -24,7 +25,7 @@ from anchor.client import (
     Refused,
 )
 from anchor.client.transactions import checked_part
-from tests.client.fakes import FakeNode
+from tests.client.fakes import Act, FakeNode
 from tests.client.replies import Reply, problem
 
 TAKE_BYTES = [
@@ -64,6 +65,16 @@ OTHER_MISTAKES = [
     ("ttl must be a number", lambda client: client.lock("l", ttl="5")),
     ("wait must be a number", lambda client: client.lock("l", wait=MINUTE)),
     ("timeout must be a number", lambda client: client.get("k", timeout="5")),
+    ("timeout must be a number.*not bool", lambda client: setattr(client, "timeout", True)),
+    ("patience must be a number.*not None", lambda client: setattr(client, "patience", None)),
+    ("wait must be a number", lambda client: client.events(client.endpoints[0], wait="5")),
+    ("on_lost must be a function", lambda client: client.lock("l", on_lost=True)),
+    ("on_lost must be a function", lambda client: client.watch(on_lost=True)),
+    ("on_quiet must be a function", lambda client: client.watch(on_quiet=5)),
+    ("members must be a list", lambda client: client.replace_members("n1")),
+    ("an endpoint must be a str.*not None", lambda _: Client(None)),
+    ("an endpoint must be a str.*not int", lambda _: Client(("localhost", 8001))),
+    ("Key.version has no truth value", lambda _: bool(Key("k").version)),
     ("revision must be an int, not float", lambda client: client.get("k", revision=1.5)),
     (r"pass its \.revision", lambda client: client.get("k", revision=Outcome(True, 3, ()))),
     ("^lines must be str, bytes", lambda client: client.load({"key": "k"})),
@@ -95,6 +106,35 @@ def test_wrong_types_raise_type_error_before_anything_is_sent():
             with pytest.raises(TypeError, match=message):
                 call(client)
     assert node.all_seen == []
+
+
+@pytest.mark.parametrize("seconds", [math.inf, 1e12])
+def test_write_without_a_time_limit_is_sent_and_retried(seconds, short_sleep):
+    with (
+        FakeNode([problem(503, "no_leader"), Act.SERVE] * 2) as node,
+        Client(node.endpoint, timeout=seconds, sleep=short_sleep) as client,
+    ):
+        assert client.put("k", "1") < client.put("k", "2", timeout=seconds)
+
+
+def test_nan_is_not_a_duration(closed_endpoint):
+    with Client(closed_endpoint) as client:
+        with pytest.raises(ValueError, match=r"wait must be .* not nan"):
+            client.lock("l", wait=math.nan)
+        with pytest.raises(ValueError, match=r"timeout must be .* not nan"):
+            client.get("k", timeout=math.nan)
+
+
+def test_wait_for_events_may_be_a_bool():
+    with FakeNode(Reply(200, b"{}")) as node, Client(node.endpoint) as client:
+        for wait in (True, math.inf, False, 1e-5, 1):
+            client.events(node.endpoint, wait=wait)
+    assert [each.target.partition("wait=")[2] for each in node.seen] == ["60", "60", "0", "0", "1"]
+
+
+def test_element_of_a_list_may_have_several_endpoints():
+    with Client(["127.0.0.1:1, 127.0.0.1:2"]) as client:
+        assert client.endpoints == ("127.0.0.1:1", "127.0.0.1:2")
 
 
 def test_every_accepted_type_is_sent_as_the_same_bytes():

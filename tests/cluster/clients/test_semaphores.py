@@ -174,7 +174,7 @@ def test_canceled_waiter_leaves_and_tasks_cannot_share_one_slot(cluster):
             results = await asyncio.gather(
                 shared.acquire(), shared.acquire(), return_exceptions=True
             )
-            assert results[0] is None
+            assert results[0] is True
             assert "separately in each thread or task" in str(results[1])
             async with client.watch(prefix="tasks/") as changes:
                 waiter = asyncio.create_task(client.semaphore("tasks", 2).acquire())

@@ -13,7 +13,8 @@ import random
 import socket
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from anchor.client.core.arguments import check_seconds, to_revision
+from anchor.client.core.arguments import to_revision
+from anchor.client.core.callbacks import check_callable
 from anchor.client.core.elections import LeaderObserver
 from anchor.client.core.lock_protocol import LockProtocol
 from anchor.client.core.lock_queue import LockQueue
@@ -58,8 +59,6 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
         credentials: Credentials | None,
         make_watch: Callable[[ResumingWatch], W],
     ) -> None:
-        check_seconds(timeout, "timeout")
-        check_seconds(patience, "patience")
         self.endpoints = endpoints
         self.timeout = timeout
         self.patience = patience
@@ -91,8 +90,8 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
         since: int | None = None,
         previous: bool = False,  # noqa: FBT001, FBT002 - positional use is part of the API
         *,
-        on_lost: Callable[[ClientError], None] | None = None,
-        on_quiet: Callable[[int], None] | None = None,
+        on_lost: Callable[[ClientError], object] | None = None,
+        on_quiet: Callable[[int], object] | None = None,
     ) -> W:
         """Return an iterator over the changes to a key, to a prefix, or to all keys.
 
@@ -105,11 +104,19 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
         """
         if key is not None and prefix is not None:
             raise ValueError("watch either a key or a prefix")
+        check_callable(on_lost, "on_lost")
+        check_callable(on_quiet, "on_quiet")
+        on_lost, on_quiet = self._adapt_callback(on_lost), self._adapt_callback(on_quiet)
         query = given(key=key, prefix=prefix, previous="true" if previous else None)
         if since is not None:
             query["since"] = b"%d" % to_revision(since, "since")
         timeouts = (self.timeout, self.patience)
         return self._make_watch(ResumingWatch(self._caller, query, timeouts, on_lost, on_quiet))
+
+    @staticmethod
+    def _adapt_callback(callback: Callable[..., object] | None) -> Callable[..., object] | None:
+        """Return the callback. The blocking client overrides this to reject coroutines."""
+        return callback
 
     def follow_prefix(
         self,

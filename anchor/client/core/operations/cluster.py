@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import quote
 
 from anchor.client.clock import clock
 from anchor.client.connections import ConnectionBroken, NotSent, Request
-from anchor.client.core.arguments import to_revision
+from anchor.client.core.arguments import to_revision, to_wait, wrong_type
 from anchor.client.core.log_index import LogIndex
 from anchor.client.core.operations.base import BaseOperations
 from anchor.client.core.responses import TryAgain, json_object
@@ -16,12 +17,13 @@ from anchor.client.core.retry import MEMBERS, STATUS, TimeBudget
 from anchor.client.errors import ClientError, Refused
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable
 
     from anchor.client.connections import Response
 
 LEADER_STATUS_SECONDS = 1.0
 
+_MAX_EVENT_WAIT_SECONDS = 60.0  # a node's limit
 _READY = Request("GET", "/readyz")
 
 
@@ -36,9 +38,10 @@ class ClusterOperations(BaseOperations):
             return json_object(await self._call(STATUS, timeout))
         return json_object(await self._send_once(endpoint, STATUS, self._seconds(timeout)))
 
-    async def see_that_it_works(self, endpoint: str) -> None:
-        """Raise ConnectionBroken unless the endpoint responds to a status request promptly."""
+    async def see_that_it_works(self, endpoint: str) -> Literal[True]:
+        """Return True if the endpoint responds promptly, or raise ConnectionBroken."""
         await self._caller.check_alive(self._endpoints.endpoint_for(endpoint))
+        return True
 
     async def why_not_ready(self, endpoint: str, *, timeout: float | None = None) -> str | None:
         """Return why a node is not ready to serve, or None if it is ready."""
@@ -56,9 +59,11 @@ class ClusterOperations(BaseOperations):
     async def events(self, endpoint: str, since: int = 0, *, wait: float = 0.0) -> dict[str, Any]:
         """Return a node's events after number ``since``. Pass the result's ``next`` to continue.
 
-        With ``wait``, this long-polls for up to that many seconds until there is an event.
+        With ``wait``, this long-polls for up to that many seconds until there is an event. True
+        means the limit of 60 s.
         """
-        request = Request("GET", f"/events?since={since}&wait={wait:g}")
+        wait = min(to_wait(wait), _MAX_EVENT_WAIT_SECONDS)
+        request = Request("GET", f"/events?since={since}&wait={round(wait, 3):g}")
         return json_object(await self._send_once(endpoint, request, wait + self.timeout))
 
     async def members(self, *, timeout: float | None = None) -> list[dict[str, Any]]:
@@ -114,6 +119,8 @@ class ClusterOperations(BaseOperations):
         timeout: float | None = None,
     ) -> None:
         """Atomically set the members; each has ``id``, ``addr`` and optionally ``voter``."""
+        if isinstance(members, str | bytes | Mapping):
+            raise wrong_type(members, "members", "a list of dicts")
         await self._post("/members", {"members": list(members), "force": force}, timeout)
 
     async def leader(self, *, timeout: float | None = None) -> dict[str, Any]:

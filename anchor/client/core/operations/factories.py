@@ -37,7 +37,7 @@ class Factories(Operations[WatchT], Generic[WatchT, ItemsT, LogT, DiffT, LockT, 
     _make_items: Callable[[ItemReader], ItemsT]
     _make_log: Callable[[LogReader], LogT]
     _make_diff: Callable[[DiffReader], DiffT]
-    _make_lock: Callable[[LockProtocol, float | None, Callable[[], None] | None], LockT]
+    _make_lock: Callable[[LockProtocol, float | None, Callable[[], object] | None], LockT]
     _make_election: Callable[[Operations[Any], str | bytes, float], ElectionT]
     _make_ticks: Callable[[TickProtocol], TicksT]
 
@@ -111,14 +111,14 @@ class Factories(Operations[WatchT], Generic[WatchT, ItemsT, LogT, DiffT, LockT, 
         wait: float | None = None,
         ttl: float = LOCK_TTL_SECONDS,
         value: str | bytes | None = None,
-        on_lost: Callable[[], None] | None = None,
+        on_lost: Callable[[], object] | None = None,
     ) -> LockT:
         """Return a lock, to be acquired with ``with`` or ``acquire``.
 
-        Acquiring raises Locked after ``wait`` seconds; by default it waits indefinitely. If the
-        holder dies, the lock is released after ``ttl`` seconds. ``value`` identifies the holder to
-        other clients. ``on_lost`` is called if the lock is lost; the blocking client calls it from
-        a background thread.
+        Acquiring raises Locked after ``wait`` seconds, or at once with False. With None or True it
+        waits indefinitely. If the holder dies, the lock is released after ``ttl`` seconds.
+        ``value`` identifies the holder to other clients. ``on_lost`` is called without arguments if
+        the lock is lost; the blocking client calls it from a background thread.
         """
         return self._make_lock(self.holding(name, value, ttl), wait, on_lost)
 
@@ -130,7 +130,7 @@ class Factories(Operations[WatchT], Generic[WatchT, ItemsT, LogT, DiffT, LockT, 
         wait: float | None = None,
         ttl: float = LOCK_TTL_SECONDS,
         value: str | bytes | None = None,
-        on_lost: Callable[[], None] | None = None,
+        on_lost: Callable[[], object] | None = None,
     ) -> LockT:
         """Return a lock that up to ``limit`` clients can hold at once, granted in arrival order.
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import urlencode
 
 from anchor.client.connections import JSON_CONTENT, Request
@@ -159,9 +159,14 @@ class KeyOperations(BaseOperations):
 
     async def delete(
         self, key: str | bytes, *, message: str | None = None, timeout: float | None = None
-    ) -> None:
-        """Delete a key. Deleting a missing key is not an error."""
-        await self._write(Request("DELETE", _path(key), None, message_headers(message)), timeout)
+    ) -> bool:
+        """Delete a key, and return whether it existed. A missing key is not an error.
+
+        A node before 0.4.0 does not report that, and the result is then True.
+        """
+        request = Request("DELETE", _path(key), None, message_headers(message))
+        response = await self._write(request, timeout)
+        return response.headers.get("X-Deleted") != "0"
 
     async def delete_if(
         self,
@@ -170,10 +175,11 @@ class KeyOperations(BaseOperations):
         *,
         message: str | None = None,
         timeout: float | None = None,
-    ) -> None:
-        """Delete a key only if it has this ``mod_index``. Raises PreconditionFailed."""
+    ) -> Literal[True]:
+        """Delete a key with this ``mod_index`` and return True, or raise PreconditionFailed."""
         headers = {"If-Match": _etag(mod_index), **message_headers(message)}
         await self._write(Request("DELETE", _path(key), None, headers), timeout)
+        return True
 
     async def delete_prefix(
         self, prefix: str | bytes, *, message: str | None = None, timeout: float | None = None
@@ -226,7 +232,8 @@ class KeyOperations(BaseOperations):
     ) -> Outcome:
         """Atomically run ``then`` if all conditions in ``if_`` are true, otherwise ``else_``.
 
-        Build conditions and operations with :class:`~anchor.client.transactions.Key`.
+        Build conditions and operations with :class:`~anchor.client.transactions.Key`. The result is
+        true if the conditions were.
         """
         parts = {"if_": if_, "then": then, "else_": else_}
         body = {name.rstrip("_"): checked_part(part, name) for name, part in parts.items()}
