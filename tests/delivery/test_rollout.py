@@ -19,7 +19,7 @@ from tests.cluster import processes
 from tests.cluster.forking import ForkedProcess, can_fork
 from tests.cluster.harness.secure import running_secure_cluster
 from tests.cluster.processes import running_cluster
-from tests.released.versions import RELEASED, sources_of
+from tests.released.versions import RELEASED, VERSION_0_5, sources_of
 from tests.security.pki import create_pki
 from tests.waiting import eventually
 
@@ -266,7 +266,7 @@ def test_the_last_good_keys_outlast_a_compaction_of_the_revision_that_proved_the
 
 
 def test_hosts_of_0_5_0_take_turns_with_newer_ones_and_stop_at_their_failures(fleet):
-    fleet.start("old", sources=sources_of(RELEASED[4].commit))
+    fleet.start("old", sources=sources_of(VERSION_0_5.commit))
     fleet.settle("new")
     for first, second in ("old", "new"), ("new", "old"):
         eventually("an empty queue", lambda: not fleet.queue())
@@ -278,6 +278,21 @@ def test_hosts_of_0_5_0_take_turns_with_newer_ones_and_stop_at_their_failures(fl
         fleet.put(first)
         assert (fleet.wait(), fleet.values()) == (0, [first] * 2)
     assert (fleet.reached("bad"), fleet.most_at_once()) == (["old", "new"], 1)
+
+
+@pytest.mark.parametrize(("first", "second"), [("old", "new"), ("new", "old")])
+def test_hosts_of_the_last_release_share_failures_and_good_keys(fleet, first, second):
+    versions = {"old": sources_of(RELEASED[-1].commit), "new": None}
+    fleet.start(first, sources=versions[first])
+    fleet.expect("current")
+    fleet.put("bad")
+    fleet.expect("failed")
+    fleet.start(second, sources=versions[second])
+    fleet.expect("failed", "held")
+    assert fleet.values() == ["one", "one"]
+    fleet.put("two")
+    assert (fleet.wait(), fleet.values()) == (0, ["two", "two"])
+    assert (fleet.reached("bad"), fleet.reached("two")) == ([first], [first, second])
 
 
 def test_a_restarted_host_returns_to_its_previous_content_in_a_turn(fleet):

@@ -9,13 +9,14 @@ commit, next to the current code:
 - ``test_responses.py``: both versions give the same results over HTTP, through the subcommands and
   through ``anchor.client``. The old CLI and client also work with a current cluster.
 - ``test_history.py``: the same for history, transactions, watches, users and the etcd API.
+- ``test_instance_states.py``: each version reads and obeys the instance states of the other.
 - ``test_newer_data.py``: a release rejects data of a newer protocol and leaves it intact.
 
 Maintenance:
 
 - If a test fails, existing programs would fail too, so fix the product. If the release was wrong
   and the change is deliberate, record it with the reason in ``corrections.py``.
-- When a release introduces a new data format or protocol, add its commit to ``versions.py``.
+- After each release, add its commit to ``versions.py``.
 - ``contents.py``, ``interface.py``, ``program.py`` and ``commands.py`` run with the packages of
   every version. When an internal name changes, make them accept both names.
 

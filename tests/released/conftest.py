@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from tests.released.versions import RELEASED, NoHistoryError, Released, sources_of
+from tests.released.running import require_sources
+from tests.released.versions import RELEASED, Released
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -22,9 +22,4 @@ def released(request: pytest.FixtureRequest) -> Released:
 @pytest.fixture
 def sources(released: Released) -> Path:
     """The directory that holds the release's source code."""
-    try:
-        return sources_of(released.commit)
-    except NoHistoryError as error:
-        if os.environ.get("CI") == "true":
-            pytest.fail(str(error), pytrace=False)
-        pytest.skip(str(error))
+    return require_sources(released)

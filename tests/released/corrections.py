@@ -36,14 +36,10 @@ _PLANS = {
 }
 _WITH_ALL_FLAGS = {name: ["settings"] for name in ("all flags", "all variables", "a file")}
 _UNPINNED = "An unpinned node's plan states the newest protocol."
-_TEMPORARY_FILE = Correction("a file", "The file has a temporary name.", "/plan/options/config")
-_PROTOCOLS_5_AND_6 = (
-    _TEMPORARY_FILE,
-    *(
-        Correction(request, _UNPINNED, f"/plan/{path}/stay_at_protocol")
-        for request, paths in (_PLANS | _WITH_ALL_FLAGS).items()
-        for path in paths
-    ),
+_PROTOCOLS_5_AND_6 = tuple(
+    Correction(request, _UNPINNED, f"/plan/{path}/stay_at_protocol")
+    for request, paths in (_PLANS | _WITH_ALL_FLAGS).items()
+    for path in paths
 )
 
 INTERFACE_CORRECTIONS: dict[str, Sequence[Correction]] = {
@@ -67,7 +63,6 @@ INTERFACE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     ),
     "bc17e58": _PROTOCOLS_5_AND_6,
     "6a110e1": _PROTOCOLS_5_AND_6,
-    "1d8676c": (_TEMPORARY_FILE,),
 }
 """Corrections of ``anchor.client`` signatures and command-line parsing, by release."""
 

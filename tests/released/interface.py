@@ -37,7 +37,9 @@ RELEASED_NAMES = {
 SUBCOMMANDS = (
     "get", "put", "del", "ls", "import", "export", "status", "members", "leader", "dashboard",
     "snapshot", "recover", "watch", "txn", "lock", "elect", "ready", "token", "user", "secure",
-    "install", "uninstall", "cron",
+    "install", "uninstall", "cron", "edit", "log", "diff", "undo", "revert", "compact", "exec",
+    "locks", "sync", "rollout", "register", "services", "du", "top", "slow", "doctor", "bench",
+    "member", "witness", "backup",
 )  # fmt: skip
 
 # Node flags, each with a value that is not the default.
@@ -177,7 +179,7 @@ def main() -> None:
     names = {name: describe_class(getattr(anchor.client, name)) for name in anchor.client.__all__}
     flags = dict.fromkeys(sorted(flags_in_help()), True)
     steps = [("anchor.client", names), *lines.items(), ("--help", flags)]
-    print(json.dumps(steps, default=to_json))
+    print(json.dumps(steps, default=to_json).replace(file.name, "<file>"))
 
 
 if __name__ == "__main__":

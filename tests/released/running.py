@@ -14,7 +14,7 @@ import pytest
 from tests.cluster.harness.secure import make_secure
 from tests.cluster.processes import NodeProcess, bootstrap_single_node, command
 from tests.ports import free_ports
-from tests.released.versions import RELEASED, ROOT
+from tests.released.versions import RELEASED, ROOT, NoHistoryError, Released, sources_of
 from tests.waiting import eventually
 
 if TYPE_CHECKING:
@@ -22,6 +22,14 @@ if TYPE_CHECKING:
 
 only_oldest = pytest.mark.parametrize("released", RELEASED[:1], ids=str)
 """Marks a test of something that only the oldest release lacks."""
+
+
+def require_sources(released: Released) -> Path:
+    """Return the directory with a release's source code. Skip the test without a Git history."""
+    try:
+        return sources_of(released.commit)
+    except NoHistoryError as error:
+        pytest.skip(str(error))
 
 
 def run_subcommand(sources: Path | None, *words: object) -> subprocess.CompletedProcess[bytes]:

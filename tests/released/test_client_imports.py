@@ -6,10 +6,10 @@ import ast
 import json
 import subprocess
 import sys
+from collections import defaultdict
 
-import pytest
-
-from tests.released.versions import ROOT, SINCE_PROTOCOL_5
+from tests.released.running import require_sources
+from tests.released.versions import RELEASED, ROOT, SINCE_PROTOCOL_5
 
 # Runs in a new process, so that the module is imported first, as in a user's program.
 FIND_MISSING = """
@@ -50,29 +50,22 @@ def client_modules(sources):
     }
 
 
-def all_missing(names_by_module):
-    return [
-        f"{module}.{name}"
-        for module, names in names_by_module.items()
-        for name in missing_names(module, names)
-    ]
-
-
-def test_released_module_paths_and_names_can_be_imported(sources):
-    names_by_module = {
-        module: public_names(path.read_text()) for module, path in client_modules(sources).items()
-    }
+def test_released_module_paths_and_names_can_be_imported():
+    """Each module is checked once, with the names that it had in any release."""
+    names_by_module = defaultdict(set)
+    for released in RELEASED:
+        sources = require_sources(released)
+        files = client_modules(sources)
+        if released in SINCE_PROTOCOL_5:
+            files["anchor.testing"] = sources / "anchor/testing/__init__.py"
+        for module, path in files.items():
+            names_by_module[module].update(public_names(path.read_text()))
     assert "Refused" in names_by_module["anchor.client.errors"]
-    assert all_missing(names_by_module) == []
-
-
-@pytest.mark.parametrize("released", SINCE_PROTOCOL_5, ids=str)
-def test_module_paths_and_exported_names_can_be_imported(sources):
-    """The manuals of these releases guarantee only these, not the names in other modules."""
-    names_by_module = {module: [] for module in client_modules(sources)}
-    for package in "anchor.client", "anchor.client.aio", "anchor.testing":
-        path = sources.joinpath(*package.split("."), "__init__.py")
-        names_by_module[package] = public_names(path.read_text())
     assert "Items" in names_by_module["anchor.client.aio"]
     assert "Node" in names_by_module["anchor.testing"]
-    assert all_missing(names_by_module) == []
+    missing = [
+        f"{module}.{name}"
+        for module, names in names_by_module.items()
+        for name in missing_names(module, sorted(names))
+    ]
+    assert missing == []

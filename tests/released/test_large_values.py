@@ -15,7 +15,7 @@ from tests.cluster.processes import running_cluster
 from tests.cluster.storage.erasing import SECRET, compact, write
 from tests.released.members import FLAGS, compact_log, protocols, replace
 from tests.released.running import restart, run_snapshot, run_subcommand, single_node, start
-from tests.released.versions import PROTOCOL_6, RELEASED, SINCE_PROTOCOL_5
+from tests.released.versions import PROTOCOL_6, RELEASED, SINCE_PROTOCOL_5, VERSION_0_5
 from tests.storage.builders import opened
 from tests.storage.raw_files import files_with
 from tests.waiting import eventually
@@ -53,7 +53,7 @@ def assert_has_no_unused_body(node):
             assert {name for name, _ in items} - used == {BODY_PREFIX}
 
 
-@pytest.mark.parametrize("released", [PROTOCOL_6, RELEASED[-1]], ids=str)
+@pytest.mark.parametrize("released", [PROTOCOL_6, VERSION_0_5, RELEASED[-1]], ids=str)
 def test_large_values_are_forwarded_and_replicated_between_versions(tmp_path, sources):
     with running_cluster(tmp_path, 2, sources=sources) as cluster:
         restart(cluster.nodes[0], None)

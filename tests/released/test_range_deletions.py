@@ -8,7 +8,7 @@ import pytest
 
 from tests.cluster.storage.erasing import write
 from tests.released.running import single_node, start
-from tests.released.versions import RELEASED
+from tests.released.versions import VERSION_0_5
 
 KEYS, VALUE_BYTES = 100, 20_000
 
@@ -17,7 +17,7 @@ def bytes_read(node):
     return int(Path(f"/proc/{node._pids()[1]}/io").read_text().split()[1])
 
 
-@pytest.mark.parametrize("released", [each for each in RELEASED if each.protocol == 7], ids=str)
+@pytest.mark.parametrize("released", [VERSION_0_5], ids=str)
 def test_each_version_reads_the_deletion_of_the_other(tmp_path, released, sources):
     values = [Random(number).randbytes(VALUE_BYTES) for number in range(KEYS)]
     with single_node(tmp_path / "node", sources, released.protocol) as node:

@@ -15,6 +15,7 @@ from tests.cluster.membership import missing_anywhere
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.released.members import FLAGS, compact_log, protocols, replace
 from tests.released.running import only_oldest, restart
+from tests.released.versions import RELEASED
 from tests.security.pki import create_pki
 from tests.waiting import eventually
 
@@ -37,20 +38,25 @@ def test_rolling_upgrade_and_downgrade_under_load(
     protocol and every node can be downgraded. A node of each version also loses its disk while the
     others run the other version, and recovers from their snapshot. Only the changes after the
     upgrade have a time, an author and a message.
+
+    The releases between the oldest and the newest are only upgraded, which takes three restarts.
     """
     old, new = sources, None
     with running_cluster(tmp_path, 3, *FLAGS, sources=old) as cluster:
         one, two, three = cluster.nodes
-        compact_log(cluster)
-        with Clients(cluster, tmp_path) as clients:
-            for node, version, action in (
+        steps = [(two, new, restart), (one, new, restart)]
+        if released in {RELEASED[0], RELEASED[-1]}:
+            compact_log(cluster)
+            steps = [
                 (two, new, replace), (one, new, restart),
                 (three, old, replace),
                 (two, old, restart), (one, old, restart),
                 (one, new, restart), (two, new, restart),
                 (three, new, partial(restart_pinned, released)),
                 (two, old, restart), (two, new, restart),
-            ):  # fmt: skip
+            ]  # fmt: skip
+        with Clients(cluster, tmp_path) as clients:
+            for node, version, action in steps:
                 action(node, version)
                 cluster.wait_until_healthy()
                 assert protocols(cluster) == {released.protocol}
@@ -68,7 +74,7 @@ def test_rolling_upgrade_and_downgrade_under_load(
         stamp = True, "127.0.0.1", "a reason"
         old_stamp = stamp if released.protocol >= 5 else (False, None, None)
         for node in cluster.nodes:
-            assert stamps_of(node, "mixed") == [old_stamp] * 30 * has_old_revisions
+            assert stamps_of(node, "mixed") == [old_stamp] * 3 * len(steps) * has_old_revisions
             assert stamps_of(node, "upgraded") == [stamp] * 3
 
 

@@ -16,7 +16,7 @@ CACHE = ROOT / ".cache"
 
 
 class Released(NamedTuple):
-    """A release: the last commit with a given data format or peer protocol."""
+    """A release, named by its last commit."""
 
     commit: str
     protocol: int  # the newest protocol that it supports
@@ -37,6 +37,10 @@ SINCE_PROTOCOL_5 = RELEASED[2:]
 """The releases with archives, a witness and ``anchor.testing``."""
 PROTOCOL_6 = RELEASED[3]
 """The last release without erasure, blob files, expiring tokens and a strict session limit."""
+VERSION_0_5 = RELEASED[4]
+"""The first release with rollouts and registrations, and the last without instance states."""
+SINCE_VERSION_0_6 = RELEASED[5:]
+"""The releases with instance states."""
 
 
 class NoHistoryError(Exception):
