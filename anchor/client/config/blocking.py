@@ -18,7 +18,7 @@ from anchor.client.config.follower import Callbacks, Follower, Prober
 from anchor.client.config.mirror import ConfigView, Mirror, sleep
 from anchor.client.config.snapshot import K
 from anchor.client.connections import ConnectionPool
-from anchor.client.core.callbacks import reject_async, synchronous  # noqa: F401
+from anchor.client.core.callbacks import synchronous
 from anchor.client.core.fork_safety import (
     call_after_fork,
     call_in_uwsgi_worker,

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import inspect
 from functools import partial
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 from anchor.client.config.aio import Config, TaskRuntime
 from anchor.client.config.mirror import sleep
@@ -91,9 +91,10 @@ class Registration(BaseRegistration, AwaitsToSelf):
         self._note_exit(kind)
         await self.close(exit_reason(kind))
 
-    async def wait_registered(self, timeout: float | None = None) -> None:
+    async def wait_registered(self, timeout: float | None = None) -> Literal[True]:
         """See :meth:`anchor.client.Registration.wait_registered`."""
         await self._wait_registered(timeout)
+        return True
 
     async def close(self, reason: str = CLOSED) -> None:
         """See :meth:`anchor.client.Registration.close`. Canceling it does not stop the removal."""

@@ -7,10 +7,10 @@ import atexit
 import contextlib
 import threading
 import time
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 from anchor.client.clock import clock
-from anchor.client.config.blocking import Config, Stopped, ThreadRuntime, reject_async
+from anchor.client.config.blocking import Config, Stopped, ThreadRuntime
 from anchor.client.core.fork_safety import call_after_fork, detect_fork, reset_after_fork
 from anchor.client.discovery.floor_view import BaseFloorService
 from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
@@ -73,7 +73,6 @@ class Registration(BaseRegistration):
 
     def _start(self, operations: Operations[Any], credentials: Credentials | None) -> Self:
         detect_fork()
-        reject_async(self._record.on_error)
         self._operations, place = operations, (operations, self._ttl_seconds)
         try:
             while self._manager is None:
@@ -102,15 +101,16 @@ class Registration(BaseRegistration):
         self._note_exit(kind)
         self.close(exit_reason(kind))
 
-    def wait_registered(self, timeout: float | None = None) -> None:
-        """Wait until the key exists, by default for the client's timeout.
+    def wait_registered(self, timeout: float | None = None) -> Literal[True]:
+        """Return True once the key exists, waiting by default for the client's timeout.
 
-        Then it raises ``error``, or else ConfigTimeout. The attempts continue.
+        After that time it raises ``error``, or else ConfigTimeout. The attempts continue.
         """
         try:
             run_sync(self._wait_registered(timeout))
         except Stopped:
             raise self._closed_error() from None
+        return True
 
     def close(self, reason: str = CLOSED) -> None:
         """Remove the key with this message. After about 2 s that continues in the background."""

@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from anchor.client.clock import clock
-from anchor.client.config.follower import check_callable
 from anchor.client.config.mirror import ConfigView, tree_of
 from anchor.client.core.arguments import check_seconds, wrong_type
+from anchor.client.core.callbacks import check_callable
 from anchor.client.core.fork_safety import detect_fork
 from anchor.client.core.sessions import MAX_TTL_SECONDS
 from anchor.client.discovery.manager import log

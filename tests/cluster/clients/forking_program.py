@@ -76,7 +76,7 @@ def check_ownership(client):
         registration.wait_registered()
         in_child(lambda: not registration.is_registered)
         in_child(set_healthy_warns)
-        in_child(lambda: client.register("own", "child:1", ttl=3600).wait_registered() is None)
+        in_child(lambda: client.register("own", "child:1", ttl=3600).wait_registered())
         in_child(lambda: client.close() is None)
         assert client.get(registration.key)
 
