@@ -3,17 +3,26 @@
 The operator gives a shared directory a common group and the mode 2770. A subdirectory inherits the
 group and the set-group-ID bit from the kernel. It must get its permissions when it is created:
 ``chmod`` would clear that bit, and systemd's ``RestrictSUIDSGID`` denies setting it again.
+
+An NFS 4 server gives a host that opens a file a *delegation*, which outlasts the descriptor. If
+that host dies, nobody can replace or delete the file for about 90 s, and a write delegation blocks
+readers too. The functions here therefore decline delegations, which is possible from NFS 4.1 on.
 """
 
 from __future__ import annotations
 
+import fcntl
 import os
+import re
 import stat
 import threading
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from pathlib import Path
+    from typing import BinaryIO
+
+MOUNT_INFO = Path("/proc/self/mountinfo")
 
 _SHARED_BITS = stat.S_ISGID | stat.S_IWGRP
 
@@ -32,7 +41,30 @@ def make_directory(path: Path, mode: int) -> None:
 def create_file(path: Path, mode: int) -> int:
     """Create a file with exactly these permissions, and return a descriptor for writing."""
     with _without_umask:
-        return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+        return _open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+
+
+def open_file(path: Path) -> BinaryIO:
+    """Open a file for reading."""
+    return open(path, "rb", opener=lambda _, flags: _open(path, flags))
+
+
+def _open(path: Path, flags: int, mode: int = 0) -> int:
+    """Linux turns O_DIRECT into OPEN4_SHARE_ACCESS_WANT_NO_DELEG (RFC 8881, section 18.16.3)."""
+    if not _is_on_nfs_4(path.parent):  # others reject the flag, or then require aligned buffers
+        return os.open(path, flags, mode)
+    file = os.open(path, flags | os.O_DIRECT, mode)
+    fcntl.fcntl(file, fcntl.F_SETFL, flags)  # reads and writes use the page cache as usual
+    return file
+
+
+def _is_on_nfs_4(directory: Path) -> bool:
+    try:
+        device, mounts = directory.stat().st_dev, MOUNT_INFO.read_text(errors="replace")
+    except OSError:
+        return False
+    line = rf"^\d+ \d+ {os.major(device)}:{os.minor(device)} .* - nfs4 "
+    return re.search(line, mounts, re.MULTILINE) is not None
 
 
 class _WithoutUmask:

@@ -14,6 +14,7 @@ from anchor.raft import WitnessRecord
 from tests.cluster.backups.support import run_cli
 from tests.cluster.harness.network import unavailable_reason
 from tests.cluster.processes import children_of, is_running
+from tests.cluster.shims import compile_shim
 from tests.seaweedfs import WRITER, use_environment
 from tests.waiting import eventually
 from tests.witness.pair import SHORT_TIMEOUTS, Pair, running_fragile_pair, running_pair
@@ -198,6 +199,28 @@ def test_lock_and_fencing_tokens_survive_a_failover(pair):
         pair.restore_redundancy()
         pair.degrade(survivor)
         assert held < granted_while_degraded < next_token()
+
+
+def test_neither_a_failover_nor_a_shutdown_waits_for_a_blocked_removal(tmp_path):
+    compile_shim("shared_directory", tmp_path)
+    pair = Pair(tmp_path, *SHORT_TIMEOUTS)
+    for node in pair.nodes:
+        node.environment = {
+            "LD_PRELOAD": str(tmp_path / "shared_directory.so"),
+            "SHARED_DIRECTORY": str(pair.location / RECORD_DIRECTORY) + "/",
+            "SHARED_FAULT": str(tmp_path / "fault"),
+        }
+    (tmp_path / "fault").write_text("held")
+    try:
+        for position in (1, 0):  # the follower, and then the leader
+            pair.restore_redundancy()
+            survivor = pair.degrade(pair.leader_first()[position])
+        assert survivor.stop() == 0
+        assert "the storage did not respond" not in pair.logs()
+        assert len([*pair.location.glob(f"{RECORD_DIRECTORY}/*")]) > 2
+    finally:
+        print(pair.logs())
+        pair.kill_all()
 
 
 def delete(pair, _earlier):

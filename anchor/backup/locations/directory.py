@@ -86,7 +86,7 @@ class DirectoryLocation:
                 temporary.unlink()
 
     def read(self, name: str) -> Generator[bytes]:
-        with self._translated(name), (self.path / name).open("rb", buffering=0) as file:
+        with self._translated(name), shared_directory.open_file(self.path / name) as file:
             while chunk := file.read(CHUNK_BYTES):
                 yield chunk
 

@@ -35,7 +35,7 @@ from anchor.backup.segment_writer import write_checksums
 from anchor.storage.errors import StorageError
 from anchor.storage.log.stable import Identity
 from anchor.storage.state.database import RocksState
-from anchor.system import child_server, gc_tuning, supervisor
+from anchor.system import child_server, gc_tuning, shared_directory, supervisor
 from anchor.system.fsync import sync
 
 if TYPE_CHECKING:
@@ -284,7 +284,7 @@ def verify(path: Path, written: bytes, progress: ProgressReporter) -> None:
     The file's modification time is updated meanwhile, to show other nodes that there is progress.
     """
     actual, limit_cpu, touch = sha256(), CpuLimiter(), ProgressReporter(lambda: _touch(path))
-    with path.open("rb") as file:
+    with shared_directory.open_file(path) as file:
         while chunk := file.read(WRITEBACK_BYTES):
             actual.update(chunk)
             progress()

@@ -71,6 +71,18 @@ def fstab(tmp_path_factory, monkeypatch):
     return path
 
 
+@pytest.fixture(autouse=True)
+def immediate_removals(monkeypatch):
+    """Run them on the writer's thread, so that they are among its steps."""
+
+    def submit(removal):
+        with suppress(OSError):
+            removal()
+
+    directory.CLEANER.wait()
+    monkeypatch.setattr(directory.CLEANER, "submit", submit)
+
+
 @pytest.fixture
 def record(tmp_path):
     created = DirectoryBackend(tmp_path)
@@ -93,6 +105,28 @@ def test_a_frozen_writer_blocks_nobody_and_its_late_swap_fails(tmp_path, swaps):
 
     at_every_step(tmp_path, scenario)
     assert outcomes == {False, True}
+
+
+@pytest.mark.parametrize("cleanups", [(), (0,), (1,), (2, 0)])
+def test_a_late_swap_fails_whichever_cleanups_have_run(tmp_path, monkeypatch, cleanups):
+    def overtake(theirs):
+        pending = []
+        with monkeypatch.context() as patch:
+            patch.setattr(directory.CLEANER, "submit", pending.append)
+            for _ in range(3):
+                append(theirs, b"t")
+        for number in cleanups:
+            pending[number]()
+
+    def scenario(ours, theirs, step):
+        ours.create(b"0")
+        tag = ours.read().tag
+        with interrupted(step, lambda: overtake(theirs)) as has_run:
+            has_won = ours.swap(tag, b"0o")
+        assert theirs.read().data == b"0" + b"o" * has_won + b"ttt" * len(has_run)
+        return has_run
+
+    at_every_step(tmp_path, scenario)
 
 
 def test_a_frozen_writer_does_not_reach_a_record_that_was_reset(tmp_path):

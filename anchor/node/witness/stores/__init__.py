@@ -16,6 +16,7 @@ write that raises may still take effect.
 ``worker.py``     that process
 ``interface.py``  the operations and errors of all backends
 ``directory.py``  the backend for a directory
+``cleaner.py``    removes that backend's old files in the background
 ``s3.py``         the backend for S3
 ``cluster.py``    the backend for another anchor cluster
 ================  =================================================================================

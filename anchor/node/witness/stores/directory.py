@@ -15,6 +15,11 @@ both of its conditions, whatever a client has cached:
 
 ``anchor-record`` is created by a rename too. Its random lineage keeps a late swap out of a record
 that was deleted and created again. No descriptor stays open between calls.
+
+A dead host can block the removal of a file that it has used (``cleaner.py``). The calls therefore
+only create files and rename directories, and they do not enter a version that has been replaced.
+Old versions may remain for any time. They must be emptied where they are: a late swap would still
+find its draft in a version that was merely renamed.
 """
 
 from __future__ import annotations
@@ -27,10 +32,12 @@ import shutil
 import stat
 import time
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.backup.locations.directory import sync_location
+from anchor.node.witness.stores.cleaner import Cleaner
 from anchor.node.witness.stores.interface import MAX_RECORD_BYTES, Stored, WitnessError
 from anchor.system import fsync, shared_directory
 from anchor.system.fsync import sync_directory
@@ -52,6 +59,8 @@ _HINTS = {
     errno.EROFS: "; mount it for writing, and for a systemd service run 'install --witness'",
     errno.ENOSPC: "; free some space",
 }
+
+CLEANER = Cleaner()
 
 
 class _Version(NamedTuple):
@@ -98,8 +107,7 @@ class DirectoryBackend:
                     self._root.rmdir()
                 draft.rename(self._root)
             except OSError:
-                with suppress(OSError):
-                    _discard(draft)
+                CLEANER.submit(partial(_discard, draft))
                 if self._read() is None:
                     raise
                 return False
@@ -117,23 +125,23 @@ class DirectoryBackend:
                 _write_version(draft, data)
                 draft.rename(self._root / new.name)
             except OSError:  # file systems report a lost race with many different errors
-                with suppress(OSError):
-                    _discard(draft)
+                CLEANER.submit(partial(_discard, draft))
                 if self._has_tag(tag):
                     raise
                 return False
             sync_location(self._root)
-        with suppress(OSError):  # the next swap continues
-            self._remove_versions_before(new)
+        CLEANER.submit(partial(self._remove_versions_before, new))
         return True
 
     def delete(self) -> None:
+        CLEANER.wait()  # SMB does not rename a directory while something in it is open
         with _translated("write to"):
             check_mounted(self._location)
             if self._root.name in (_list(self._location) or ()):
                 with suppress(FileNotFoundError):
-                    _discard(self._root)
+                    CLEANER.submit(partial(_remove, _set_aside(self._root)))
                 sync_location(self._location)
+        CLEANER.wait()  # the caller may end this process next
 
     def _has_tag(self, tag: str) -> bool:
         stored = self._read()
@@ -169,7 +177,7 @@ class DirectoryBackend:
             return names, _DAMAGED
         directory = self._root / versions[-1].name
         try:
-            with (directory / RECORD_FILE).open("rb") as file:
+            with shared_directory.open_file(directory / RECORD_FILE) as file:
                 data = file.read(MAX_RECORD_BYTES)
         except FileNotFoundError:
             if RECORD_FILE in os.listdir(directory):  # noqa: PTH208 - only names are needed
@@ -182,7 +190,7 @@ class DirectoryBackend:
         return names, Stored(data, tag)
 
     def _remove_versions_before(self, newest: _Version) -> None:
-        """Remove them oldest first, and stop at the first failure."""
+        """Remove them oldest first, and stop at the first failure. The next swap continues."""
         for version in _versions(_list(self._root) or []):
             if version.lineage == newest.lineage and version.number < newest.number:
                 directory = self._root / version.name
@@ -197,7 +205,7 @@ class DirectoryBackend:
             if re.fullmatch(rf"(\.scratch|{RECORD_DIRECTORY}\.probe)-[0-9a-f]{{16}}", name):
                 with suppress(OSError):
                     if (self._location / name).stat().st_mtime < time.time() - ABANDONED_SECONDS:
-                        _discard(self._location / name)
+                        CLEANER.submit(partial(_discard, self._location / name))
 
 
 def _versions(names: list[str]) -> list[_Version]:
@@ -248,7 +256,14 @@ def _discard(path: Path) -> None:
     A cached name can still lead to a draft that has become the current version. The rename fails in
     that case, because the server looks the name up.
     """
-    trash = path.rename(path.with_name(_scratch_name()))
+    _remove(_set_aside(path))
+
+
+def _set_aside(path: Path) -> Path:
+    return path.rename(path.with_name(_scratch_name()))
+
+
+def _remove(trash: Path) -> None:
     shutil.rmtree(trash, ignore_errors=True)
     with suppress(OSError):
         trash.unlink()
