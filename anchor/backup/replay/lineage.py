@@ -165,17 +165,23 @@ def unused_clusters(catalogs: Sequence[Catalog]) -> list[Catalog]:
     """
     timelines = Counter(cluster_of(each.cluster) for each in catalogs)
     empty = [e for e in catalogs if e.is_empty and timelines[cluster_of(e.cluster)] == 1]
-    used = [each for each in catalogs if each not in empty]
-    last_used_ms = max((each.span().last.time_ms for each in used), default=0)
-    if not used:  # The cluster that the others have joined has the longest log.
-        used = [max(catalogs, key=attrgetter("last_index"))]
+    with_keys = [each for each in catalogs if each not in empty]
+    # If all are empty, the one that the others have joined has the longest log.
+    used = with_keys or [max(catalogs, key=attrgetter("last_index"))]
     node_ids = {backup.node_id for each in used for backup in each.backups}
 
     def may_be_replacement(catalog: Catalog) -> bool:
         has_same_node = any(each.node_id in node_ids for each in catalog.backups)
-        return has_same_node and catalog.started_ms >= last_used_ms
+        return has_same_node and not any(_wrote_after_start(each, catalog) for each in with_keys)
 
     return [each for each in empty if each not in used and not may_be_replacement(each)]
+
+
+def _wrote_after_start(writer: Catalog, other: Catalog) -> bool:
+    """Use the clocks only if the other's marker does not record how far the writer had reached."""
+    if (seen := other.marker and other.marker.extents()) is not None:
+        return writer.cluster not in seen or writer.has_grown(seen[writer.cluster])
+    return writer.span().last.time_ms > other.started_ms
 
 
 def _parent_clusters(catalogs: Sequence[Catalog]) -> dict[str, str]:

@@ -79,7 +79,7 @@ class Run:
         self.world, self.rng, self.counts = world, world.rng, Counter()
         self._variant = variant
         self._claims, self._copies = {}, {}
-        self._families = set()  # of the clusters that have ever had a backup
+        self._families = set()  # of the clusters that have ever had a backup with keys
         self._needs_flag = False  # whether the location may have several lines of history
 
     def run(self):
@@ -231,7 +231,7 @@ class Run:
         self._wait_for_stable_timelines()
         for node in (node for cluster in world.clusters for node in cluster.nodes):
             self._wait_for_idle_upload(node.process.archiver)
-        self._families |= {cluster.family for cluster in world.clusters}
+        self._families |= {cluster.family for cluster in self._clusters_with_keys()}
         for cluster in world.clusters:
             recently = Target(time_us=int((cluster.now - 15) * 1e6))
             for node in cluster.nodes:
@@ -285,8 +285,13 @@ class Run:
             self.counts["questions"] += 1
             assert self._needs_flag, "a location with one line of history needs a flag"
         else:
-            assert restored == keys, f"{target} gives another cluster's data"
-            assert len(self._families) == len(self.world.clusters) == 1, f"{target} is a guess"
+            is_ignored = not keys and self._needs_flag  # an empty cluster beside another
+            assert restored == keys or is_ignored, f"{target} gives another cluster's data"
+            rivals = max(len(self._families), len(self._clusters_with_keys()))
+            assert rivals <= 1, f"{target} is a guess"
+
+    def _clusters_with_keys(self):
+        return [each for each in self.world.clusters if keys_in(each.leader.disk.store)]
 
     def _restore_own(self, target, cluster):
         return self._restore(target, own_cluster=own_timeline(cluster))
