@@ -166,6 +166,7 @@ class Reporter:
             "newest": None if newest is None else newest.name,
             "recipients": scheduler.options.fingerprint,
             "keys": str(scheduler.keys),
+            "choice_problem": scheduler.choice_check.problem,
         }
 
 

@@ -167,6 +167,7 @@ class BackupListing:
     holdings: Holdings = Holdings()  # noqa: RUF009 - immutable; of all the cluster's timelines
     other_clusters: frozenset[str] = frozenset()  # the short IDs of those that have backups here
     misdated: frozenset[str] = frozenset()  # of ``files``: seen with a date in the future
+    other_timelines: frozenset[str] = frozenset()  # of any cluster, if they have backups here
 
     def with_misdated(self, earlier: BackupListing, latest: float) -> BackupListing:
         """Mark the backups that are dated after ``latest``, or that ``earlier`` has marked."""
@@ -274,11 +275,12 @@ def build_listing(
                 in_progress.append(file)
     files.sort(key=lambda file: (file.started_at, file.position.index if file.position else 0))
     cluster_id = cluster_of(timeline)
-    clusters = frozenset(cluster_of(each.cluster) for each in backups_in(by_name.values()))
+    timelines = frozenset(each.cluster for each in backups_in(by_name.values()))
     return BackupListing(
         tuple(files),
         tuple(in_progress),
         tuple(leftovers[:MAX_DELETIONS]),
         holdings_in(location, by_name.values(), cluster_id),
-        clusters - {short_id(cluster_id)},
+        frozenset(map(cluster_of, timelines)) - {short_id(cluster_id)},
+        other_timelines=timelines - {short_id(timeline)},
     )

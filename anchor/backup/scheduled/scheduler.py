@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import math
 import time
+from contextlib import closing
 from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import gevent
 
 from anchor.backup.locations.backups import backup_name, short_id
+from anchor.backup.scheduled.choice_check import ChoiceCheck
 from anchor.backup.scheduled.launcher import BackupError, list_remote_backups, run_task
 from anchor.backup.scheduled.location_memory import BackupFailures, LocationMemory
 from anchor.backup.scheduled.recipients import Allowance, Keys, needed_keys
@@ -70,6 +72,7 @@ class BackupScheduler:
         self.options = options = host.backups
         self.failures = BackupFailures(host.events, options.description)
         self.location_memory = LocationMemory(host.directory, options.address, self.failures)
+        self.choice_check = ChoiceCheck(str(options.location))
         self.archive: ContinuousBackup | None = None  # set by the node, if that is enabled
         self._take_snapshot = take_snapshot
         self._host = host
@@ -141,10 +144,12 @@ class BackupScheduler:
 
     def run(self) -> None:
         """Run the schedule forever. Returns at once if no location is configured."""
-        while self.options.location is not None:
-            gevent.sleep(aligned_timers.until(CHECK_SECONDS))
-            if self._cluster_id:
-                self._check()
+        with closing(self.choice_check):
+            while self.options.location is not None:
+                gevent.sleep(aligned_timers.until(CHECK_SECONDS))
+                if self._cluster_id:
+                    self._check()
+                    self.choice_check.poll(self._listed_timeline, self._listing)
 
     def _check(self) -> None:
         is_fresh = time.monotonic() >= self._next_listing_at

@@ -52,7 +52,7 @@ def check_backups(cluster: Cluster) -> list[Finding]:
         interval = max(backup["interval_seconds"] for backup in backups.values())
         message = f"the newest backup is {format_duration(min(ages))} old"
         if min(ages) <= interval + max(interval, GRACE_SECONDS):
-            return passed(message)
+            return _check_choice(cluster, backups) or passed(message)
         message += f", although one is due every {format_duration(interval)}"
     else:
         uptime = max(cluster.documents[i]["status"]["uptime_seconds"] for i in backups)
@@ -63,6 +63,20 @@ def check_backups(cluster: Cluster) -> list[Finding]:
     deployment = deployment_of(cluster, member_id)
     advice = f"If /events shows no backup in progress, one may hang. {deployment.restart_advice}"
     return [Finding(Result.WARN, message, [member_id], Fix(advice, deployment.restart()))]
+
+
+def _check_choice(cluster: Cluster, backups: dict[str, Any]) -> list[Finding]:
+    """Warn if a restore needs an option to find this cluster. Versions up to 0.6.0 do not know."""
+    if not (members := [i for i, each in backups.items() if each.get("choice_problem")]):
+        return []
+    message = f"a restore may need a choice: {backups[members[0]]['choice_problem']}"
+    deployment = deployment_of(cluster, members[0])
+    advice = (
+        "Move the files of the other histories elsewhere, or set BACKUP_TO to a location for this "
+        f"cluster alone. {deployment.restart_advice}"
+    )
+    fix = Fix(advice, deployment.restart({"backup-to": Variable("BACKUP_TO")}))
+    return [Finding(Result.WARN, message, members, fix)]
 
 
 def _check_keys(cluster: Cluster, backups: dict[str, Any]) -> list[Finding]:

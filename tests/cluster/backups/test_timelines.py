@@ -9,7 +9,13 @@ from pathlib import Path
 import pytest
 
 from tests import conda
-from tests.cluster.backups.support import archive_of, await_archived, endpoints, run_cli
+from tests.cluster.backups.support import (
+    archive_of,
+    await_archived,
+    backup_check,
+    endpoints,
+    run_cli,
+)
 from tests.cluster.processes import Cluster, running_cluster
 from tests.debian import require_packages
 from tests.ports import free_ports
@@ -67,6 +73,7 @@ def test_rolled_back_and_lost_disks_leave_every_history_restorable(tmp_path, moc
         asked = run_cli("snapshot", "restore", location, "--id=new", f"--dir={tmp_path}/new")
         assert (asked.returncode, asked.stderr.startswith("CLUSTER ID")) == (1, True), asked
         assert "choose one with --cluster-id" in asked.stderr
+        eventually("doctor warns", lambda: "--cluster-id" in backup_check(node)["message"])
         reverted = run_cli(
             "revert",
             "k",

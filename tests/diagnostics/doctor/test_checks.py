@@ -93,6 +93,7 @@ PROBLEMS = [
     ("certificates", "FAIL", {"node2.certificate.days_left": -1}),
     ("tokens", "WARN", {"node2.tokens": {"untrusted": TOKENS, "expiring": TOKENS}}),
     ("backups", "WARN", {"*.backup": None}),
+    ("backups", "WARN", {"node2.backup.choice_problem": "why"}),
     ("backups", "WARN", {"*.backup.age_seconds": 7201}),
     ("backups", "WARN", {"*.backup.age_seconds": None, "node1.status.uptime_seconds": 601}),
     ("backups", "FAIL", {"node1.backup.failures": {"command": "why"}}),
