@@ -109,6 +109,16 @@ def test_repeated_denials_are_logged_once_and_all_counted(app: SecuredApp) -> No
         assert f'anchor_http_refusals_total{{reason="{reason}"}} {count}.0' in metrics
 
 
+def test_member_discovery_does_not_hide_a_real_denial(app: SecuredApp) -> None:
+    assert app.request("reader", "GET", "/status").status_code == 403
+    app.request("reader", "GET", "/metrics")
+    app.request(TOKEN, "GET", "/status")
+    assert messages(app.store.admin.events, "refusal") == [
+        "denied reader at 10.0.0.9: forbidden: permission to see the state, for GET /metrics",
+        "denied an unknown token at 10.0.0.9: unauthenticated: GET /status",
+    ]
+
+
 def test_tokens_are_redacted(app: SecuredApp) -> None:
     """Also where a client sends one as a name or a key."""
     app.request("admin", "DELETE", f"/tokens/{TOKEN}")
