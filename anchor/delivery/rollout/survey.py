@@ -30,7 +30,7 @@ from anchor.delivery.rollout.fleet import last_change, read_attempts, read_hosts
 from anchor.delivery.source import last_changes, read_input, read_log
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
     from anchor.client import Client
     from anchor.client.entries import HistoryChange
@@ -58,9 +58,9 @@ def if_available() -> Iterator[None]:
             raise
 
 
-def find_rollouts(client: Client, prefix: bytes) -> list[str]:
-    """Return the names of the rollouts that have records below a prefix."""
-    records = (parse_record(each.key, each.value) for each in client.items(prefix))
+def find_rollouts(values: Mapping[bytes, bytes]) -> list[str]:
+    """Return the names of the rollouts that have records among these keys."""
+    records = (parse_record(key, value) for key, value in values.items())
     return sorted({os.fsdecode(root[:-1]) for root, _ in filter(None, records)})
 
 

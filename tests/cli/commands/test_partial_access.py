@@ -12,6 +12,7 @@ from anchor.tui.live import LiveDashboard
 from tests.cli.processes import COMMAND, environment, run
 from tests.cli.undo.keys import load
 from tests.cluster.harness.secure import running_secure_cluster
+from tests.discovery.programs import running
 from tests.security.pki import create_pki
 from tests.tui.pty_terminal import shows
 
@@ -153,6 +154,27 @@ def test_the_dashboard_shows_and_follows_the_readable_part(admin, log_in, monkey
         shows(live, "KEYS  secret/", "forbidden")
         press(*":du", "enter")
         assert "secret" not in shows(live, "only the keys that you may read", "app/")
+
+
+def test_rollout_lists_the_rollouts_that_the_user_may_read(admin, log_in, certificates, tmp_path):
+    user = log_in("rollouts/web/", "web/")
+    host = user | {"ANCHOR_TOKEN": (certificates / "admin.token").read_text().strip()}
+    for name in "web", "secret":
+        sync = [*COMMAND, "sync", f"{name}/", f"--to={name}.json", f"--rollout=rollouts/{name}"]
+        with running(sync, tmp_path, **host) as process:
+            assert run("rollout", f"rollouts/{name}", "--wait=50s", **host).returncode == 0
+            process.terminate()
+            process.wait()
+    some, denied = run("rollout", "--json", **user), run("rollout", **log_in("web/"))
+    admin.delete_prefix("rollouts/")
+    assert [each["name"] for each in json.loads(some.stdout)["rollouts"]] == ["rollouts/web"]
+    assert NOTE in some.stderr
+    assert (denied.returncode, b"forbidden" in denied.stderr) == (1, True)
+
+
+def test_services_notes_the_restriction_once(log_in):
+    user = log_in("services/web/", "instance-states/services/web/")
+    assert run("services", **user).stderr.count(NOTE) == 1
 
 
 def test_services_shows_the_instances_that_the_user_may_read(admin, log_in):

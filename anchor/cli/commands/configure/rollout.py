@@ -10,7 +10,7 @@ from anchor.cli.options import value_types
 from anchor.cli.options.loader import did_you_mean
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand, check_name
-from anchor.cli.remote.history import arguments_for
+from anchor.cli.remote.history import arguments_for, readable_values
 from anchor.cli.terminal.errors import fail, print_note
 from anchor.cli.terminal.output import ERROR, OK, table, write, write_json
 from anchor.cli.undo.dialog import show_origin
@@ -86,9 +86,14 @@ def _is_retryable(error: ClientError) -> bool:
     return is_transient(error) or isinstance(error, Compacted)
 
 
+def _readable_rollouts(client: Client) -> list[str]:
+    values, _ = readable_values(client, USUAL_PREFIX, "linearizable")
+    return find_rollouts(values)
+
+
 def _list_rollouts(client: Client, plan: RunSubcommand) -> int:
     rows = []
-    for name in find_rollouts(client, USUAL_PREFIX):
+    for name in _readable_rollouts(client):
         row: dict[str, object] = {"name": name, "state": "unknown", "hosts": None, "current": None}
         with if_available():  # The user may not read every rollout's prefixes.
             hosts = Survey(client, root_of(name)).read()
@@ -122,7 +127,7 @@ def _some_of(hosts: Sequence[str]) -> str:
 def _no_hosts(client: Client, name: str) -> str:
     hint, prefix = "", USUAL_PREFIX.decode()
     with if_available():
-        if known := find_rollouts(client, USUAL_PREFIX):
+        if known := _readable_rollouts(client):
             hint = did_you_mean(name.rstrip("/"), known) or "; 'rollout' lists the names"
             if prefix + name in known:
                 hint = f"; did you mean {prefix}{name}?"

@@ -7,16 +7,15 @@ import os
 import sys
 from collections import Counter
 from datetime import UTC, datetime
+from functools import cache
 from typing import TYPE_CHECKING
 
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.remote.history import list_pages
-from anchor.cli.remote.routes import reading
+from anchor.cli.remote.history import note_restriction, readable_values
 from anchor.cli.terminal.errors import fail, print_note, warn_of_skipped
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, Row, print_ok, table, write, write_json
 from anchor.client import ClientError, Refused
-from anchor.client.entries import bytes_of
 from anchor.conventions import instances
 from anchor.conventions.instance_states import (
     HEALTHY,
@@ -46,16 +45,18 @@ def run(client: Client, plan: RunSubcommand) -> int:
     root = instances.service_prefix(plan.options.get("prefix", instances.PREFIX))
     prefix = instances.service_prefix(root, *plan.operands[:1])
     raw_root, raw_prefix = os.fsencode(root), os.fsencode(prefix)
-    keys, revision = _read(client, plan, raw_prefix)
+    note_once = cache(note_restriction)
+    keys, revision = readable_values(client, raw_prefix, plan.consistency, note_once)
     has_all = "--all" in plan.switches or (sys.stdout.isatty() and not plan.as_json)
     is_change = len(plan.operands) == 2
+    states = state_prefix(raw_prefix)
     try:
-        keys |= _read(client, plan, state_prefix(raw_prefix), revision)[0]
+        keys |= readable_values(client, states, plan.consistency, note_once, revision)[0]
     except Refused as error:
         if error.code != "forbidden" or is_change or "--all" in plan.switches:
             raise
         if has_all:
-            needed = os.fsdecode(state_prefix(raw_prefix))
+            needed = os.fsdecode(states)
             print_note(f"only healthy instances are shown, because you may not read '{needed}'")
     found = states_of(keys, raw_root)
     if is_change:
@@ -74,21 +75,6 @@ def run(client: Client, plan: RunSubcommand) -> int:
     else:
         _print_healthy(plan, found)
     return OK
-
-
-def _read(
-    client: Client, plan: RunSubcommand, prefix: bytes, revision: int | None = None
-) -> tuple[dict[bytes, bytes], int | None]:
-    """Return the keys with their values, and the revision of the last page."""
-    keys = {}
-    pages = list_pages(client, "/kv", prefix, plan.consistency, values=b"true", revision=revision)
-    for page in pages:
-        with reading("/kv"):
-            revision = page.get("revision")
-            for entry in page["entries"]:
-                key = bytes_of(entry["key"], entry["key_encoding"])
-                keys[key] = bytes_of(entry["value"], entry["encoding"])
-    return keys, revision
 
 
 def _warn_of_malformed(keys: dict[bytes, bytes], root: bytes) -> None:
