@@ -89,6 +89,9 @@ _RESTORE_ADVICE = Correction(
     "The human-readable advice on starting the node was reworded.",
     "/words",
 )
+_WAS_FALSE = "It returned None, so a success was false in an if statement."
+_DELETIONS = Correction("client.delete", _WAS_FALSE), Correction("client.delete_if", _WAS_FALSE)
+_TRUE_RESULTS = (*_DELETIONS, Correction("client.see_that_it_works", _WAS_FALSE))
 RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "ada5cf3": (
         Correction(
@@ -97,6 +100,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         ),
         Correction("node2: GET /", "The root was a 404 and now lists the routes."),
         Correction("node2: DELETE /kv", "The route now deletes keys by prefix."),
+        *_DELETIONS,
         _RESTORE_ADVICE,
         *_REWORDED,
         *_IMPORT_AND_EXPORT,
@@ -104,6 +108,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     ),
     "48be48a": (
         Correction("node2: GET /", "The human-readable index was reworded.", "/body"),
+        *_TRUE_RESULTS,
         *_ETCD_VERSION,
         _USERS,
         _RESTORE_ADVICE,
@@ -113,12 +118,20 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     ),
     "bc17e58": (
         Correction("node2: GET /", "The human-readable index names the version.", "/body"),
+        *_TRUE_RESULTS,
         *_ETCD_VERSION,
         _USERS,
         _RESTORE_ADVICE,
     ),
-    "6a110e1": (Correction("node2: GET /", "The index names the version and /services.", "/body"),),
-    "1d8676c": (Correction("node2: GET /", "The index names the version.", "/body"),),
+    "6a110e1": (
+        Correction("node2: GET /", "The index names the version and /services.", "/body"),
+        *_TRUE_RESULTS,
+    ),
+    "1d8676c": (
+        Correction("node2: GET /", "The index names the version.", "/body"),
+        *_TRUE_RESULTS,
+    ),
+    "dd3d6ee": _TRUE_RESULTS,
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""
 
