@@ -6,7 +6,12 @@ chunk, because some clients parse chunk by chunk. The headers are sent with the 
 that the status can report an immediate failure.
 
 Proxies close a stream that is silent for about a minute. An idle watch therefore gets a progress
-notification, which every client of etcd accepts, and an idle observer of an election gets a space.
+notification, and an idle observer of an election gets a space. A space would end the watches of
+older versions of etcd3gw, which parse every chunk.
+
+An idle watch of lua-resty-etcd gets nothing, as in etcd. APISIX takes a notification for a restart
+of etcd and reloads everything, or fails on its missing events. It renews a watch that is silent for
+50 s, before a proxy closes it, and only that moves it away from a member that is cut off.
 """
 
 from __future__ import annotations
@@ -217,8 +222,14 @@ class GatewayHandler:
     ) -> StreamHandoff:
         self._watch_limit.check()
         chunked = req.env["SERVER_PROTOCOL"] != "HTTP/1.0"
+        is_lua = (req.user_agent or "").startswith("lua-resty-http/")
         watcher = WatchStream(
-            handler, requests, self._watch_limit, chunked=chunked, is_watch=is_watch
+            handler,
+            requests,
+            self._watch_limit,
+            chunked=chunked,
+            is_watch=is_watch,
+            sends_progress=is_watch and not is_lua,
         )
         watcher.begin()
         return StreamHandoff(watcher)
@@ -285,7 +296,7 @@ class WatchStream:
     disconnect.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - three are keyword-only switches
         self,
         handler: Callable[..., None],
         requests: Iterator[AnyMessage],
@@ -293,6 +304,7 @@ class WatchStream:
         *,
         chunked: bool,
         is_watch: bool,
+        sends_progress: bool,
     ) -> None:
         self.chunked = chunked
         # As in etcd. Python's ``http.client`` detaches the socket of a response that has
@@ -307,7 +319,7 @@ class WatchStream:
         self._sending = Semaphore()
         self._sent_at = time.monotonic()
         self._is_watch = is_watch
-        if is_watch:
+        if sends_progress:
             requests = chain(requests, self._progress_requests())
         self._greenlet = spawn_with_context(self._call, handler, requests)
 

@@ -15,8 +15,10 @@ class FakeGatewayServer(Server):
 
 
 def _make_service(*_: object, **_options: object) -> object:
+    from anchor.api import etcd_gateway  # noqa: PLC0415 - in the worker, after the fork
     from tests.etcd.gateway.scripted_service import ScriptedService  # noqa: PLC0415 - in the worker, after the fork
 
+    etcd_gateway.KEEP_ALIVE_SECONDS = 0.05
     return ScriptedService()
 
 

@@ -36,6 +36,10 @@ class ScriptedService:
         key = b""
         try:
             for number, request in enumerate(requests):
+                if request.HasField("progress_request"):
+                    if key == b"idle":
+                        send(pb.WatchResponse(watch_id=-1))
+                    continue
                 key = request.create_request.key
                 if key == b"fail":
                     raise server_error(Code.UNAVAILABLE, "no leader")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import select
 from base64 import b64encode
 from typing import TYPE_CHECKING, Any
 
@@ -453,6 +454,19 @@ def test_watch_that_fails_immediately_has_an_error_status(
     response = server.exchange(http_post("/v3/watch", body))
     assert response.status == status
     assert json.loads(response.body)["error"]["http_code"] == status
+
+
+@pytest.mark.system
+def test_idle_watches_get_progress_except_those_of_apisix(server: Server) -> None:
+    request = http_post("/v3/watch", create(b"idle"))
+    user_agent = b"\r\nUser-Agent: lua-resty-http/0.16.1 (Lua) ngx_lua/10025\r\n"
+    with server.client() as apisix, server.client() as other:
+        apisix.send(request.replace(b"\r\n", user_agent, 1))
+        read_until(apisix, b"}\n\r\n")
+        other.send(request)
+        for _ in range(3):
+            read_until(other, b'"-1"}}\n\r\n')
+        assert not select.select([apisix.sock], [], [], 0)[0]
 
 
 @pytest.mark.system
