@@ -64,7 +64,7 @@ def restore_archive(
     with state_at(archive, target) as state:
         catalog = next(each for each in archive.catalogs if each.cluster == state.backup.cluster)
         revoked = keep_revoked(archive, catalog, state)
-        used = _used_revision(archive, catalog)
+        used = used_revision(archive, catalog)
         initial = replace(initial, used_revision=max(used, initial.used_revision))
         name = state.backup.name
         restore_state(name, _header_of(state), lambda new: _copy(state, new), path, initial)
@@ -72,7 +72,7 @@ def restore_archive(
         return Restored(state.header.cluster_id, name, state.mark, has_users, revoked)
 
 
-def _used_revision(archive: Archive, own: Catalog) -> int:
+def used_revision(archive: Archive, own: Catalog) -> int:
     """Return the highest revision that the clients of a timeline may have seen.
 
     The location may lack the link between two relatives, so all clusters count. Only the long

@@ -15,13 +15,16 @@ import uuid
 import zipfile
 import zlib
 from contextlib import ExitStack, closing, contextmanager
+from dataclasses import replace
 from itertools import chain
 from typing import IO, TYPE_CHECKING, BinaryIO, cast
 
 from anchor.backup.file_format import MAGIC, BackupReader
 from anchor.backup.locations import age, open_location
 from anchor.backup.locations.interface import CHUNK_BYTES
-from anchor.backup.replay.archive import RetryingLocation
+from anchor.backup.replay.archive import Archive, RetryingLocation
+from anchor.backup.replay.catalog import list_catalogs
+from anchor.backup.replay.restore import used_revision
 from anchor.backup.restore import InitialMember, restore
 from anchor.cli.archive import etcd_snapshot
 from anchor.cli.terminal.errors import print_error, print_note
@@ -71,13 +74,14 @@ def save(client: Client, file: Path | str, consistency: str) -> None:
     )
 
 
-def describe_or_restore(
+def describe_or_restore(  # noqa: PLR0913 - the options of two subcommands
     stream: BinaryIO,
     file: Path | str,
     settings: Settings | None,
     *,
     as_json: bool,
     needs_hash: bool,
+    identity: Path | None,
 ) -> None:
     """Restore a backup or an etcd snapshot for a node's ``settings``, or else describe it."""
     head = stream.read(HEAD_BYTES)
@@ -97,7 +101,7 @@ def describe_or_restore(
         member = initial_member(settings)
         etcd_snapshot.restore(stream, file, settings, member, needs_hash=needs_hash)
     else:
-        _restore(read, file_size(stream), file, settings)
+        _restore(read, file_size(stream), file, settings, identity)
 
 
 def _describe(
@@ -137,9 +141,13 @@ def _describe(
 
 
 def _restore(
-    read: Callable[[int], bytes], size_bytes: int | None, file: Path | str, settings: Settings
+    read: Callable[[int], bytes],
+    size_bytes: int | None,
+    file: Path | str,
+    settings: Settings,
+    identity: Path | None,
 ) -> None:
-    member = initial_member(settings)
+    member = replace(initial_member(settings), used_revision=_used_revision_beside(file, identity))
     with Progress("restoring", size_bytes) as progress:
         backup = BackupReader(_counting_reader(read, progress), file)
         restore(backup, settings.directory, member)
@@ -147,6 +155,24 @@ def _restore(
     print_restored(settings, member, origin, has_users=backup.has_users)
     if backup.has_users:
         print("The users and tokens were restored, even if revoked since; check 'token list'.")
+
+
+def _used_revision_beside(file: Path | str, identity: Path | None) -> int:
+    """Return the highest revision that the location of a scheduled backup shows, or else 0."""
+    address, name = file.rsplit("/", 1) if isinstance(file, str) else (file.parent, file.name)
+    if not name.startswith("anchor-"):
+        return 0
+    identities = age.load_identities(identity) if identity else ()
+    try:
+        location = open_location(address)
+        catalogs = list_catalogs(location)
+        for own in catalogs:
+            if any(backup.name == name for backup in own.backups):
+                archive = Archive(location, identities, catalogs=catalogs, on_wait=print_error)
+                return used_revision(archive, own)
+    except StorageError as error:
+        print_error(f"warning: the revisions of later backups are unknown: {error}")
+    return 0
 
 
 def initial_member(settings: Settings) -> InitialMember:

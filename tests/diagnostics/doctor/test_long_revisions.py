@@ -122,7 +122,7 @@ def test_a_backup_from_before_long_revisions_leaves_no_watch_waiting(tmp_path):
         save(node, location / (name % 2))
         point = (location, "--to", "2025-01-01T00:00:00Z")
         assert 10**14 < seen < restore(node, *point, run_by=node.sources, protocol=4)
-        assert seen < restore(node, *point)
+        assert seen < restore(node, *point) < restore(node, first)
 
         current = restore(node, first.rename(tmp_path / "alone"))
         with (

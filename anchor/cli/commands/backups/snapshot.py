@@ -136,6 +136,7 @@ def _dispatch(plan: RunSnapshot) -> int:
             plan.settings,
             as_json=plan.as_json,
             needs_hash=not plan.skip_hash_check,
+            identity=plan.identity,
         )
     return OK
 
