@@ -1,7 +1,7 @@
 """Checks whether a restore without options would choose this cluster's history in the location.
 
 The restore check cannot tell, because it names its own timeline. This check runs the code with
-which a restore chooses, in a child process, and only if the listing leaves room for a choice.
+which a restore chooses, in a child process, and only if there may be several histories.
 """
 
 from __future__ import annotations

@@ -209,8 +209,11 @@ async def _read_permitted(
     operations: Operations[Any], prefix: bytes, revision: int
 ) -> dict[bytes, dict[bytes, bytes]]:
     """Return the keys of a prefix, or else those of each part of it that the user may read."""
-    with if_permitted():
+    try:
         return {prefix: (await _read_keys(operations, prefix, revision))[0]}
+    except Refused as error:
+        if error.code != "forbidden":
+            raise
     response = await operations.page_reads(None, None)(Request("GET", "/whoami"))
     with parsing(response):
         grants = [e for e in json_object(response)["permissions"]["read"] if "prefix" in e]
