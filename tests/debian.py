@@ -63,6 +63,17 @@ def unpack_packages(suite: str, *packages: str, with_libraries: bool = False) ->
     return root
 
 
+def bootstrap(suite: str, root: Path, *options: str) -> None:
+    """Create a root file system with ``mmdebstrap`` and these options. This needs root."""
+    tool = unpack_packages("bookworm", "mmdebstrap") / "usr"
+    command = ["perl", f"{tool}/bin/mmdebstrap", "--mode=root", *options]
+    command += [f"--hook-dir={tool}/share/mmdebstrap/hooks/merged-usr"]
+    command += [suite, str(root), f"deb {mirror_url()} {suite} main"]
+    environment = os.environ | {"INITRD": "No"}  # a kernel's package would take a minute for it
+    # The mounts below the new root disappear with the namespace, even if the build is killed.
+    subprocess.run(["unshare", "--mount", *command], env=environment, check=True)
+
+
 class _Apt:
     """Runs ``apt-get`` with private package lists and an empty package database."""
 

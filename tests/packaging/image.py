@@ -24,7 +24,7 @@ from urllib.request import urlopen
 from tests import debian
 from tests.packaging import dockerfile
 from tests.packaging.containers import RunningContainer
-from tests.packaging.dockerfile import Image, run
+from tests.packaging.dockerfile import Image
 from tests.ports import free_ports
 from tests.waiting import eventually
 
@@ -88,16 +88,13 @@ def python_slim() -> Path:
     if os.geteuid() != 0:
         raise debian.NotFoundError("only root can make the root of an image")
     suite = SUITES[PYTHON]
-    tool = debian.unpack_packages("bookworm", "mmdebstrap") / "usr"
     root = debian.CACHE / suite / f"python-slim-{hashlib.sha256(PACKAGES.encode()).hexdigest()[:8]}"
-    with debian.locked(debian.CACHE / suite):
+    with debian.locked(debian.CACHE):
         if not root.exists():
             partial_root = root.with_suffix(".half")
             shutil.rmtree(partial_root, ignore_errors=True)
-            make: list[str | Path] = ["perl", tool / "bin/mmdebstrap", "--mode=root"]
-            make += ["--variant=extract", f"--include=python{PYTHON},{PACKAGES}"]
-            make += [f"--hook-dir={tool}/share/mmdebstrap/hooks/merged-usr"]
-            run(*make, suite, partial_root, f"deb {debian.mirror_url()} {suite} main")
+            options = "--variant=extract", f"--include=python{PYTHON},{PACKAGES}"
+            debian.bootstrap(suite, partial_root, *options)
             move_python_to_usr_local(partial_root)
             bundle_ca_certificates(partial_root)
             partial_root.rename(root)

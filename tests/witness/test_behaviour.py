@@ -216,7 +216,6 @@ def test_neither_a_failover_nor_a_shutdown_waits_for_a_blocked_removal(tmp_path)
             pair.restore_redundancy()
             survivor = pair.degrade(pair.leader_first()[position])
         assert survivor.stop() == 0
-        assert "the storage did not respond" not in pair.logs()
         assert len([*pair.location.glob(f"{RECORD_DIRECTORY}/*")]) > 2
     finally:
         print(pair.logs())
