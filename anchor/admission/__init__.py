@@ -15,7 +15,9 @@ Renewals of leases bypass all this, and so do the messages between members.
 
 =================  =================================================================================
 ``control.py``     runs the policy on the event loop
-``policy.py``      recognizes overload, and sets the number of running requests; it has no clock
+``policy.py``      decides which requests run, wait or are refused; it has no clock
+``limit.py``       sets the number of running requests
+``timeouts.py``    learns from lost requests how long their clients wait
 ``fair_queue.py``  the waiting requests, among which clients take turns
 ``priorities.py``  says which requests go first
 ``refusals.py``    counts refusals by client, for the log, ``doctor`` and ``/metrics``

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 from gevent import get_hub
 
-from anchor.admission.policy import TICK_SECONDS, AdmissionPolicy
+from anchor.admission.limit import TICK_SECONDS
+from anchor.admission.policy import AdmissionPolicy
 from anchor.admission.priorities import Priority
 from anchor.admission.refusals import Refusals
 from anchor.event_loop.permanent import notify
@@ -46,7 +47,7 @@ class AdmissionControl:
         self._urgent, self._ordinary = self._policies = AdmissionPolicy(), AdmissionPolicy()
         # While no request waits, priorities do not matter, and no request is classified.
         self.try_start = self._ordinary.try_start
-        self.count_loss = self._ordinary.count_loss
+        self.note_timeout = self._ordinary.note_timeout
         loop: Any = get_hub().loop
         self._ticker = loop.timer(TICK_SECONDS, TICK_SECONDS)
         self._next_iteration = loop.timer(MIN_SLEEP_SECONDS)
@@ -57,7 +58,7 @@ class AdmissionControl:
     def try_refuse(self, client: str, flow: Hashable, priority: Priority, now: float) -> bool:
         """Return whether a request that could not start is refused without waiting."""
         policy = self._urgent if priority is _URGENT else self._ordinary
-        if priority is _EXEMPT or not policy.try_refuse(client, flow, now):
+        if priority is _EXEMPT or not policy.refuses(client, flow):
             return False
         self._refusals.add(client, now)
         return True
@@ -65,10 +66,11 @@ class AdmissionControl:
     def enqueue(self, ticket: Ticket, priority: Priority) -> None:
         """Let a request wait. Its callback runs later, on the event loop."""
         policy = self._urgent if priority is _URGENT else self._ordinary
-        if priority is _EXEMPT or policy.try_overtake(ticket):
+        now = monotonic()
+        if priority is _EXEMPT or policy.try_overtake(ticket, now):
             get_hub().loop.run_callback(ticket.on_decided, True)
             return
-        policy.enqueue(ticket)
+        policy.enqueue(ticket, now)
         self._activate()
         if not self._is_scheduled and (policy.refused or policy.can_start):
             self._schedule()

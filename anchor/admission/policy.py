@@ -3,71 +3,52 @@
 Theory of operation
 ===================
 
-**How many run.** While the node is short of CPU time, the limit follows the number of requests that
-it completes in ``TARGET_SECONDS``, so each runs for about that long (Little's law). Otherwise the
-running requests wait for something else, such as a distant member, a disk or an election, and the
-limit grows until no request waits here. The exception is a node that works for clients that have
-gone: more requests would only lengthen some other queue.
+The policy has two goals. An overloaded node keeps serving at its full rate, and a request is
+refused only if waiting would not have served it. ``tests/admission`` simulates both.
+
+**How many run.** ``limit.py`` lowers that number only while the node is *congested*. Either it is
+short of CPU time, or its oldest requests have all lost their clients, so that more requests would
+only lengthen some other queue.
 
 **How long the others wait.** A long queue is no fault in itself. A burst drains, and clients that
-wait for each response slow down. So a request waits for as long as its deadline allows. The node is
-*overloaded* only once waiting has stopped helping: requests keep expiring or losing their clients,
-or the queue is seconds old and still grows.
+wait for each response slow down. So a request waits for as long as its own timeout allows. If its
+turn comes at an age at which other clients have left (see ``timeouts.py``), running it would
+probably be wasted, and refusing it might be wrong. It is *deferred* until it has outlasted them.
 
-**Which are refused.** An overloaded node refuses early, while the client still listens. As in
-FQ-CoDel (RFC 8290), a flow whose queue empties now and then sends less than its fair share, and is
-left alone; a few slots are reserved for such flows. A flow whose queue never empties is *heavy*,
-and may queue only enough to refill its share of the slots. The overload ends after ``CALM_SECONDS``
-without a refusal. Clients that resend refused requests could keep it up although waiting would
-serve them all, so it also has to be proven again every ``RECHECK_SECONDS``.
+**Which are refused on arrival.** That costs the least, and the client still listens. It happens
+only in a *heavy* flow, which keeps losing requests, and only if the flow's queue is too long for
+its timeout. As in FQ-CoDel (RFC 8290), flows without a queue go first, in a few reserved slots.
 """
 
 from __future__ import annotations
 
 import math
 from collections import deque
-from itertools import islice, takewhile
+from heapq import heappop, heappush
+from itertools import chain, islice, takewhile
 from typing import TYPE_CHECKING
 
 from anchor.admission.fair_queue import FairQueue
+from anchor.admission.limit import (
+    BATCH_SECONDS,
+    FULL_BATCH,
+    INITIAL_RUNNING,
+    TARGET_SECONDS,
+    TICK_SECONDS,
+    Limit,
+)
+from anchor.admission.timeouts import EVIDENCE_SECONDS, TOLERANCE_SECONDS, Losses, max_wait
 
 if TYPE_CHECKING:
-    from collections.abc import Hashable
+    from collections.abc import Hashable, Iterable
 
     from anchor.admission.fair_queue import Flow, Ticket
     from anchor.event_loop.request_trace import Requester
 
-TICK_SECONDS = 0.05
-
-MIN_RUNNING, INITIAL_RUNNING, MAX_RUNNING = 12, 128, 4096
 RESERVED_RUNNING = 8  # for light clients; less than the lowest limit, so that the queue moves
-TARGET_SECONDS = 0.2
-FULL_BATCH = 96  # fewer requests may run for longer, because each round has a fixed cost
-_IDLE_TARGET_SECONDS = 0.3  # for an overloaded node that has CPU time to spare
-OVERDUE_SECONDS = 0.5  # a request that has run for this long no longer counts against the limit
-_SATURATED_FACTOR = 4  # on that time, because the request may then be waiting for the CPU
-_SMOOTHING = 0.25  # per tick; requests complete in rounds, which can be several ticks apart
-_OVERDUE_SAMPLE, _MIN_WASTED = 64, 8
-
+OVERDUE_SECONDS = 2.0  # a request that has run for this long no longer counts against the limit
 MAX_WAITING = 50_000
-MAX_WAIT_SECONDS = 30.0
-RESPONSE_SECONDS = 0.4  # the part of a client's timeout that is left for running its request
-STANDING_SECONDS = 0.5  # a flow that is not empty for this long is heavy
-HEAVY_WAIT_SECONDS = 0.2
-OLD_QUEUE_SECONDS = 3.0
-CALM_SECONDS = 1.0
-RECHECK_SECONDS = 30.0
-_LOSS_SHARE = 0.05  # of the completed requests
-_LOSSY_TICKS = 3  # of the recent ones; a single client that exits causes fewer
-_RECENT_TICKS = 20
-_MIN_QUEUE_GROWTH = 1.1  # during the recent ticks
-
-
-def latest_start(arrived_at: float, timeout_seconds: float | None) -> float:
-    """Return until when a request may wait, given its client's timeout, if that is known."""
-    if timeout_seconds is None:
-        return math.inf
-    return arrived_at + max(timeout_seconds / 2, timeout_seconds - RESPONSE_SECONDS)
+_REST_SECONDS = 1.0  # without a backlog; then the ticks stop
 
 
 class AdmissionPolicy:
@@ -77,21 +58,21 @@ class AdmissionPolicy:
     """
 
     def __init__(self) -> None:
-        self.limit: float = INITIAL_RUNNING
-        self.is_overloaded = False
+        self.limit = Limit()
         self.queue = FairQueue()
         self.refused: deque[Ticket] = deque()
+        self._deferred: list[tuple[float, int, Ticket]] = []  # a heap, by the time of return
         self._running: dict[Requester, float] = {}  # with the start of each, oldest first
+        self._overdue: dict[Requester, float] = {}  # likewise
         self._overtakers: list[Requester] = []
-        self._overdue: set[Requester] = set()
-        self._heavy: dict[Hashable, float] = {}  # flows, with the time of their last refusal
+        self._losses: dict[Hashable, Losses] = {}  # by flow
+        self._heavy: dict[Hashable, float] = {}  # flows, with the turns for which each may wait
+        self._last_timeout, self._observed_at = math.inf, -math.inf  # of any flow
         self._ticked_at: float | None = None
-        self._refused_at = self._calm_at = -math.inf
-        self._rate = 0.0  # completed requests per second
-        self._completed = self._lost = 0  # since the last tick
-        self._has_unread = False  # likewise
-        self._recent_losses: deque[bool] = deque(maxlen=_RECENT_TICKS)
-        self._recent_sizes: deque[int] = deque(maxlen=_RECENT_TICKS)
+        self._backlog_at = -math.inf  # when a request last had to wait
+        self._completed = 0  # since the last tick
+        self._sum_of_starts = 0.0  # of those requests
+        self._has_unread = False  # since the last tick
 
     @property
     def is_at_rest(self) -> bool:
@@ -99,31 +80,30 @@ class AdmissionPolicy:
         return self._ticked_at is None
 
     @property
+    def is_overloaded(self) -> bool:
+        """Whether a flow is heavy."""
+        return bool(self._heavy)
+
+    @property
     def can_start(self) -> bool:
         """Whether a request waits, and a slot is free."""
-        return self.queue.size > 0 and len(self._running) < self.limit
+        return self.queue.size > 0 and len(self._running) < self.limit.slots
 
     def try_start(self, requester: Requester, now: float) -> bool:
         """Count a new request as running, unless it has to wait."""
-        if self.queue.size or len(self._running) >= self.limit:
+        if self.queue.size or len(self._running) >= self.limit.slots:
             return False
         self._running[requester] = now
         return True
 
-    def try_refuse(self, client: str, flow: Hashable, now: float) -> bool:
-        """Refuse a request on arrival, if its flow is heavy and has its share of the queue."""
-        if not (self.is_overloaded and flow in self._heavy):
-            return False
-        waiting = len(self.queue.flows_of(client).get(flow, ()))
-        if waiting * len(self._heavy) < self.limit:
-            return False
-        self._heavy[flow] = now
-        self._lost += 1
-        return True
+    def refuses(self, client: str, flow: Hashable) -> bool:
+        """Return whether a new request is refused, because its turn would come too late."""
+        max_turns = self._heavy.get(flow)
+        return max_turns is not None and self.queue.turns_ahead(client, flow) > max_turns
 
-    def try_overtake(self, ticket: Ticket) -> bool:
+    def try_overtake(self, ticket: Ticket, now: float) -> bool:
         """Count a request as running ahead of the queue, if its client or its flow is light."""
-        if ticket.flow in self._heavy or ticket.arrived_at > ticket.start_by:
+        if ticket.flow in self._heavy or self._has_expired(ticket, now):
             return False
         flows = self.queue.flows_of(ticket.client)
         is_light = ticket.flow not in flows if self.is_overloaded else self.queue.size and not flows
@@ -134,15 +114,16 @@ class AdmissionPolicy:
         if len(self._overtakers) >= RESERVED_RUNNING:
             return False
         self._overtakers.append(ticket.requester)
-        self._running[ticket.requester] = ticket.arrived_at
+        self._running[ticket.requester] = now
         return True
 
     def release(self, requester: Requester) -> None:
         """Stop counting a request. This does nothing if the request is not counted."""
-        if self._running.pop(requester, None) is not None:
+        if (started_at := self._running.pop(requester, None)) is not None:
             self._completed += 1
+            self._sum_of_starts += started_at
         else:
-            self._overdue.discard(requester)
+            self._overdue.pop(requester, None)
 
     def note_unread(self, now: float) -> None:
         """Record that requests wait unread, on connections that the node has not set up yet.
@@ -155,33 +136,93 @@ class AdmissionPolicy:
 
     def _wake(self, now: float) -> None:
         if self._ticked_at is None:
-            self._ticked_at, self._calm_at, self._completed = now, now, 0
-            self._rate = INITIAL_RUNNING / TARGET_SECONDS
+            self._begin_interval(now)
 
-    def enqueue(self, ticket: Ticket) -> None:
+    def _begin_interval(self, now: float) -> None:
+        self._ticked_at, self._completed, self._sum_of_starts = now, 0, 0.0
+        self._has_unread = False
+
+    def enqueue(self, ticket: Ticket, now: float) -> None:
         """Let a request wait. In a full queue, it displaces the oldest one of its own flow."""
-        self._wake(ticket.arrived_at)
+        self._wake(now)
         flow = self.queue.add(ticket)
-        if self.queue.size > MAX_WAITING and len(flow) > 1:
-            self.is_overloaded = True
-            self._refuse(self.queue.take_from(flow))
+        if self.queue.size + len(self._deferred) > MAX_WAITING and len(flow) > 1:
+            self._lose(self.queue.take_from(flow), now)
 
     def start_next(self, now: float) -> Ticket | None:
-        """Return the next ticket to run, or None if that is refused. This needs ``can_start``."""
+        """Return the next ticket, unless that is lost or deferred. This needs ``can_start``."""
         ticket = self.queue.take_next()
-        if _is_futile(ticket, now):
-            self._refuse(ticket)
+        if self._refuse_if_lost(ticket, now):
             return None
+        timeout = self._observed_timeout(ticket, now)
+        returns_at = ticket.arrived_at + timeout + TOLERANCE_SECONDS
+        is_in_doubt = (
+            now < returns_at < math.inf
+            and now - ticket.arrived_at > self._max_wait(ticket.flow, timeout)
+            and not self._has_expired(ticket, returns_at)
+        )
+        if is_in_doubt:
+            self._defer(ticket, returns_at, now)
+            return None
+        self.queue.end_turn(ticket)
         self._running[ticket.requester] = now
         return ticket
 
-    def count_loss(self) -> None:
-        """Record that a client gave up before the node had read its request."""
-        self._lost += not self.is_at_rest
+    def _defer(self, ticket: Ticket, returns_at: float, now: float) -> None:
+        if ticket.flow in self._heavy:
+            # A sample shows whether its clients still leave. Each one that does has to reconnect.
+            losses = self._losses[ticket.flow]
+            if now - losses.last_at < TICK_SECONDS:
+                self.refused.append(ticket)
+                return
+            losses.last_at = now
+        heappush(self._deferred, (returns_at, id(ticket), ticket))
 
-    def _refuse(self, ticket: Ticket) -> None:
-        self._lost += 1
+    def _observed_timeout(self, ticket: Ticket, now: float) -> float:
+        if losses := self._losses.get(ticket.flow):
+            return losses.observed_timeout
+        # Thousands of hosts can overload a node although each sends too little to be observed.
+        if ticket.timeout_seconds == math.inf and now - self._observed_at < EVIDENCE_SECONDS:
+            return self._last_timeout
+        return math.inf
+
+    def note_timeout(self, seconds: float, now: float) -> None:
+        """Record that a client has left after this wait. That alone never causes a refusal."""
+        self._last_timeout, self._observed_at = seconds, now
+
+    def _refuse_if_lost(self, ticket: Ticket, now: float) -> bool:
+        waited = now - ticket.arrived_at
+        if self._has_expired(ticket, now):
+            self._lose(ticket, now)
+            return True
+        if ticket.requester.has_cancelled(others_wait=waited > TARGET_SECONDS):
+            self._lose(ticket, now, left_at=now)
+            return True
+        if losses := self._losses.get(ticket.flow):
+            losses.note_waiting(waited, now)
+        return False
+
+    def _lose(self, ticket: Ticket, now: float, left_at: float | None = None) -> None:
+        """Refuse a request that has expired, or whose client had gone by ``left_at``."""
         self.refused.append(ticket)
+        losses = self._losses.get(ticket.flow)
+        if losses is None:
+            # After the first client has left, the flow's other requests get time to outlast it.
+            grace = TICK_SECONDS if left_at is None else 2 * TOLERANCE_SECONDS
+            losses = self._losses[ticket.flow] = Losses(now, now + grace)
+        losses.last_at, losses.stated_timeout = now, ticket.timeout_seconds
+        if left_at is not None:
+            losses.observed_timeout = left_at - ticket.arrived_at
+            self.note_timeout(losses.observed_timeout, now)
+
+    def _has_expired(self, ticket: Ticket, now: float) -> bool:
+        return now - ticket.arrived_at > self._max_wait(ticket.flow, ticket.timeout_seconds)
+
+    def _max_wait(self, flow: Hashable, timeout: float) -> float:
+        # A heavy flow's requests start as late as they may, so a slow disk would waste them all.
+        if self.limit.latency > BATCH_SECONDS and flow in self._heavy:
+            timeout = max(timeout / 2, timeout - self.limit.latency + TARGET_SECONDS)
+        return max_wait(timeout)
 
     def tick(self, now: float, *, is_saturated: bool, has_leader: bool) -> None:
         """Refuse what has waited for too long, and adjust the limit.
@@ -190,85 +231,62 @@ class AdmissionPolicy:
         """
         if self._ticked_at is None or now <= self._ticked_at:
             return
-        self._rate = _smoothed(self._rate, self._completed / (now - self._ticked_at))
-        flows = self.queue.flows()
-        self._detect_overload(now, flows)
-        self._heavy = {key: at for key, at in self._heavy.items() if now - at < CALM_SECONDS}
-        # Thousands of hosts can overload a node although none has more than one request waiting.
-        is_crowd = self.is_overloaded and len(flows) > self.limit
-        for flow in flows:
-            self._shed(flow, now, STANDING_SECONDS if is_crowd else MAX_WAIT_SECONDS)
-        self._mark_overdue(now - OVERDUE_SECONDS * (_SATURATED_FACTOR if is_saturated else 1))
-        is_congested = is_saturated or (has_leader and self._is_wasting_work())
-        limit = self._next_limit(is_congested=is_congested, has_queue=bool(flows))
-        self.limit = min(max(limit, MIN_RUNNING), MAX_RUNNING)
-        self._ticked_at = now
-        is_quiet = not (any(self._recent_sizes) or self.is_overloaded or self._has_unread)
-        self._has_unread = False
+        total_latency = self._completed * now - self._sum_of_starts
+        self.limit.measure(now - self._ticked_at, self._completed, total_latency)
+        self._check_waiting(now)
+        self._classify_flows(now)
+        self._mark_overdue(now - OVERDUE_SECONDS)
+        if is_saturated or (has_leader and self._is_wasting_work()):
+            self.limit.follow_rate(has_backlog=self.queue.size > 0 or self._has_unread)
+        elif flow := _oldest(self.queue.flows()):
+            key = flow[0].flow
+            heavy_timeout = self._losses[key].timeout if key in self._heavy else None
+            self.limit.grow(now - flow[0].arrived_at, heavy_timeout)
+        else:
+            self.limit.follow_demand(len(self._running))
+        if self.queue.size or self._deferred:
+            self._backlog_at = now
+        is_quiet = now - self._backlog_at > _REST_SECONDS and not self._has_unread
+        self._begin_interval(now)
         if is_quiet and len(self._running) < INITIAL_RUNNING / 2:
-            self._ticked_at, self.limit = None, INITIAL_RUNNING
-            self._heavy, self._overtakers = {}, []
-            self._recent_losses.clear()
+            self._ticked_at, self.limit = None, Limit()
+            self._losses, self._heavy, self._overtakers = {}, {}, []
 
-    def _detect_overload(self, now: float, flows: list[Flow]) -> None:
-        self._recent_losses.append(self._lost > max(1, _LOSS_SHARE * self._completed))
-        self._recent_sizes.append(self.queue.size)
-        if self._lost:
-            self._refused_at = now
-        self._completed = self._lost = 0
-        is_growing = self.queue.size > _MIN_QUEUE_GROWTH * self._recent_sizes[0] + self.limit
-        is_old = any(now - flow[0].arrived_at > OLD_QUEUE_SECONDS for flow in flows)
-        if not self.is_overloaded:
-            self._calm_at = now
-        if now - self._calm_at > RECHECK_SECONDS:
-            self.is_overloaded = False
-            self._recent_losses.clear()
-        elif sum(self._recent_losses) >= _LOSSY_TICKS or (is_growing and is_old):
-            self.is_overloaded = True
-        elif now - self._refused_at >= CALM_SECONDS:
-            self.is_overloaded = False
+    def _check_waiting(self, now: float) -> None:
+        while self._deferred and self._deferred[0][0] < now:
+            returns_at, _, ticket = heappop(self._deferred)
+            if ticket.requester.has_cancelled(others_wait=True):
+                self._lose(ticket, now, left_at=returns_at - TOLERANCE_SECONDS)
+            else:
+                self.queue.add(ticket)
+        for flow in self.queue.flows():
+            while flow and self._refuse_if_lost(flow[0], now):
+                self.queue.take_from(flow)
 
-    def _shed(self, flow: Flow, now: float, max_wait_seconds: float) -> None:
-        key = flow[0].flow
-        if self.is_overloaded and (key in self._heavy or now - flow.since > STANDING_SECONDS):
-            while len(flow) > 1 and now - flow[0].arrived_at > HEAVY_WAIT_SECONDS:
-                self._heavy[key] = now
-                self._refuse(self.queue.take_from(flow))
-        while flow and (now - flow[0].arrived_at > max_wait_seconds or _is_futile(flow[0], now)):
-            if len(flow) > 1:
-                self._heavy[key] = now
-            self._refuse(self.queue.take_from(flow))
+    def _classify_flows(self, now: float) -> None:
+        oldest = now - EVIDENCE_SECONDS
+        self._losses = {key: each for key, each in self._losses.items() if each.last_at > oldest}
+        rate = self.limit.slots / self.limit.latency
+        self._heavy = {
+            flow: rate * losses.queue_seconds(self._max_wait(flow, losses.timeout), now)
+            for flow, losses in self._losses.items()
+            if losses.is_heavy
+        }
+        # Equal turns would starve a busy flow beside many whose workers could wait for longer.
+        others = (each for each in self.queue.flows() if each[0].flow not in self._heavy)
+        self.queue.favored = _oldest(others)
 
     def _mark_overdue(self, started_before: float) -> None:
         running = self._running
         for each in list(takewhile(lambda each: running[each] < started_before, running)):
-            del running[each]
-            self._overdue.add(each)
+            self._overdue[each] = running.pop(each)
 
     def _is_wasting_work(self) -> bool:
-        sample = islice(self._overdue, _OVERDUE_SAMPLE)
-        return sum(each.has_cancelled(others_wait=True) for each in sample) >= _MIN_WASTED
-
-    def _next_limit(self, *, is_congested: bool, has_queue: bool) -> float:
-        if is_congested:
-            # Without a backlog, a low rate only shows that few requests arrive.
-            has_backlog = has_queue or self._has_unread
-            floor = MIN_RUNNING if has_backlog else min(self.limit, INITIAL_RUNNING)
-            batch = min(FULL_BATCH, self._rate * RESPONSE_SECONDS)
-            return _smoothed(self.limit, max(floor, batch, self._rate * TARGET_SECONDS))
-        if not has_queue:
-            return _smoothed(self.limit, max(INITIAL_RUNNING, 2 * len(self._running)))
-        if self.is_overloaded:  # Requests never run out, so the limit must not overshoot.
-            return max(self.limit + 1, _smoothed(self.limit, self._rate * _IDLE_TARGET_SECONDS))
-        return 2 * self.limit
+        oldest = list(islice(chain(self._overdue, self._running), FULL_BATCH))
+        return len(oldest) == FULL_BATCH and all(
+            each.has_cancelled(others_wait=True) for each in oldest
+        )
 
 
-def _smoothed(old: float, new: float) -> float:
-    return old + _SMOOTHING * (new - old)
-
-
-def _is_futile(ticket: Ticket, now: float) -> bool:
-    """Return whether the client has gone, or would be gone before the response."""
-    # A client that closes only its sending half looks as if it had gone, but does so at once.
-    has_waited = now - ticket.arrived_at > TARGET_SECONDS
-    return now > ticket.start_by or ticket.requester.has_cancelled(others_wait=has_waited)
+def _oldest(flows: Iterable[Flow]) -> Flow | None:
+    return min(flows, key=lambda flow: flow[0].arrived_at, default=None)

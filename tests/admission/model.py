@@ -2,28 +2,37 @@
 
 import math
 import random
-from collections import defaultdict, deque
+from collections import deque
 from dataclasses import dataclass
 
+from anchor.admission.control import SATURATED_SHARE
 from anchor.admission.fair_queue import Ticket
-from anchor.admission.policy import TICK_SECONDS, AdmissionPolicy, latest_start
+from anchor.admission.limit import TICK_SECONDS
+from anchor.admission.policy import AdmissionPolicy
 
-STEP, BACKOFF_STEPS = 0.005, 100
+STEP = 0.005
 
 
 @dataclass
 class Sender:
-    """Sends ``rate`` requests per second, or a new one after each if it ``repeats``."""
+    """Sends ``rate`` requests per second, or a new one after each if it ``repeats``.
+
+    Senders with the same ``name`` share an address. With the same ``kind`` of request and the same
+    stated timeout, they share their flows too.
+    """
 
     name: str = "heavy"
     rate: float = 0
     timeout: float = 1.0
     states_timeout: bool = True  # as over gRPC
+    kind: str = "put"
     flows: int = 1
     repeats: bool = False
+    cost: float = 1.0  # of each request, in units of the node's capacity
     served: int = 0
     refused: int = 0
     timed_out: int = 0
+    slowest: float = 0.0  # the highest latency
 
     @property
     def failed(self):
@@ -46,69 +55,85 @@ class Request:
 class Node:
     """Completes ``capacity`` requests per second, each no sooner than ``latency`` after its start.
 
-    Without ``is_bottleneck``, that capacity is another member's, and this node is idle.
+    With ``fsync``, a request first waits for a whole sync of that length, along with others.
+    Without ``is_bottleneck``, the capacity is another member's, and this node is idle.
+    Without ``has_admission``, the node starts each request on arrival.
     """
 
-    def __init__(self, capacity=1000, latency=0.0, *, is_bottleneck=True):
+    def __init__(self, capacity=1000, latency=0.0, *, is_bottleneck=True, seed=0):
         self.policy = AdmissionPolicy()
         self.capacity, self.latency, self.is_bottleneck = capacity, latency, is_bottleneck
-        self.has_leader = True
+        self.fsync = 0.0
+        self.has_admission = self.has_leader = True
+        self.is_leader_paused = False
         self.now = 0.0
         self.started_for_gone_clients = 0
-        self._running = deque()
-        self._repeats = defaultdict(list)  # by step
+        self._running = deque()  # with the time from which each only needs CPU time
+        self._repeats = []
         self._steps = self._busy = self._credit = 0
-        self._random = random.Random(0)
+        self._random = random.Random(seed)
 
     def send(self, sender, count=1):
+        policy, now = self.policy, self.now
+        timeout = sender.timeout if sender.states_timeout else math.inf
         for _ in range(count):
             request = Request(self, sender)
-            flow = id(sender), self._random.randrange(sender.flows)
-            start_by = latest_start(self.now, sender.timeout if sender.states_timeout else None)
-            ticket = Ticket(request, sender.name, flow, self.now, start_by, None)
-            if self.policy.try_start(request, self.now) or self.policy.try_overtake(ticket):
-                self._running.append((self.now, request))
-            elif self.policy.try_refuse(ticket.client, ticket.flow, ticket.arrived_at):
+            flow = sender.name, sender.kind, timeout, self._random.randrange(sender.flows)
+            ticket = Ticket(request, sender.name, flow, now, timeout, None)
+            if not self.has_admission or policy.try_start(request, now):
+                self._start(request)
+            elif policy.refuses(sender.name, flow):
                 self._end(request, is_served=False)
+            elif policy.try_overtake(ticket, now):
+                self._start(request)
             else:
-                self.policy.enqueue(ticket)
+                policy.enqueue(ticket, now)
 
     def run(self, seconds, *senders):
         for _ in range(round(seconds / STEP)):
             self._steps += 1
             self.now = self._steps * STEP
+            arrivals, self._repeats = self._repeats, []
             for sender in senders:
-                self.send(sender, math.floor(sender.rate * STEP + self._random.random()))
-            for sender in self._repeats.pop(self._steps, ()):
+                arrivals += [sender] * math.floor(sender.rate * STEP + self._random.random())
+            self._random.shuffle(arrivals)
+            for sender in arrivals:
                 self.send(sender)
-            self._work()
+            if self.has_leader and not self.is_leader_paused:
+                self._work()
             if self._steps % round(TICK_SECONDS / STEP) == 0:
-                is_saturated = self.is_bottleneck and self._busy > 0.7 * TICK_SECONDS
+                is_saturated = self.is_bottleneck and self._busy > SATURATED_SHARE * TICK_SECONDS
                 self.policy.tick(self.now, is_saturated=is_saturated, has_leader=self.has_leader)
                 self._busy = 0
             self._decide()
 
+    def _start(self, request):
+        synced_at = (self.now // self.fsync + 2) * self.fsync if self.fsync else self.now
+        self._running.append((synced_at + self.latency, request))
+
     def _work(self):
-        self._credit = self._credit % 1 + self.capacity * STEP * self.has_leader
-        while self._credit >= 1 and self._running:
-            if self._running[0][0] + self.latency > self.now:
-                return
-            self._credit -= 1
-            self._busy += 1 / self.capacity
+        self._credit += STEP
+        self._busy += STEP
+        while self._credit > 0 and self._running and self._running[0][0] <= self.now:
             _, request = self._running.popleft()
+            self._credit -= request.sender.cost / self.capacity
             self.policy.release(request)
             self._end(request, is_served=True)
+        idle = max(0, self._credit)
+        self._credit -= idle
+        self._busy -= idle
 
     def _decide(self):
         while self.policy.can_start:
             if ticket := self.policy.start_next(self.now):
                 self.started_for_gone_clients += ticket.requester.has_cancelled()
-                self._running.append((self.now, ticket.requester))
+                self._start(ticket.requester)
         while self.policy.refused:
             self._end(self.policy.refused.popleft().requester, is_served=False)
 
     def _end(self, request, *, is_served):
         sender = request.sender
+        sender.slowest = max(sender.slowest, self.now - request.sent_at)
         if request.has_cancelled():
             sender.timed_out += 1
         elif is_served:
@@ -116,4 +141,4 @@ class Node:
         else:
             sender.refused += 1
         if sender.repeats:
-            self._repeats[self._steps + (1 if is_served else BACKOFF_STEPS)].append(sender)
+            self._repeats.append(sender)

@@ -1,8 +1,11 @@
 """The admission policy under bursts, overload and faults, in virtual time."""
 
+from dataclasses import replace
+
 import pytest
 
-from anchor.admission import policy
+from anchor.admission import limit, policy
+from anchor.admission.timeouts import EVIDENCE_SECONDS, MAX_WAIT_SECONDS
 from tests.admission.model import Node, Sender
 
 both_apis = pytest.mark.parametrize("states_timeout", [True, False], ids=["grpc", "http"])
@@ -15,12 +18,14 @@ def test_an_overloaded_node_keeps_its_rate_refuses_in_time_and_recovers(
 ):
     node = Node(capacity)
     heavy = Sender(rate=load * capacity, states_timeout=states_timeout, flows=10)
-    node.run(4, heavy)
+    node.run(5, heavy)
     heavy.reset()
     node.run(4, heavy)
     assert heavy.served > 0.95 * 4 * capacity
-    assert heavy.timed_out == node.started_for_gone_clients == 0
-    later = Sender(rate=capacity / 4)
+    assert node.started_for_gone_clients == 0
+    # Without a stated timeout, a few requests must show that their clients still give up.
+    assert heavy.timed_out <= (0 if states_timeout else 0.2 * heavy.refused)
+    later = Sender(rate=capacity / 4, kind="get")
     node.run(4, later)
     assert later.failed == 0
     assert node.policy.is_at_rest
@@ -28,7 +33,7 @@ def test_an_overloaded_node_keeps_its_rate_refuses_in_time_and_recovers(
 
 @pytest.mark.parametrize(("name", "heavy_flows"), [("light", 2000), ("heavy", 10)])
 def test_a_light_client_or_connection_is_served_during_an_overload(name, heavy_flows):
-    light = Sender(name, rate=50)
+    light = Sender(name, rate=50, kind="get")
     Node().run(5, Sender(rate=3000, flows=heavy_flows), light)
     assert light.served > 200
     assert light.failed == 0
@@ -41,7 +46,8 @@ def test_a_crowd_of_equally_light_hosts_is_served_at_the_full_rate(states_timeou
     hosts.reset()
     node.run(3, hosts)
     assert hosts.served > 850
-    assert hosts.timed_out == 0
+    # A host that the node knows nothing about might wait for longer than the others.
+    assert (hosts.timed_out if states_timeout else hosts.refused) == 0
 
 
 def test_a_short_burst_of_a_light_client_is_served_during_an_overload():
@@ -69,15 +75,54 @@ def test_clients_that_wait_for_each_response_are_never_refused(states_timeout):
     assert crowd.failed == 0
 
 
-def test_clients_that_resend_do_not_keep_an_overload_up_for_ever():
-    node, crowd = Node(200), Sender(timeout=10, repeats=True)
-    node.send(crowd, 400)
-    node.run(2, Sender("impatient", rate=600))
-    node.run(policy.RECHECK_SECONDS)
-    assert crowd.refused
-    crowd.reset()
+@both_apis
+@pytest.mark.parametrize("timeout", [1, 5])
+def test_refusals_do_not_keep_an_overload_up(states_timeout, timeout):
+    """The workers resend at once, and share their flow and their timeout with a flood."""
+    node, workers = Node(300), Sender(timeout=timeout, states_timeout=states_timeout, repeats=True)
+    node.send(workers, 200 * timeout)
+    node.run(3 * timeout, replace(workers, rate=900, repeats=False))
+    node.run(timeout + EVIDENCE_SECONDS)
+    assert workers.refused
+    workers.reset()
     node.run(5)
-    assert crowd.failed == 0
+    assert (workers.served > 1400, workers.failed) == (True, 0)
+
+
+@both_apis
+def test_a_client_that_gives_up_costs_waiting_workers_nothing(states_timeout):
+    node, workers = Node(), Sender(timeout=10, states_timeout=states_timeout, repeats=True)
+    hasty = Sender(rate=1000, timeout=0.5, states_timeout=states_timeout)
+    node.send(workers, 2000)
+    node.run(2, hasty)
+    node.run(8)
+    assert hasty.failed > 500
+    assert (workers.served > 8000, workers.failed) == (True, 0)
+
+
+@both_apis
+@pytest.mark.parametrize("rates", [(200, 80), (300, 200), (5, 600)], ids=str)
+@pytest.mark.parametrize(("fault", "seconds"), [("fsync", 15), ("is_leader_paused", 3)])
+def test_waiting_for_a_disk_or_a_leader_refuses_no_client_that_waits(
+    states_timeout, rates, fault, seconds
+):
+    node = Node(2000)
+    patient = Sender(rate=rates[0], timeout=10, states_timeout=states_timeout)
+    hasty = Sender(rate=rates[1], timeout=0.5, states_timeout=states_timeout)
+    setattr(node, fault, 0.7)
+    node.run(seconds, patient, hasty)
+    setattr(node, fault, 0)
+    node.run(3, patient, hasty)
+    assert hasty.failed > rates[1]
+    assert (patient.served > rates[0] * seconds, patient.failed) == (True, 0)
+
+
+def test_workers_on_many_connections_do_not_starve_one_busy_connection():
+    node, workers = Node(), Sender(timeout=10, flows=30, repeats=True)
+    busy = Sender(rate=300, timeout=5)
+    node.send(workers, 1500)
+    node.run(12, busy)
+    assert (busy.served > 2500, busy.failed, workers.failed) == (True, 0, 0)
 
 
 def test_a_client_that_exits_does_not_make_the_node_refuse_another_burst():
@@ -90,11 +135,13 @@ def test_a_client_that_exits_does_not_make_the_node_refuse_another_burst():
     assert patient.served == 3000
 
 
-def test_a_queue_that_keeps_growing_is_an_overload_even_if_no_client_gives_up():
-    node, heavy = Node(), Sender(rate=3000, timeout=600)
-    node.run(6, heavy)
+def test_the_wait_is_bounded_even_if_no_client_gives_up():
+    node, heavy = Node(100), Sender(rate=300, timeout=600)
+    node.run(MAX_WAIT_SECONDS, heavy)
+    assert not heavy.refused
+    node.run(MAX_WAIT_SECONDS, heavy)
     assert heavy.refused
-    assert node.policy.queue.size < 500
+    assert heavy.slowest < MAX_WAIT_SECONDS + 1
 
 
 @pytest.mark.parametrize("is_saturated", [True, False])
@@ -106,17 +153,29 @@ def test_a_saturated_node_runs_fewer_requests_while_new_connections_wait(is_satu
             assert admission.try_start(request, now)
             admission.release(request)
         admission.note_unread(now)
-        now += policy.TICK_SECONDS
+        now += limit.TICK_SECONDS
         admission.tick(now, is_saturated=is_saturated, has_leader=True)
-    assert (admission.limit < policy.INITIAL_RUNNING / 2) == is_saturated
-    admission.tick(now + policy.TICK_SECONDS, is_saturated=is_saturated, has_leader=True)
-    assert (admission.is_at_rest, admission.limit) == (True, policy.INITIAL_RUNNING)
+    assert (admission.limit.slots < limit.INITIAL_RUNNING / 2) == is_saturated
+    admission.tick(now + limit.TICK_SECONDS, is_saturated=is_saturated, has_leader=True)
+    assert (admission.is_at_rest, admission.limit.slots) == (True, limit.INITIAL_RUNNING)
 
 
 def test_distant_members_do_not_lower_the_rate():
     node, sender = Node(capacity=4000, latency=0.4), Sender(rate=2000)
     node.run(5, sender)
     assert sender.failed == node.policy.queue.size == 0
+
+
+@both_apis
+@pytest.mark.parametrize(("latency", "fsync", "timeout"), [(0.4, 0, 1), (0.7, 0, 1), (0, 0.7, 3)])
+def test_an_idle_node_stops_refusing_after_an_overload(states_timeout, latency, fsync, timeout):
+    node = Node(2000, latency)
+    node.fsync, sender = fsync, Sender(rate=600, timeout=timeout, states_timeout=states_timeout)
+    node.run(3 * timeout, replace(sender, rate=6000))
+    node.run(15, sender)
+    sender.reset()
+    node.run(5, sender)
+    assert (sender.served > 2500, sender.failed) == (True, 0)
 
 
 @both_apis

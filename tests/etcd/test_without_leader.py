@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import select
 import socket
 import struct
 from contextlib import ExitStack, closing
@@ -56,13 +57,14 @@ def test_only_serializable_reads_work_without_a_leader(tmp_path: Path) -> None:
             assert (status, "aGVyZQ==" in str(rest)) == (200, True)
 
 
+def await_pending(node, count: int) -> None:
+    line = re.compile(rb"anchor_server_proposals_pending %d\b" % count)
+    eventually(f"{count} wait", lambda: line.search(node.request("GET", "/metrics")[2]))
+
+
 def test_only_deletions_outlast_their_clients_while_there_is_no_leader(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 2, "--request-timeout", "120s") as cluster, ExitStack() as stack:
         first, other = cluster.nodes
-
-        def await_pending(count: int) -> None:
-            line = re.compile(rb"anchor_server_proposals_pending %d\b" % count)
-            eventually(f"{count} wait", lambda: line.search(first.request("GET", "/metrics")[2]))
 
         def send(method: str, path: str, body: bytes = b"") -> socket.socket:
             connection = stack.enter_context(closing(first.connection(60)))
@@ -87,12 +89,39 @@ def test_only_deletions_outlast_their_clients_while_there_is_no_leader(tmp_path:
             send("POST", "/v3/kv/put", b'{"key": "YQ=="}'),
             send("DELETE", "/kv/released"),
         )
-        await_pending(6)
+        await_pending(first, 6)
         for each in leaving:
             each.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             each.close()
-        await_pending(2)
+        await_pending(first, 2)
         other.start()
         assert half_closed.recv(1024).startswith(b"HTTP/1.1 200")
-        await_pending(0)
+        await_pending(first, 0)
         assert [first.request("GET", f"/kv/{key}")[0] for key in ("a", "released")] == [404, 404]
+
+
+def test_half_closed_clients_are_served_after_an_election(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 2, "--request-timeout", "120s") as cluster, ExitStack() as stack:
+        first, other = cluster.nodes
+        assert first.request("PUT", "/kv/k", b"")[0] == 200
+        other.kill_and_wait()
+        eventually("no leader is known", lambda: not first.status()["leader_id"])
+
+        def send(line: bytes, flags: int = 0) -> socket.socket:
+            client = stack.enter_context(
+                socket.create_connection((first.host, first.http_port), 60)
+            )
+            client.send(line + b" HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n", flags)
+            return client
+
+        waiting = []
+        for line in [b"PUT /kv/k", b"GET /kv/k", b"GET /kv?prefix=k"] * 20:
+            waiting.append(send(line, socket.MSG_MORE))  # so that a busy machine leaves no gap
+            waiting[-1].shutdown(socket.SHUT_WR)
+        with send(b"PUT /kv/abandoned") as leaving:
+            await_pending(first, 21)
+            assert not select.select([leaving], [], [], 0.5)[0]
+        await_pending(first, 20)
+        other.start()
+        assert {each.recv(12) for each in waiting} == {b"HTTP/1.1 200"}
+        assert first.request("GET", "/kv/abandoned")[0] == 404

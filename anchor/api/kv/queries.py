@@ -14,7 +14,7 @@ from anchor.api.http.target import parse_duration, parse_key, parse_query, parse
 from anchor.api.kv.points import Points
 from anchor.api.kv.preconditions import parse_read_conditions
 from anchor.api.kv.single_key import parse_consistency, value_too_large
-from anchor.api.net.connection import has_hung_up
+from anchor.api.net.peer_state import has_hung_up
 from anchor.api.net.subscribers import DISCONNECT_POLL_SECONDS
 from anchor.event_loop.request_trace import current_requester, note_long_wait
 from anchor.fsm import KEY_PREFIX

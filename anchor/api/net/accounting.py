@@ -102,7 +102,7 @@ class HttpAccounting:
         self._by_status[response.status] += 1
         if weight := self.meter.sample(len(request) + len(response.body)):
             self._record_key(weight, connection, request, len(request), response)
-        seconds = monotonic() - connection.submitted_at
+        seconds = monotonic() - connection.received_at
         if seconds >= self.slow.threshold_seconds:
             self._record_slow(connection, request, response.status, seconds, None)
 
@@ -150,7 +150,7 @@ class HttpAccounting:
         if trace is None:
             if not self.slow.admits(seconds):
                 return
-            trace = Trace.of_callback(connection.submitted_at)
+            trace = Trace.of_callback(connection.received_at)
             described = _describe(trace, line, self._timed_routes)
         elif (described := _describe(trace, line, self._timed_routes)) and not self.slow.admits(
             seconds

@@ -4,21 +4,20 @@ from __future__ import annotations
 
 import contextlib
 import math
-import select
 import socket
 import struct
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from functools import cache
+from time import monotonic
 from typing import TYPE_CHECKING, Any, cast
 
 import gevent
 from gevent import get_hub, getcurrent
 from gevent.hub import Waiter
-from gevent.monkey import get_original
 
 from anchor.api.http.responses import Problem
 from anchor.api.net.connection_context import SWEEP_SECONDS
+from anchor.api.net.peer_state import has_given_up, is_reset
 from anchor.conventions.client_limits import client_name
 from anchor.event_loop.request_trace import Sending
 
@@ -40,7 +39,6 @@ DISCONNECTED = -1  # the status of a request whose response could not be sent in
 NEVER = math.inf
 SMALL_BYTES = 64 << 10  # Bodies and responses up to this size need no reservation.
 _READ = 1  # the event loop's flag for "readable"
-_PEER_CLOSED = getattr(select, "POLLRDHUP", select.POLLHUP)  # Only Linux has it.
 _LINGER = struct.Struct("ii")  # struct linger: enabled, seconds
 
 
@@ -89,7 +87,7 @@ class Connection:
     state: State = IDLE
     request_count: int = 0
     is_admitted: bool = False  # the event loop has passed it through admission control
-    submitted_at: float = 0.0  # when it arrived there, on the monotonic clock
+    received_at: float = 0.0  # when its latest bytes were read, on the monotonic clock
     body_bytes: int = 0  # reserved for a large body
     discarded_input: bool = False  # by ``sleep``, so no further request can be parsed
 
@@ -130,11 +128,15 @@ class Connection:
     def has_cancelled(self, *, others_wait: bool) -> bool:
         """Return whether the client has closed the connection. This reads nothing from it.
 
-        A client that has closed only its sending half looks the same and may still want the
-        response, so the end of its stream counts only if other requests wait. A reset always does.
+        A reset always counts. The end of the client's stream is less certain (``peer_state.py``),
+        so it counts only if other requests wait, and until the response can provoke a reset.
         """
         descriptor = self.sock.fileno()
-        return descriptor < 0 or is_closed_by_peer(descriptor, or_half=others_wait)
+        if descriptor < 0:
+            return True
+        if self.sending or not others_wait:
+            return is_reset(descriptor)
+        return has_given_up(descriptor, monotonic() - self.received_at if self.is_tls else 0.0)
 
     def start_tls(self, stream: TlsStream) -> None:
         """Send and receive through this TLS stream from now on."""
@@ -175,6 +177,7 @@ class Connection:
         if received is not None:
             return received
         if not self.expired:
+            self.received_at = monotonic()
             try:
                 return self.raw.recv(RECEIVE_BYTES)
             except BlockingIOError:  # for example, after half a TLS record
@@ -297,6 +300,7 @@ class Connection:
             raise
         if self.expired:
             raise RequestTimeout(self.awaited)
+        self.received_at = monotonic()
         return received
 
     def reserve_body(self, size: int) -> None:
@@ -470,23 +474,3 @@ def _reserve(budget: Budget, size: int, timeout_seconds: float) -> None:
     if not budget.reserve(size, timeout_seconds):
         detail = "too many large values are in flight on this node"
         raise Problem(503, "overloaded", detail, retryable=True)
-
-
-@cache
-def _unpatched_poll() -> Callable[[], select.poll]:
-    return cast("Callable[[], select.poll]", get_original("select", "poll"))
-
-
-def is_closed_by_peer(descriptor: int, *, or_half: bool) -> bool:
-    """Return whether a connection is reset or, with ``or_half``, its peer has stopped sending."""
-    poll = _unpatched_poll()()
-    poll.register(descriptor, _PEER_CLOSED if or_half else 0)
-    return bool(poll.poll(0))
-
-
-def has_hung_up(sock: socket.socket | None) -> bool:
-    """Return whether the client has closed the connection, or its sending half.
-
-    This only polls. A TLS stream cannot peek, so any read could consume a pipelined request.
-    """
-    return sock is not None and is_closed_by_peer(sock.fileno(), or_half=True)

@@ -4,7 +4,7 @@ Setting a connection up costs more than most requests, so each iteration of the 
 only a few. The others must not wait in the kernel, whose queue is served in order: once that is
 longer than the clients' timeout, every accepted connection is already closed. They wait here as
 bare file descriptors instead. Addresses take turns, an address with a backlog gets its newest
-connection served first, and a connection that its client has closed is never set up.
+connection served first, and a connection whose client has given up is never set up.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import gevent
 from gevent.monkey import get_original
 from gevent.socket import socket
 
-from anchor.api.net.connection import is_closed_by_peer
+from anchor.api.net.peer_state import has_given_up
 from anchor.event_loop.acceptor import Acceptor
 from anchor.event_loop.yielding import MIN_SLEEP_SECONDS
 from anchor.security.tls import has_handshake_backlog
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from anchor.admission.control import AdmissionControl
 
 SETUPS_PER_ITERATION = 8
-BACKLOG_SECONDS = 0.5  # until then, a client that has closed only its sending half is served too
+BACKLOG_SECONDS = 0.5  # until then, connections are set up in order and unchecked
 _HANDSHAKE_POLL_SECONDS = 0.005
 STARVING_SECONDS = 1.5  # a client that is still there by then is no longer overtaken
 _MAX_DROPS_PER_TURN = 32
@@ -122,11 +122,12 @@ class ClientListener(Acceptor):
         return None if self._drop_if_abandoned(accepted, old) else accepted
 
     def _drop_if_abandoned(self, accepted: _Accepted, old: float) -> bool:
-        if accepted.accepted_at >= old or not is_closed_by_peer(accepted.descriptor, or_half=True):
+        if accepted.accepted_at >= old or not has_given_up(accepted.descriptor):
             return False
         _close(accepted.descriptor)
         self._on_closed()
-        self._admission.count_loss()
+        now = monotonic()
+        self._admission.note_timeout(now - accepted.accepted_at, now)
         return True
 
     def _run(self, accepted: _Accepted) -> None:

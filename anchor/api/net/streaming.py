@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 import gevent
 from gevent.socket import wait_read
 
-from anchor.api.net.connection import NEVER, has_hung_up
+from anchor.api.net.connection import NEVER
+from anchor.api.net.peer_state import has_hung_up
 from anchor.event_loop.request_trace import Sending, spawn_with_context
 
 if TYPE_CHECKING:

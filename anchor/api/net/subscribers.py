@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.responses import Problem
-from anchor.api.net.connection import has_hung_up
+from anchor.api.net.peer_state import has_hung_up
 from anchor.conventions.client_limits import Holdings, admits, client_name
 from anchor.conventions.text import counted
 from anchor.event_loop.request_trace import client_address

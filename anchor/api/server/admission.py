@@ -17,6 +17,7 @@ from anchor.admission.fair_queue import Ticket
 from anchor.admission.priorities import Priority, priority_of_request
 from anchor.api.http.responses import Problem, serialize_response
 from anchor.api.net.connection import NEVER, RECEIVE_BYTES, SMALL_BYTES
+from anchor.api.net.peer_state import ages_of
 from anchor.event_loop.request_trace import Queueing, Trace
 
 if TYPE_CHECKING:
@@ -33,6 +34,7 @@ _REFUSAL = Problem(
 _serialize_refusal = lru_cache(8)(serialize_response)
 
 _KIND = re.compile(rb"POST /v3\S{0,32}|.{0,8}")  # enough to tell most methods and routes apart
+_USER_AGENT = re.compile(rb"\r\n(?:\r\n|(?i:user-agent):([^\r]{0,64}))")  # or the end of the head
 
 _OTHER_FIELDS = (
     rb"(?>(?:(?![CTEcte](?i:ontent-length|ransfer-encoding|xpect|onnection(?!: keep-alive\r)))"
@@ -74,7 +76,7 @@ class HttpAdmission:
 
     def offer(self, connection: Connection, data: bytes) -> bool:
         """Submit or queue a request on the event loop. False leaves it to its greenlet."""
-        now = connection.submitted_at = connection.connections.batch_started_at
+        now = connection.received_at = connection.connections.batch_started_at
         if self._control.try_start(connection, now):
             connection.is_admitted = True
             return self._submit(connection, data)
@@ -86,7 +88,7 @@ class HttpAdmission:
             connection.finish_request(self._refusal(data, close=False), close=False)
             return True
         on_decided = partial(self._on_decided, connection, data)
-        self._control.enqueue(Ticket(connection, client, flow, now, NEVER, on_decided), priority)
+        self._control.enqueue(_ticket(connection, flow, on_decided), priority)
         return True
 
     def _on_decided(self, connection: Connection, data: bytes, is_admitted: bool) -> None:  # noqa: FBT001 - a callback
@@ -99,7 +101,7 @@ class HttpAdmission:
         except Exception:  # noqa: BLE001 - the greenlet reports it
             is_submitted = False
         if not is_submitted:
-            connection.trace = Trace.of_callback(connection.submitted_at)
+            connection.trace = Trace.of_callback(connection.received_at)
             connection.retry_on_greenlet(data)
 
     def wait(self, connection: Connection, buffer: bytes) -> bool:
@@ -115,8 +117,7 @@ class HttpAdmission:
             return False
         connection.deadline = NEVER
         decision: Waiter[bool] = Waiter()
-        ticket = Ticket(connection, client, flow, now, NEVER, decision.switch)
-        self._control.enqueue(ticket, priority)
+        self._control.enqueue(_ticket(connection, flow, decision.switch), priority)
         with Queueing():
             return decision.get()
 
@@ -142,6 +143,12 @@ class HttpAdmission:
         return _serialize_refusal(response, self.date_line, without_body=is_head, close=close)
 
 
+def _ticket(connection: Connection, flow: Hashable, on_decided: Callable[[bool], None]) -> Ticket:
+    """Date a request from its arrival in the kernel, because its client's timeout runs since."""
+    arrived_at = monotonic() - ages_of(connection.sock.fileno()).received
+    return Ticket(connection, connection.client, flow, arrived_at, NEVER, on_decided)
+
+
 def _flow(connection: Connection, request: bytes) -> Hashable:
-    kind = _KIND.match(request)
-    return connection.client, connection.host, kind and kind[0]
+    kind, program = _KIND.match(request), _USER_AGENT.search(request)
+    return connection.client, connection.host, kind and kind[0], program and program[1]

@@ -155,7 +155,7 @@ class Dispatcher:
             raise
         if method == b"GET" and len(response.body) > SMALL_BYTES:
             connection.large_response = response  # it needs a reservation, which may block
-            connection.trace = Trace.of_callback(connection.submitted_at)
+            connection.trace = Trace.of_callback(connection.received_at)
             del response  # the greenlet may have to drop it while it waits
             connection.retry_on_greenlet(data)
             return

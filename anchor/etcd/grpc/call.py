@@ -44,7 +44,7 @@ class Call(Stream):
     token: bytes | None
     history_message: str = ""
     started_at: float = 0.0  # on the monotonic clock
-    timeout_seconds: float | None = None  # the client's, from then on
+    timeout_seconds: float = NEVER  # the client's, from then on
     upload_seconds: float = 0.0  # how long its client took to send a message of several frames
     is_dispatched: bool = False  # kept only for such a message, or one whose bytes are counted
     status: int = 0  # the code that it ended with

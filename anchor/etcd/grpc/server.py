@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections import Counter, defaultdict
 from contextlib import nullcontext
 from contextvars import Context
@@ -17,8 +18,8 @@ from google.protobuf.message import Message
 
 from anchor.admission.control import AdmissionControl
 from anchor.admission.fair_queue import Ticket
-from anchor.admission.policy import latest_start
 from anchor.admission.priorities import ALWAYS_ORDINARY_CALLS, Priority, priority_of_call
+from anchor.admission.timeouts import max_wait
 from anchor.conventions.client_limits import Holdings, LimitUse
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.grpc import frames
@@ -52,7 +53,7 @@ from anchor.event_loop.request_trace import (
 from anchor.security.access_policy import CALL_REQUIREMENTS, Requirement
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Hashable, Iterator
     from typing import TypeAlias
 
     from greenlet import greenlet
@@ -206,13 +207,14 @@ class GrpcServer:
                 frames.status(stream_id, Code.UNIMPLEMENTED, _unknown_method(head.path))
             )
             return
-        if error := head.error or self._exceeded_limit(connection, head, handler):
+        timeout = NEVER if timeout is None else timeout
+        if error := head.error or self._exceeded_limit(connection, head, handler, timeout):
             code = Code.INVALID_ARGUMENT if head.error else Code.RESOURCE_EXHAUSTED
             handler.status_counts[code] += 1
             connection.write(frames.refusal(stream_id, code, error))
             return
         # The clock lags by up to one sweep, so leave a margin: the client times out first.
-        deadline = NEVER if timeout is None else self.now + timeout + 2 * SWEEP_SECONDS
+        deadline = self.now + timeout + 2 * SWEEP_SECONDS
         call = Call(handler, deadline, head.requires_leader, head.token, head.history_message)
         call.started_at, call.timeout_seconds = connection.received_at, timeout
         if not head.is_ordinary:
@@ -241,13 +243,17 @@ class GrpcServer:
         self._count_stream(connection, call)
         self._streams[call] = gevent.spawn(serve_http, connection, call, head, body)
 
-    def _exceeded_limit(self, connection: Connection, head: RequestHead, handler: Handler) -> str:
+    def _exceeded_limit(
+        self, connection: Connection, head: RequestHead, handler: Handler, timeout: float
+    ) -> str:
         """Return the error for a call that exceeds a limit of the node, or ""."""
         watches, name, client = self._watch_limit, handler.name, connection.client
         if (
             self.admission.is_active
             and name in ALWAYS_ORDINARY_CALLS
-            and self.admission.try_refuse(client.name, (connection, name), _ORDINARY, monotonic())
+            and self.admission.try_refuse(
+                client.name, _flow(connection, name, timeout), _ORDINARY, monotonic()
+            )
         ):
             connection.has_refused_calls = True
             return TOO_MANY
@@ -292,7 +298,7 @@ class GrpcServer:
         """
         now = monotonic()
         # A large request may have used up its time in the queues for memory.
-        is_late = call.is_dispatched and now > latest_start(call.started_at, call.timeout_seconds)
+        is_late = call.is_dispatched and now - call.started_at > max_wait(call.timeout_seconds)
         # Queueing a call is quicker than starting it. Otherwise a backlog could stay unread, along
         # with its cancellations and the client's renewals, and nothing would be refused.
         if not (is_late or connection.is_behind) and self.admission.try_start(call, now):
@@ -306,13 +312,14 @@ class GrpcServer:
         self, connection: Connection, call: Call, now: float, on_decided: Callable[[bool], None]
     ) -> bool:
         """Let a call wait for admission, or return False if it is refused at once."""
-        client, flow = connection.client.name, (connection, call.handler.name)
+        client, timeout = connection.client.name, call.timeout_seconds
+        flow = _flow(connection, call.handler.name, timeout)
         priority = priority_of_call(call.handler.name, call.message or b"")
         if self.admission.try_refuse(client, flow, priority, now):
             connection.has_refused_calls = True
             return False
-        start_by = latest_start(call.started_at, call.timeout_seconds)
-        self.admission.enqueue(Ticket(call, client, flow, now, start_by, on_decided), priority)
+        ticket = Ticket(call, client, flow, call.started_at, timeout, on_decided)
+        self.admission.enqueue(ticket, priority)
         return True
 
     def _on_decided(self, connection: Connection, call: Call, is_admitted: bool) -> None:  # noqa: FBT001 - a callback
@@ -589,6 +596,12 @@ class _CallbackCall:
         """Continue the call in a worker greenlet, with ``resume`` or else its ordinary handler."""
         self._call.resume = resume
         self._server.run_in_worker(self._connection, self._call, request)
+
+
+def _flow(connection: Connection, method: str, timeout_seconds: float) -> Hashable:
+    """Return a call's flow. Calls whose timeouts differ by a factor of 2 never share one."""
+    magnitude = None if timeout_seconds == NEVER else math.frexp(timeout_seconds)[1]
+    return connection, method, magnitude
 
 
 def _handler_for(method: Method, execute: Callable[..., Any]) -> Handler:

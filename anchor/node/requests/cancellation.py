@@ -19,8 +19,8 @@ CLIENT_GONE = "the client cancelled the request or closed its connection"
 MIN_WAIT_SECONDS = 0.1
 """A younger request is not checked, because that takes a system call for HTTP."""
 
-# An HTTP client that has closed only its sending half looks as if it had gone. It loses its request
-# only after this long, and only if this many requests wait.
+# An HTTP client that waits and then closes only its sending half looks as if it had gone. It loses
+# its request only after this long, and only if this many requests wait.
 BACKLOG_SECONDS, BACKLOG_REQUESTS = 0.5, 16
 
 

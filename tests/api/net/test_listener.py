@@ -11,6 +11,7 @@ from gevent.queue import Queue
 from anchor.admission.control import AdmissionControl
 from anchor.api.net import listener
 from anchor.api.net.listener import SETUPS_PER_ITERATION, ClientListener
+from anchor.api.net.peer_state import HALF_CLOSE_SECONDS
 
 
 class Port:
@@ -73,10 +74,13 @@ def test_one_connection_at_a_time_is_set_up_while_established_ones_wait(port):
 def test_a_backlog_is_served_newest_first_without_its_closed_connections(port, monkeypatch):
     monkeypatch.setattr(listener, "BACKLOG_SECONDS", -1)
     clients = [port.connect() for _ in range(6)]
+    gevent.sleep(2 * HALF_CLOSE_SECONDS)  # the timeout of the clients that give up
     for client in clients[::2]:
         client.close()
+    clients[1].send(b"GET", socket.MSG_MORE)
+    clients[1].shutdown(socket.SHUT_WR)
     assert port.set_up(3) == [client.getsockname() for client in clients[::-2]]
-    assert port.admission.count_loss.call_count == 3
+    assert port.admission.note_timeout.call_count == 3
 
 
 def test_a_connection_that_has_waited_for_long_is_not_overtaken(port, monkeypatch):
