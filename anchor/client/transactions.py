@@ -148,10 +148,10 @@ class Result:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The result of a transaction and of each operation, which is true if ``succeeded`` is.
+    """The result of a transaction. Like ``succeeded``, it is true only if the conditions held.
 
-    ``succeeded`` is whether its conditions were true. ``revision`` is the revision that it created,
-    or the one that it read if it changed nothing.
+    ``results`` has one item for each operation that ran. ``revision`` is the revision that the
+    transaction created, or the one that it read if it changed nothing.
     """
 
     succeeded: bool

@@ -11,6 +11,7 @@ import math
 import pickle
 import uuid
 from pathlib import PurePosixPath
+from unittest import mock
 
 import pytest
 
@@ -23,6 +24,7 @@ from anchor.client import (
     Outcome,
     PreconditionFailed,
     Refused,
+    aio,
 )
 from anchor.client.transactions import checked_part
 from tests.client.fakes import Act, FakeNode
@@ -65,8 +67,6 @@ OTHER_MISTAKES = [
     ("ttl must be a number", lambda client: client.lock("l", ttl="5")),
     ("wait must be a number", lambda client: client.lock("l", wait=MINUTE)),
     ("timeout must be a number", lambda client: client.get("k", timeout="5")),
-    ("timeout must be a number.*not bool", lambda client: setattr(client, "timeout", True)),
-    ("patience must be a number.*not None", lambda client: setattr(client, "patience", None)),
     ("wait must be a number", lambda client: client.events(client.endpoints[0], wait="5")),
     ("on_lost must be a function", lambda client: client.lock("l", on_lost=True)),
     ("on_lost must be a function", lambda client: client.watch(on_lost=True)),
@@ -111,10 +111,20 @@ def test_wrong_types_raise_type_error_before_anything_is_sent():
 @pytest.mark.parametrize("seconds", [math.inf, 1e12])
 def test_write_without_a_time_limit_is_sent_and_retried(seconds, short_sleep):
     with (
-        FakeNode([problem(503, "no_leader"), Act.SERVE] * 2) as node,
+        FakeNode([problem(503, "no_leader"), Act.SERVE] * 3) as node,
         Client(node.endpoint, timeout=seconds, sleep=short_sleep) as client,
     ):
         assert client.put("k", "1") < client.put("k", "2", timeout=seconds)
+        client.timeout = seconds
+        assert client.put("k", "3")
+
+
+@pytest.mark.blocking
+def test_application_test_can_patch_the_timeouts_of_an_asyncio_client(closed_endpoint):
+    client = aio.Client(closed_endpoint, timeout=3, patience=2)
+    with mock.patch.multiple(client, timeout=1, patience=1):
+        assert (client.timeout, client.patience) == (1, 1)
+    assert (client.timeout, client.patience) == (3, 2)
 
 
 def test_nan_is_not_a_duration(closed_endpoint):

@@ -13,7 +13,7 @@ import random
 import socket
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from anchor.client.core.arguments import to_revision
+from anchor.client.core.arguments import check_seconds, to_revision, to_timeout
 from anchor.client.core.callbacks import check_callable
 from anchor.client.core.elections import LeaderObserver
 from anchor.client.core.lock_protocol import LockProtocol
@@ -59,8 +59,9 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
         credentials: Credentials | None,
         make_watch: Callable[[ResumingWatch], W],
     ) -> None:
+        check_seconds(patience, "patience")
         self.endpoints = endpoints
-        self.timeout = timeout
+        self.timeout = to_timeout(timeout)
         self.patience = patience
         self._endpoints = Endpoints(endpoints, None if credentials is None else credentials.resolve)
         self._make_watch = make_watch
@@ -110,8 +111,8 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
         query = given(key=key, prefix=prefix, previous="true" if previous else None)
         if since is not None:
             query["since"] = b"%d" % to_revision(since, "since")
-        timeouts = (self.timeout, self.patience)
-        return self._make_watch(ResumingWatch(self._caller, query, timeouts, on_lost, on_quiet))
+        watch = ResumingWatch(self._caller, query, self._timeouts, on_lost, on_quiet)
+        return self._make_watch(watch)
 
     @staticmethod
     def _adapt_callback(callback: Callable[..., object] | None) -> Callable[..., object] | None:
@@ -127,7 +128,7 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
     ) -> ResumingWatch:
         """Return a watch for use in coroutines, which has not started yet."""
         query = {"prefix": prefix, "since": b"%d" % since}
-        return ResumingWatch(self._caller, query, (self.timeout, self.patience), on_lost, on_quiet)
+        return ResumingWatch(self._caller, query, self._timeouts, on_lost, on_quiet)
 
     def delays(self, first_seconds: float, max_seconds: float) -> Delays:
         """Return the delays for a loop that repeats failed calls."""
@@ -157,7 +158,7 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
 
     def lines_of(self, name: str | bytes) -> LockQueue:
         """Return a reader for a lock's queue of holder and waiters."""
-        return LockQueue(self._caller, name, (self.timeout, self.patience))
+        return LockQueue(self._caller, name, self._timeouts)
 
     def holding(
         self, name: str | bytes, value: str | bytes | None, ttl: float, limit: int = 1

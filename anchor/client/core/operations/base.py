@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeAlias
 
-from anchor.client.core.arguments import check_seconds, to_parameter, to_timeout
+from anchor.client.core.arguments import to_parameter, to_timeout
 from anchor.client.core.retry import RetryingCaller, TimeBudget
 from anchor.client.core.sessions import Session, open_session
 
@@ -25,29 +25,12 @@ class BaseOperations:
     """The base of each group of calls. ``Operations`` sets the attributes."""
 
     endpoints: tuple[str, ...]
+    timeout: float
+    patience: float
     _endpoints: Endpoints
     _caller: RetryingCaller
     _send: Send
     _send_write: Send
-
-    @property
-    def timeout(self) -> float:
-        """The default timeout of a call, in seconds."""
-        return self._timeout
-
-    @timeout.setter
-    def timeout(self, seconds: float) -> None:
-        self._timeout = to_timeout(seconds)
-
-    @property
-    def patience(self) -> float:
-        """The timeout that applies while no endpoint accepts a connection, in seconds."""
-        return self._patience
-
-    @patience.setter
-    def patience(self, seconds: float) -> None:
-        check_seconds(seconds, "patience")
-        self._patience = seconds
 
     async def _call(self, request: Request, timeout: float | None) -> Response:
         return await self._send(request, self._budget(timeout))
@@ -59,7 +42,11 @@ class BaseOperations:
         return TimeBudget.start(self._seconds(timeout), self.patience)
 
     def _seconds(self, timeout: float | None) -> float:
-        return self.timeout if timeout is None else to_timeout(timeout)
+        return to_timeout(self.timeout if timeout is None else timeout)
+
+    @property
+    def _timeouts(self) -> tuple[float, float]:
+        return to_timeout(self.timeout), self.patience
 
 
 def given(**arguments: str | bytes | None) -> dict[str, bytes]:

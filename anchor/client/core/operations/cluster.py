@@ -64,7 +64,7 @@ class ClusterOperations(BaseOperations):
         """
         wait = min(to_wait(wait), _MAX_EVENT_WAIT_SECONDS)
         request = Request("GET", f"/events?since={since}&wait={round(wait, 3):g}")
-        return json_object(await self._send_once(endpoint, request, wait + self.timeout))
+        return json_object(await self._send_once(endpoint, request, wait + self._seconds(None)))
 
     async def members(self, *, timeout: float | None = None) -> list[dict[str, Any]]:
         """List the members, as seen by the leader if it is reachable.
