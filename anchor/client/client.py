@@ -181,6 +181,7 @@ class Client(Closing):
         retry, restore a lost key, and call ``on_error`` once for each kind of failure. The user
         must be allowed to read and write the key.
         """
+        reject_async(on_error)
         on_error = synchronous(on_error)
         registration = Registration(service, address, meta, ttl, prefix, healthy, on_error)
         return registration._start(self._operations, self._credentials)  # noqa: SLF001 - not for applications
@@ -202,6 +203,7 @@ class Client(Closing):
         While less than the share ``min_healthy`` (``"50%"`` or 0.5) is healthy, the instances that
         failed or were lost most recently stay listed, up to that share.
         """
+        reject_async(on_change)
         arguments = self.config, name, prefix, synchronous(on_change), on_error
         if min_healthy is None:
             return Service(*arguments)

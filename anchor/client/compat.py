@@ -10,7 +10,7 @@ from __future__ import annotations
 import sys
 
 from anchor.client import connections, sync_io
-from anchor.client.core import backoff, callbacks, lock_queue, retry
+from anchor.client.core import backoff, lock_queue, retry
 
 _PREFIX = "anchor.client."
 
@@ -143,4 +143,3 @@ def install() -> None:
         names.update({old: names[new] for old, new in RENAMED.items() if new in names})
     vars(connections)["connect"] = sync_io.connect
     vars(modules[_PREFIX + "core.lock_protocol"])["Line"] = lock_queue.QueueSnapshot
-    vars(modules[_PREFIX + "config.blocking"])["reject_async"] = callbacks.reject_async

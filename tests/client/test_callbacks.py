@@ -1,4 +1,4 @@
-"""The asyncio client awaits a callback's coroutine, and the blocking client rejects it."""
+"""Neither client drops a callback's coroutine in silence."""
 
 from __future__ import annotations
 
@@ -14,11 +14,6 @@ from tests.client.replies import line, put, watch_reply
 pytestmark = pytest.mark.blocking  # Each test chooses its client.
 
 TAKE_CALLBACK = [
-    lambda client, callback: client.lock("l", on_lost=callback),
-    lambda client, callback: client.semaphore("l", 2, on_lost=callback),
-    lambda client, callback: client.election("e").campaign("v", on_lost=callback),
-    lambda client, callback: client.watch(on_lost=callback),
-    lambda client, callback: client.watch(on_quiet=callback),
     lambda client, callback: client.config("app/", on_change=callback),
     lambda client, callback: client.config("app/", on_error=callback),
     lambda client, callback: client.service("web", on_change=callback),
@@ -38,7 +33,7 @@ class Handler:
         self.calls.append(argument)
 
 
-@pytest.mark.parametrize("callback", [asyncio.sleep, partial(asyncio.sleep, 0), Handler()])
+@pytest.mark.parametrize("callback", [asyncio.sleep, partial(asyncio.sleep, 0)])
 def test_blocking_client_rejects_a_coroutine_function_before_it_sends_anything(callback):
     with FakeNode() as node, Client(node.endpoint) as client:
         for call in TAKE_CALLBACK:
@@ -47,14 +42,15 @@ def test_blocking_client_rejects_a_coroutine_function_before_it_sends_anything(c
     assert node.all_seen == []
 
 
-def test_blocking_client_reports_a_coroutine_that_a_lambda_returns():
+def test_blocking_watch_runs_a_coroutine_that_its_callback_returns():
+    on_quiet = Handler()
     with (
         FakeNode(watch_reply(line(2) + put(3, "k"))) as node,
         Client(node.endpoint) as client,
-        client.watch(on_quiet=lambda _: asyncio.sleep(0)) as changes,
-        pytest.raises(TypeError, match="async def needs"),
+        client.watch(on_quiet=on_quiet) as changes,
     ):
         next(changes)
+    assert on_quiet.calls == [2]
 
 
 def test_asyncio_watch_awaits_its_callbacks_which_may_close_it(machine):

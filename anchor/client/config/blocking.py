@@ -18,7 +18,7 @@ from anchor.client.config.follower import Callbacks, Follower, Prober
 from anchor.client.config.mirror import ConfigView, Mirror, sleep
 from anchor.client.config.snapshot import K
 from anchor.client.connections import ConnectionPool
-from anchor.client.core.callbacks import synchronous
+from anchor.client.core.callbacks import reject_async, synchronous
 from anchor.client.core.fork_safety import (
     call_after_fork,
     call_in_uwsgi_worker,
@@ -59,6 +59,7 @@ class Config(ConfigView[K], Closing):
     ) -> None:
         super().__init__(operations)
         self._credentials = credentials
+        reject_async(on_change, on_error)
         self._callbacks: Callbacks[K] = Callbacks(synchronous(on_change), synchronous(on_error))
         self._runtime = ThreadRuntime(credentials)
         self._mirror: Mirror[K] = Mirror(prefix, self._runtime)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Callable, Coroutine
-from typing import ParamSpec
+from typing import TYPE_CHECKING, ParamSpec
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
 
 P = ParamSpec("P")
-
-_NEEDS_ASYNCIO = "a callback must be a function; async def needs anchor.client.aio"
 
 
 def check_callable(callback: object, name: str) -> None:
@@ -18,27 +20,39 @@ def check_callable(callback: object, name: str) -> None:
 
 
 def synchronous(callback: Callable[P, object] | None) -> Callable[P, object] | None:
-    """Return an optional callback for the blocking client, which cannot run a coroutine.
+    """Return an optional callback for the blocking client, which runs a coroutine that it returns.
 
-    Raises TypeError for a coroutine function. A lambda or a decorator can hide one, so the result
-    raises TypeError if the callback returns a coroutine.
+    The coroutine becomes a task of the event loop that runs now, because it may use that loop's
+    objects. Without such a loop, it gets its own.
     """
     if not callable(callback):
         return callback
-    reject_async(callback, type(callback).__call__)
+    loop = _running_loop()
 
     def call(*args: P.args, **kwargs: P.kwargs) -> None:
         if isinstance(result := callback(*args, **kwargs), Coroutine):
-            result.close()
-            raise TypeError(_NEEDS_ASYNCIO)
+            import asyncio  # noqa: PLC0415 - slow to import, and most programs never get here
+
+            if loop is not None and loop.is_running():
+                loop.call_soon_threadsafe(loop.create_task, result)
+            else:
+                asyncio.run(result)
 
     return call
 
 
+def _running_loop() -> AbstractEventLoop | None:
+    try:
+        loop: AbstractEventLoop = sys.modules["asyncio"].get_running_loop()
+    except (KeyError, AttributeError, RuntimeError):  # not imported yet, or not running
+        return None
+    return loop
+
+
 def reject_async(*callbacks: object) -> None:
-    """Raise TypeError for a coroutine function, which a thread would never await."""
+    """Raise TypeError for a coroutine function, where calls must finish in their order."""
     if any(map(inspect.iscoroutinefunction, callbacks)):
-        raise TypeError(_NEEDS_ASYNCIO)
+        raise TypeError("a callback must be a function; async def needs anchor.client.aio")
 
 
 async def run_callback(callback: Callable[..., object] | None, *arguments: object) -> None:

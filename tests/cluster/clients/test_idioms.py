@@ -75,3 +75,18 @@ def test_async_on_lost_runs_to_its_end_and_its_error_is_logged(cluster, caplog):
     assert [(each.name, each.exc_info[0]) for each in caplog.records] == [
         ("anchor.client", ValueError)
     ]
+
+
+@pytest.mark.blocking
+def test_blocking_lock_runs_an_async_on_lost_in_the_event_loop_of_its_caller(cluster):
+    async def main():
+        lost = asyncio.Future()
+
+        async def on_lost():
+            lost.set_result(asyncio.get_running_loop())
+
+        with Client(endpoints(cluster)) as client, client.lock("gone", ttl=2, on_lost=on_lost):
+            client.delete_prefix("gone/")
+            assert await asyncio.wait_for(lost, 20) is asyncio.get_running_loop()
+
+    asyncio.run(main())
