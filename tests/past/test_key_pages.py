@@ -67,7 +67,8 @@ def test_readme(page, shell, admin):
 def test_start(page, shell, past):
     shell.log_in_with("app", "nightly/")
     page.replay("Taking the first steps")
-    assert b"denied" not in past.nodes[0].request("GET", "/events")[2]
+    denials = re.findall(rb'denied [^"]*', past.nodes[0].request("GET", "/events")[2])
+    assert all(each.endswith((b"GET /status", b"in the last minute")) for each in denials), denials
 
 
 def test_keys(page, shell, admin):

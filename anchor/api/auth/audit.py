@@ -40,6 +40,7 @@ class _DenialGroup(NamedTuple):
     user: str
     address: str
     reason: str
+    is_routine: bool
 
 
 _OTHERS = "others"
@@ -62,12 +63,19 @@ class AuditLog:
         message = f"{user} at {address}: {_sanitize(action)}{outcome and f': {outcome}'}"
         self._events.emit("audit", message, user=user, place=address)
 
-    def record_denial(self, reason: str, detail: str, user: str = "") -> None:
-        """Record a denial with error code ``reason``, for ``user`` or else the current caller."""
+    def record_denial(
+        self, reason: str, detail: str, user: str = "", *, is_routine: bool = False
+    ) -> None:
+        """Record a denial with error code ``reason``, for ``user`` or else the current caller.
+
+        Correct clients cause routine denials. Those are grouped and limited separately, so that
+        they never suppress the details of another denial.
+        """
         self.denials[reason] += 1
-        group = _DenialGroup(user or _describe_caller(), _describe_address(), reason)
-        if group not in self._suppressed and len(self._suppressed) >= MAX_DENIAL_GROUPS:
-            group = _DenialGroup(_OTHERS, _OTHERS, reason)
+        group = _DenialGroup(user or _describe_caller(), _describe_address(), reason, is_routine)
+        groups = sum(each.is_routine == is_routine for each in self._suppressed)
+        if group not in self._suppressed and groups >= MAX_DENIAL_GROUPS:
+            group = _DenialGroup(_OTHERS, _OTHERS, reason, is_routine)
         if group in self._suppressed:
             self._suppressed[group] += 1
             return
@@ -87,7 +95,7 @@ class AuditLog:
             self._call_later(SUMMARY_INTERVAL_SECONDS, self._log_summary)
 
     def _log_denial(self, group: _DenialGroup, detail: str, count: int = 1) -> None:
-        user, address, reason = group
+        user, address, reason, _ = group
         message = f"denied {user} at {address}: {reason}: {detail}"
         fields = {"user": user, "place": address, "reason": reason, "count": count}
         self._events.emit("refusal", message, logging.WARNING, **fields)

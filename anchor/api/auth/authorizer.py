@@ -202,11 +202,9 @@ class Authorizer:
             self.audit.record_denial(Unauthenticated.code, action or description)
             raise Unauthenticated(self._why_unknown(caller))
         if not allows(caller.permissions, *key_ranges):
-            # anchor's clients try this route to find the members, and then use /members. Its denial
-            # would suppress the details of the same user's real denials.
-            if action != "GET /status":
-                detail = f"{description}, for {action}" if action else description
-                self.audit.record_denial(Forbidden.code, detail)
+            detail = f"{description}, for {action}" if action else description
+            # anchor's clients try this route to find the members, and then use /members.
+            self.audit.record_denial(Forbidden.code, detail, is_routine=action == "GET /status")
             name = f"the user {caller.name}" if caller.name else "a client without a token"
             permission = description.removeprefix("permission ")
             raise Forbidden(f"{name} has no permission {permission}")
