@@ -9,7 +9,12 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from anchor.client import Refused
-from anchor.client.discovery.listing import Listing, if_permitted, read_listing
+from anchor.client.discovery.listing import (
+    Listing,
+    check_last_addresses,
+    if_permitted,
+    read_listing,
+)
 from anchor.client.sync_io import run_sync
 from anchor.conventions.instance_states import state_prefix
 from anchor.conventions.rollouts import digest_of
@@ -119,6 +124,8 @@ def read_input(
         if min_healthy:
             operations = client._operations  # noqa: SLF001 - not for applications
             listing = run_sync(read_listing(operations, prefix, min_healthy, revision))
+            if not (listing or listing.has_taken_address):  # ``sync`` would keep its last file.
+                run_sync(check_last_addresses(operations, prefix, listing))
             found[prefix], revision = listing, listing.revision
         else:
             entries, revision = read_entries(client, prefix, revision)

@@ -104,15 +104,29 @@ def test_a_view_drops_an_address_that_a_service_which_it_may_read_takes(secure, 
     assert f"grant read access to '{root}' and 'instance-states/{root}'" in caplog.text
 
 
+def test_a_view_that_keeps_nothing_asks_for_no_further_access(secure, stack, caplog):
+    (node, ca), name = secure, uuid4().hex
+    token = new_token(node, name, f"{name}/web/", f"instance-states/{name}/web/")["token"]
+    client = stack.enter_context(Client(node.url, ca=ca, token=token, timeout=RESPONSE_SECONDS))
+    with client.register("web", "a:80", prefix=name) as registration:
+        registration.wait_registered()
+    assert stack.enter_context(client.service("web", prefix=name, min_healthy=1)).instances == ()
+    assert "grant read access" not in caplog.text
+
+
 @pytest.mark.blocking
-@pytest.mark.parametrize(("is_lost", "flags"), [(True, ()), (True, ("--rollout=r",)), (False, ())])
+@pytest.mark.parametrize(
+    ("is_lost", "sees_states", "flags"),
+    [(True, True, ()), (True, True, ("--rollout=r",)), (False, True, ()), (False, False, ())],
+)
 def test_sync_empties_its_file_when_the_last_address_is_taken(
-    secure, stack, tmp_path, is_lost, flags
+    secure, stack, tmp_path, is_lost, sees_states, flags
 ):
     (node, ca), root, out = secure, f"{uuid4().hex}/", tmp_path / "out"
     client = Client(node.url, ca=ca, token=node.token, timeout=RESPONSE_SECONDS)
     stack.enter_context(client)
-    (tmp_path / "token").write_text(node.token)
+    token = node.token if sees_states else new_token(node, uuid4().hex, root)["token"]
+    (tmp_path / "token").write_text(token)
     (tmp_path / "t").write_text("[{% for each in instances %}{{ each.host }}{% endfor %}]")
     words = "sync", f"{root}web/", f"--template={tmp_path}/t", f"--to={out}", "--min-healthy=50%"
     access = f"--endpoints={node.url}", f"--ca={ca}", f"--token-file={tmp_path}/token"

@@ -49,6 +49,7 @@ class Listing(dict[bytes, bytes]):
         super().__init__(stored)
         self.stored, self.revision = stored, revision
         self.shortages: dict[str, str] = {}  # a message for each service that is below the floor
+        self.has_floor = True  # False if the user may not read the records
         self.is_in_maintenance = False  # whether all instances are
         self.has_taken_address = False  # whether an earlier list may lead to another service
         self.warnings: set[str] = set()
@@ -101,6 +102,7 @@ async def read_listing(
             f"the minimum of healthy instances does not apply to {os.fsdecode(prefix)!r}; "
             f"grant read access to {os.fsdecode(state_prefix(prefix))!r}, and restart"
         )
+        listing.has_floor = False
         return listing
 
     services = defaultdict(list)
@@ -125,9 +127,22 @@ async def read_listing(
                 f"less than {float(100 * share):g}% of the service {name} is healthy, so it lists "
                 f"{healthy} healthy and {len(kept)} failing or lost instances"
             )
-    if not listing and not listing.has_taken_address:  # ``sync`` would keep its last file.
-        await others.check_last_departures(prefix)
     return listing
+
+
+async def check_last_addresses(
+    operations: Operations[Any], prefix: bytes, listing: Listing
+) -> None:
+    """Record in an empty listing whether the list before it now leads to another service.
+
+    Only a reader that would keep that list needs this. Raises ClientError.
+    """
+    events, others = [], _OtherServices(operations, listing)
+    with suppress(Refused):  # An older cluster has no history.
+        events = await _read_events(operations, prefix, listing.revision)
+    for each in floor.last_departures(events):
+        if floor.is_reused(each, *await others.look_up(each.key, each.address)):
+            others.report_taken(each.key, each.address)
 
 
 class _OtherServices:
@@ -141,27 +156,19 @@ class _OtherServices:
 
     async def have_taken(self, state: InstanceState) -> bool:
         address = state.instance.address
-        if state.is_fallback and floor.is_taken(state, *await self._look_up(state.key, address)):
-            self._report_taken(state.key, address)
+        if state.is_fallback and floor.is_taken(state, *await self.look_up(state.key, address)):
+            self.report_taken(state.key, address)
             return True
         return False
 
-    async def check_last_departures(self, prefix: bytes) -> None:
-        events = []
-        with suppress(Refused):  # An older cluster has no history.
-            events = await _read_events(self._operations, prefix, self._listing.revision)
-        for each in floor.last_departures(events):
-            if floor.is_reused(each, *await self._look_up(each.key, each.address)):
-                self._report_taken(each.key, each.address)
-
-    def _report_taken(self, key: bytes, address: str) -> None:
+    def report_taken(self, key: bytes, address: str) -> None:
         service = os.fsdecode(key.split(b"/")[-2])
         self._listing.has_taken_address = True
         self._listing.warnings.add(
             f"the service {service} does not keep {address}, which another service has registered"
         )
 
-    async def _look_up(
+    async def look_up(
         self, key: bytes, address: str
     ) -> tuple[list[InstanceState], list[floor.Event]]:
         root = b"".join(part + b"/" for part in key.split(b"/")[:-2])
@@ -175,7 +182,7 @@ class _OtherServices:
         operations, listing, keys = self._operations, self._listing, {}
         for whole in (root, state_prefix(root)):
             parts = await _read_permitted(operations, whole, listing.revision)
-            if whole not in parts:
+            if whole not in parts and listing.has_floor:  # Otherwise it has a warning already.
                 listing.warnings.add(
                     "an address that is kept may belong to another service by now; to detect that, "
                     f"grant read access to {os.fsdecode(root)!r} and "
