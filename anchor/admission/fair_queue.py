@@ -7,6 +7,7 @@ each connection carries only one.
 
 from __future__ import annotations
 
+import math
 from bisect import insort
 from collections import OrderedDict, deque
 from dataclasses import dataclass
@@ -28,6 +29,7 @@ class Ticket:
     arrived_at: float
     timeout_seconds: float  # the client's, from then on; infinite if the request states none
     on_decided: Callable[[bool], None]
+    queued_at: float = math.inf  # much later than its arrival if the upload was slow
 
 
 Flow = deque[Ticket]

@@ -7,8 +7,8 @@ The policy has two goals. An overloaded node keeps serving at its full rate, and
 refused only if waiting would not have served it. ``tests/admission`` simulates both.
 
 **How many run.** ``limit.py`` lowers that number only while the node is *congested*. Either it is
-short of CPU time, or its oldest requests have all lost their clients, so that more requests would
-only lengthen some other queue.
+short of CPU time, or most of its oldest requests have lost their clients, so that more requests
+would only lengthen some other queue.
 
 **How long the others wait.** A long queue is no fault in itself. A burst drains, and clients that
 wait for each response slow down. So a request waits for as long as its own timeout allows. If its
@@ -37,7 +37,13 @@ from anchor.admission.limit import (
     TICK_SECONDS,
     Limit,
 )
-from anchor.admission.timeouts import EVIDENCE_SECONDS, TOLERANCE_SECONDS, Losses, max_wait
+from anchor.admission.timeouts import (
+    EVIDENCE_SECONDS,
+    MAX_WAIT_SECONDS,
+    TOLERANCE_SECONDS,
+    Losses,
+    max_wait,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Hashable, Iterable
@@ -145,6 +151,7 @@ class AdmissionPolicy:
     def enqueue(self, ticket: Ticket, now: float) -> None:
         """Let a request wait. In a full queue, it displaces the oldest one of its own flow."""
         self._wake(now)
+        ticket.queued_at = now
         flow = self.queue.add(ticket)
         if self.queue.size + len(self._deferred) > MAX_WAITING and len(flow) > 1:
             self._lose(self.queue.take_from(flow), now)
@@ -216,7 +223,8 @@ class AdmissionPolicy:
             self.note_timeout(losses.observed_timeout, now)
 
     def _has_expired(self, ticket: Ticket, now: float) -> bool:
-        return now - ticket.arrived_at > self._max_wait(ticket.flow, ticket.timeout_seconds)
+        is_late = now - ticket.arrived_at > self._max_wait(ticket.flow, ticket.timeout_seconds)
+        return is_late or now - ticket.queued_at > MAX_WAIT_SECONDS
 
     def _max_wait(self, flow: Hashable, timeout: float) -> float:
         # A heavy flow's requests start as late as they may, so a slow disk would waste them all.
@@ -282,10 +290,8 @@ class AdmissionPolicy:
             self._overdue[each] = running.pop(each)
 
     def _is_wasting_work(self) -> bool:
-        oldest = list(islice(chain(self._overdue, self._running), FULL_BATCH))
-        return len(oldest) == FULL_BATCH and all(
-            each.has_cancelled(others_wait=True) for each in oldest
-        )
+        oldest = islice(chain(self._overdue, self._running), FULL_BATCH)
+        return sum(each.has_cancelled(others_wait=True) for each in oldest) > FULL_BATCH * 3 / 4
 
 
 def _oldest(flows: Iterable[Flow]) -> Flow | None:

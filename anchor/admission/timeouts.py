@@ -23,7 +23,7 @@ def max_wait(timeout_seconds: float) -> float:
     """Return how long a request may wait, if its response is to arrive within the timeout."""
     if timeout_seconds < 2 * RESPONSE_SECONDS:
         return timeout_seconds / 2
-    return min(timeout_seconds - RESPONSE_SECONDS, MAX_WAIT_SECONDS)
+    return timeout_seconds - RESPONSE_SECONDS
 
 
 @dataclass(slots=True)
@@ -38,7 +38,7 @@ class Losses:
     @property
     def timeout(self) -> float:
         """How long the flow's clients wait, in seconds."""
-        return min(self.stated_timeout, self.observed_timeout)
+        return min(self.stated_timeout, self.observed_timeout, MAX_WAIT_SECONDS)
 
     @property
     def is_heavy(self) -> bool:

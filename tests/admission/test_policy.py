@@ -1,12 +1,14 @@
 """The admission policy under bursts, overload and faults, in virtual time."""
 
+import math
 from dataclasses import replace
 
 import pytest
 
 from anchor.admission import limit, policy
+from anchor.admission.fair_queue import Ticket
 from anchor.admission.timeouts import EVIDENCE_SECONDS, MAX_WAIT_SECONDS
-from tests.admission.model import Node, Sender
+from tests.admission.model import Node, Request, Sender
 
 both_apis = pytest.mark.parametrize("states_timeout", [True, False], ids=["grpc", "http"])
 
@@ -101,7 +103,7 @@ def test_a_client_that_gives_up_costs_waiting_workers_nothing(states_timeout):
 
 
 @both_apis
-@pytest.mark.parametrize("rates", [(200, 80), (300, 200), (5, 600)], ids=str)
+@pytest.mark.parametrize("rates", [(200, 80), (300, 200), (5, 600), (100, 900)], ids=str)
 @pytest.mark.parametrize(("fault", "seconds"), [("fsync", 15), ("is_leader_paused", 3)])
 def test_waiting_for_a_disk_or_a_leader_refuses_no_client_that_waits(
     states_timeout, rates, fault, seconds
@@ -190,13 +192,23 @@ def test_a_failover_refuses_nothing(states_timeout):
     assert sender.failed == 0
 
 
+def test_a_slow_upload_does_not_count_as_a_wait_in_the_queue():
+    admission, now = policy.AdmissionPolicy(), 2 * MAX_WAIT_SECONDS
+    ticket = Ticket(Request(Node(), Sender()), "client", "flow", 0, math.inf, None)
+    admission.enqueue(ticket, now)
+    assert admission.start_next(now) is ticket
+
+
 @both_apis
-def test_an_idle_follower_protects_a_slow_leader(states_timeout):
+@pytest.mark.parametrize("patient_rate", [0, 150])
+def test_an_idle_follower_protects_a_slow_leader(states_timeout, patient_rate):
+    patient = Sender("patient", patient_rate, timeout=30)
     node, heavy = Node(is_bottleneck=False), Sender(rate=3000, states_timeout=states_timeout)
-    node.run(10, heavy)
+    node.run(10, heavy, patient)
     heavy.reset()
-    node.run(10, heavy)
-    assert heavy.served > 8000
+    node.run(10, heavy, patient)
+    assert heavy.served > 0.8 * 10 * (node.capacity - patient_rate)
+    assert patient.failed == 0
 
 
 def test_a_full_queue_displaces_the_requests_of_the_heaviest_client(monkeypatch):

@@ -217,10 +217,10 @@ def _start_node() -> ApiStore:
     from tests.api.users import with_test_users  # noqa: PLC0415
 
     if "TEST_ONE_SLOT" in os.environ:
-        from anchor.admission import limit, policy, timeouts  # noqa: PLC0415
+        from anchor.admission import limit, policy  # noqa: PLC0415
 
         limit.MIN_RUNNING = limit.INITIAL_RUNNING = limit.MAX_RUNNING = 1
-        policy.RESERVED_RUNNING, policy.OVERDUE_SECONDS, timeouts.MAX_WAIT_SECONDS = 0, 1000, 0.3
+        policy.RESERVED_RUNNING, policy.OVERDUE_SECONDS, policy.MAX_WAIT_SECONDS = 0, 1000, 0.3
     start_error = os.environ.get("TEST_START_ERROR")
     if start_error:
         raise RuntimeError(start_error)
