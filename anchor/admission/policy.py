@@ -212,12 +212,9 @@ class AdmissionPolicy:
     def _lose(self, ticket: Ticket, now: float, left_at: float | None = None) -> None:
         """Refuse a request that has expired, or whose client had gone by ``left_at``."""
         self.refused.append(ticket)
-        losses = self._losses.get(ticket.flow)
-        if losses is None:
-            # After the first client has left, the flow's other requests get time to outlast it.
-            grace = TICK_SECONDS if left_at is None else 2 * TOLERANCE_SECONDS
-            losses = self._losses[ticket.flow] = Losses(now, now + grace)
-        losses.last_at, losses.stated_timeout = now, ticket.timeout_seconds
+        losses = self._losses.setdefault(ticket.flow, Losses())
+        losses.add(now, has_expired=left_at is None)
+        losses.stated_timeout = ticket.timeout_seconds
         if left_at is not None:
             losses.observed_timeout = left_at - ticket.arrived_at
             self.note_timeout(losses.observed_timeout, now)

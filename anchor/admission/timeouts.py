@@ -13,6 +13,8 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
+from anchor.admission.limit import TICK_SECONDS
+
 MAX_WAIT_SECONDS = 30.0
 RESPONSE_SECONDS = 0.4  # the part of a client's timeout that is left for running its request
 TOLERANCE_SECONDS = 0.2  # the error of an observed timeout
@@ -30,8 +32,8 @@ def max_wait(timeout_seconds: float) -> float:
 class Losses:
     """The recent losses of one flow."""
 
-    last_at: float
-    conclusive_after: float
+    last_at: float = -math.inf
+    conclusive_after: float = -math.inf
     stated_timeout: float = math.inf
     observed_timeout: float = math.inf
 
@@ -44,6 +46,14 @@ class Losses:
     def is_heavy(self) -> bool:
         """Whether the flow keeps losing requests, and none of its clients waits for longer."""
         return self.last_at > self.conclusive_after
+
+    def add(self, now: float, *, has_expired: bool) -> None:
+        """Record a loss. Isolated ones, such as an application's cancellations, prove nothing."""
+        grace = 2 * TOLERANCE_SECONDS  # in which other requests can outlast a client that has left
+        if not self.is_heavy and now - self.last_at > grace:
+            delay = TICK_SECONDS if has_expired else grace
+            self.conclusive_after = max(self.conclusive_after, now + delay)
+        self.last_at = now
 
     def note_waiting(self, waited_seconds: float, now: float) -> None:
         """Record that a client is still there after this wait."""

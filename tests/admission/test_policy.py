@@ -119,6 +119,18 @@ def test_waiting_for_a_disk_or_a_leader_refuses_no_client_that_waits(
     assert (patient.served > rates[0] * seconds, patient.failed) == (True, 0)
 
 
+def test_a_cancellation_now_and_then_does_not_make_a_flow_heavy():
+    node, burst = Node(), Sender(timeout=10, states_timeout=False)
+    for before, after in (1000, 0), (500, 5000):
+        node.send(burst, before)
+        node.send(replace(burst, timeout=0.1))
+        node.send(burst, after)
+        node.run(before / 1000)
+    node.send(burst, 500)
+    node.run(7)
+    assert burst.served == 7000
+
+
 def test_workers_on_many_connections_do_not_starve_one_busy_connection():
     node, workers = Node(), Sender(timeout=10, flows=30, repeats=True)
     busy = Sender(rate=300, timeout=5)

@@ -38,7 +38,7 @@ class Scenario:
         return Sender(choice("aab"), rate, choice(timeouts), **kind)
 
     def is_hidden(self, sender):
-        """Return whether a sender's requests are rare among others that look the same."""
+        """Return whether a sender's requests look the same as far more frequent ones."""
         return not (sender.states_timeout or sender.repeats) and any(
             each.name == sender.name and not each.states_timeout and each.rate > 5 * sender.rate
             for each in (self.hasty, *self.bursts)
