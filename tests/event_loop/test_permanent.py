@@ -28,6 +28,7 @@ TEMPORARY = {
     "etcd/services/watcher.py: self._tick",
     "etcd/snapshot/writer.py: self._file.close",
     "node/snapshots/sending.py: self._serve",
+    "node/witness/stores/cleaner.py: self._run",
     "system/child_process.py: self._reap",
     "system/line_writer.py: self._run",
     "transport/outgoing/channel.py: self._send_all",
@@ -35,7 +36,7 @@ TEMPORARY = {
     "transport/rpc/server.py: method.serve",
     "transport/transport.py: stream.run",
 }
-"""Tasks with a loop that serve only one request, connection or child process."""
+"""Tasks with a loop that serve only one request, connection, child process or backlog."""
 
 
 def name_of(node: ast.expr) -> str:

@@ -103,3 +103,11 @@ def test_a_deletion_on_healthy_storage_leaves_nothing(tmp_path, record, monkeypa
     assert record.swap(record.read().tag, b"1")
     record.delete()
     assert not any(tmp_path.iterdir())
+
+
+def test_an_unexpected_error_does_not_stop_later_removals(caplog):
+    removed = threading.Event()
+    directory.CLEANER.submit(lambda: 1 / 0)
+    directory.CLEANER.submit(removed.set)
+    assert removed.wait(60)
+    assert "ZeroDivisionError" in caplog.text

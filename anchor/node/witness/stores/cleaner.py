@@ -9,10 +9,10 @@ removals, because an ``rmdir`` that waited for this lock would hold the lock of 
 
 from __future__ import annotations
 
+import logging
 import threading
 import time
 from collections import deque
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -47,8 +47,12 @@ class Cleaner:
 
     def _run(self) -> None:
         while removal := self._next():
-            with suppress(OSError):
+            try:
                 removal()
+            except OSError:
+                pass  # A later removal finds what remains.
+            except Exception:  # The queue must not stop for a bug in one removal.
+                logging.getLogger("anchor.node").exception("removing an old witness file failed")
 
     def _next(self) -> Callable[[], None] | None:
         with self._changed:
