@@ -213,11 +213,12 @@ class AdmissionPolicy:
         """Refuse a request that has expired, or whose client had gone by ``left_at``."""
         self.refused.append(ticket)
         losses = self._losses.setdefault(ticket.flow, Losses())
-        losses.add(now, has_expired=left_at is None)
         losses.stated_timeout = ticket.timeout_seconds
-        if left_at is not None:
-            losses.observed_timeout = left_at - ticket.arrived_at
-            self.note_timeout(losses.observed_timeout, now)
+        if left_at is None:
+            losses.note_expired(now)
+        else:
+            losses.note_left(left_at - ticket.arrived_at, now)
+            self.note_timeout(left_at - ticket.arrived_at, now)
 
     def _has_expired(self, ticket: Ticket, now: float) -> bool:
         is_late = now - ticket.arrived_at > self._max_wait(ticket.flow, ticket.timeout_seconds)
@@ -269,8 +270,7 @@ class AdmissionPolicy:
                 self.queue.take_from(flow)
 
     def _classify_flows(self, now: float) -> None:
-        oldest = now - EVIDENCE_SECONDS
-        self._losses = {key: each for key, each in self._losses.items() if each.last_at > oldest}
+        self._losses = {key: each for key, each in self._losses.items() if each.is_recent(now)}
         rate = self.limit.slots / self.limit.latency
         self._heavy = {
             flow: rate * losses.queue_seconds(self._max_wait(flow, losses.timeout), now)

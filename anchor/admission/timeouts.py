@@ -5,7 +5,7 @@ arrival is no loss: it shows what the node predicted, and not what waiting would
 
 A gRPC call usually states its timeout. An HTTP request does not, so the age at which the last
 client left is the flow's *observed timeout*. Programs with different timeouts may share a flow,
-though. So if one request outlasts that timeout, the flow's losses say nothing about its next one.
+though. So if one request outlasts that timeout, only clients that leave even later count.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
-from anchor.admission.limit import TICK_SECONDS
+from anchor.admission.limit import TARGET_SECONDS, TICK_SECONDS
 
 MAX_WAIT_SECONDS = 30.0
 RESPONSE_SECONDS = 0.4  # the part of a client's timeout that is left for running its request
@@ -36,6 +36,7 @@ class Losses:
     conclusive_after: float = -math.inf
     stated_timeout: float = math.inf
     observed_timeout: float = math.inf
+    longest_wait: float = 0.0  # of a client that outlasted an observed timeout
 
     @property
     def timeout(self) -> float:
@@ -47,24 +48,41 @@ class Losses:
         """Whether the flow keeps losing requests, and none of its clients waits for longer."""
         return self.last_at > self.conclusive_after
 
-    def add(self, now: float, *, has_expired: bool) -> None:
-        """Record a loss. Isolated ones, such as an application's cancellations, prove nothing."""
-        grace = 2 * TOLERANCE_SECONDS  # in which other requests can outlast a client that has left
-        if not self.is_heavy and now - self.last_at > grace:
-            delay = TICK_SECONDS if has_expired else grace
-            self.conclusive_after = max(self.conclusive_after, now + delay)
+    def is_recent(self, now: float) -> bool:
+        """Return whether the losses still count. The next one takes a whole timeout to show."""
+        return now < self.last_at + EVIDENCE_SECONDS + self.timeout
+
+    def note_expired(self, now: float) -> None:
+        """Record that a request has waited for as long as it may."""
+        self._add(now, TICK_SECONDS)
+
+    def note_left(self, waited_seconds: float, now: float) -> None:
+        """Record that a client has left after this wait, unless others have waited for longer."""
+        if waited_seconds + TOLERANCE_SECONDS > self.longest_wait:
+            self.observed_timeout = max(waited_seconds, self.longest_wait)
+            self._add(now, 2 * TOLERANCE_SECONDS)  # so that other requests can outlast it
+
+    def _add(self, now: float, grace_seconds: float) -> None:
+        # An isolated loss, such as an application's cancellation, proves nothing.
+        if not self.is_heavy and now - self.last_at > 2 * TOLERANCE_SECONDS:
+            self.conclusive_after = max(self.conclusive_after, now + grace_seconds)
         self.last_at = now
 
     def note_waiting(self, waited_seconds: float, now: float) -> None:
         """Record that a client is still there after this wait."""
         if waited_seconds >= self.observed_timeout + TOLERANCE_SECONDS:
             self.conclusive_after = now + EVIDENCE_SECONDS
+            self.longest_wait = max(self.longest_wait, waited_seconds)
 
     def queue_seconds(self, max_wait_seconds: float, now: float) -> float:
         """Return how long the queue of a heavy flow may be.
 
-        After a loss, it keeps a second margin. As in CUBIC (RFC 9438), it then grows ever faster.
-        So either a request is lost again, or the queue takes all requests and the refusals end.
+        It is safely short after a loss. As in CUBIC (RFC 9438), it then grows ever faster. So
+        either a request is lost again, or the queue takes all requests and the refusals end.
         """
-        safe = max(max_wait_seconds / 3, max_wait_seconds - RESPONSE_SECONDS)
-        return safe * (1 + (2 * (now - self.last_at) / EVIDENCE_SECONDS) ** 3)
+        third = max_wait_seconds / 3
+        if self.observed_timeout < self.stated_timeout:
+            safe = min(third, TARGET_SECONDS)  # A long queue makes HTTP clients open connections.
+        else:
+            safe = max(third, max_wait_seconds - RESPONSE_SECONDS)
+        return safe + third * (2 * (now - self.last_at) / EVIDENCE_SECONDS) ** 3

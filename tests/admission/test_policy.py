@@ -52,6 +52,17 @@ def test_a_crowd_of_equally_light_hosts_is_served_at_the_full_rate(states_timeou
     assert (hosts.timed_out if states_timeout else hosts.refused) == 0
 
 
+def test_a_flood_with_two_unstated_timeouts_is_refused_by_the_longer_one():
+    node = Node()
+    senders = [Sender(rate=2000, timeout=each, states_timeout=False) for each in (1, 2)]
+    node.run(12, *senders)
+    for each in senders:
+        each.reset()
+    node.run(10, *senders)
+    assert sum(each.served for each in senders) > 8000
+    assert sum(each.refused for each in senders) > sum(each.timed_out for each in senders)
+
+
 def test_a_short_burst_of_a_light_client_is_served_during_an_overload():
     node, heavy, light = Node(), Sender(rate=3000), Sender("light")
     node.run(2, heavy)
