@@ -47,3 +47,12 @@ def test_a_port_in_use_is_skipped() -> None:
     with socket.create_server(("127.0.0.1", first + 3 + HTTP_PORT_OFFSET)):
         assert ports.receive(2) >= first + 4
     ports.close()
+
+
+def test_the_first_port_of_a_block_is_free_for_udp_too() -> None:
+    ports = Ports()
+    port = ports.receive(1)
+    with socket.socket(type=socket.SOCK_DGRAM) as server:
+        server.bind(("127.0.0.1", port))
+        assert server.getsockname()[1] == port
+    ports.close()
