@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import re
 import shutil
@@ -15,13 +14,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.backup.locations.keys import new_identity
+from tests.debian import locked
 from tests.packaging.smoke import SmokeError, check_cluster, logs, start
 from tests.ports import free_ports
 from tests.waiting import eventually
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from tests.seaweedfs import Prefix
 
 
@@ -74,18 +72,26 @@ def back_up_to_s3(*program: str | Path, s3: Prefix, directory: Path) -> None:
     run(*command, "snapshot", "info", made[1], f"--identity={key}")
 
 
-@pytest.fixture(scope="session")
-def pyz(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """The file named by ``$PYZ_UNDER_TEST``, or one built once for all workers of this run."""
-    if path := os.environ.get("PYZ_UNDER_TEST"):
-        yield Path(path)
-        return
-    shared = tmp_path_factory.getbasetemp()
+def build_once(factory: pytest.TempPathFactory, name: str, *options: str) -> Path:
+    """Return a file that all workers of this run share. The first one to ask builds it."""
+    shared = factory.getbasetemp()
     if "PYTEST_XDIST_WORKER" in os.environ:
         shared = shared.parent
-    built = shared / "anchor.pyz"
-    with (shared / "anchor.pyz.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    built = shared / name / "anchor.pyz"
+    with locked(built.parent):
         if not built.exists():
-            build(ROOT, built)
-    yield built
+            build(ROOT, built, PYTHON, *options)
+    return built
+
+
+@pytest.fixture(scope="session")
+def pyz(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The plain file: ``$PYZ_UNDER_TEST``, or a new one."""
+    return Path(os.environ.get("PYZ_UNDER_TEST") or build_once(tmp_path_factory, "plain"))
+
+
+@pytest.fixture(scope="session")
+def standalone(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The file with its own CPython: ``$STANDALONE_UNDER_TEST``, or a new one."""
+    named = os.environ.get("STANDALONE_UNDER_TEST")
+    return Path(named or build_once(tmp_path_factory, "standalone", "--standalone"))

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.packaging.built_file import pyz
+from tests.packaging.built_file import pyz, standalone
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-__all__ = ["pyz"]
+__all__ = ["pyz", "standalone"]
 
 
 @pytest.fixture
