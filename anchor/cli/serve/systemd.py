@@ -156,6 +156,7 @@ NAME = "anchor"
 
 PROGRAM = Path("/usr/local/bin/anchor.pyz")
 UNIT = Path("/etc/systemd/system/anchor.service")
+MOUNTS_TARGET = Path("/etc/systemd/system/anchor-mounts.target")
 CERTIFICATE_DIRECTORY = Path("/etc/anchor/secure")
 DATA_DIRECTORY = Path("/var/lib/anchor/data")
 AWS_FILE = Path("/etc/anchor/aws.env")
@@ -260,6 +261,20 @@ SystemCallErrorNumber=EPERM
 WantedBy=multi-user.target
 """
 
+_MOUNTS_TARGET = """\
+# At shutdown, these stay mounted until the node has archived its last write. With After= in its own
+# unit, the node would also wait for them at boot, and forever with the NFS option bg. It therefore
+# starts this target in a way that ignores the order.
+[Unit]
+Description=Shared storage of anchor
+Before=anchor.service
+After=remote-fs.target autofs.service {mounts}
+IgnoreOnIsolate=yes
+"""
+_START_MOUNTS_TARGET = (
+    f"ExecStartPre=-+/bin/systemctl start --job-mode=ignore-dependencies {MOUNTS_TARGET.name}\n"
+)
+
 _BIND_CAPABILITY = "CAP_NET_BIND_SERVICE"
 FIRST_UNPRIVILEGED_PORT = 1024
 """Lower ports require root or CAP_NET_BIND_SERVICE."""
@@ -285,6 +300,8 @@ def unit(
     in_system = [path for path in shared if is_system_path(path)]
     protection = "full" if has_witness or len(in_system) < len(shared) else "strict"
     more = [f"ReadWritePaths=-{quoted(str(path))}\n" for path in (*writes_to, *in_system)]
+    if shared:
+        more.append(_START_MOUNTS_TARGET)
     if capabilities:
         more.append(f"AmbientCapabilities={capabilities}\n")
     return _UNIT.format(
@@ -295,6 +312,23 @@ def unit(
         protection=protection,
         capabilities=capabilities,
     )
+
+
+def mounts_target(shared: Sequence[Path]) -> str:
+    """Return the unit that stops the service before the ``shared`` directories are unmounted.
+
+    It names every possible mount point, because systemd ignores an order with a missing unit.
+    """
+    paths = [path.resolve() for path in shared]
+    names = {_mount_unit(each) for path in paths for each in (path, *path.parents) if each.name}
+    return _MOUNTS_TARGET.format(mounts=" ".join(sorted(names)))
+
+
+def _mount_unit(path: Path) -> str:
+    """Escape an absolute path as ``systemd-escape --path --suffix=mount`` does."""
+    relative = os.fsencode(path)[1:]
+    escaped = re.sub(rb"^\.|[^\w:./]", lambda match: rb"\x%02x" % ord(match[0]), relative)
+    return f"{escaped.decode().replace('/', '-')}.mount"
 
 
 def quoted(word: str) -> str:

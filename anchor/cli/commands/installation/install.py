@@ -32,6 +32,7 @@ from anchor.cli.serve.systemd import (
     CACHE,
     CERTIFICATE_DIRECTORY,
     DATA_DIRECTORY,
+    MOUNTS_TARGET,
     NAME,
     PROGRAM,
     REPLACE_FILE,
@@ -132,17 +133,20 @@ def _write_files(plan: RunInstall, program: Path, python: str) -> Generator[str,
     before = systemd.HEADER if plan.file is None else _read_text(plan.file)
     after = systemd.apply_changes(before, plan.changes)
     command = f"{quoted_program(python)} {PROGRAM} --config {SETTINGS_FILE}"
+    shared = _external(settings.backup_to, preflight.witness_directory(settings))
     text = unit(
         command,
         _external(settings.directory.absolute()),
         (settings.port, settings.http_port),
-        shared=_external(settings.backup_to, preflight.witness_directory(settings)),
+        shared=shared,
         has_witness=bool(settings.witness),
     )
     has_changed, variables = False, _aws_text(settings)
     if variables and _write_if_changed(AWS_FILE, variables.encode(errors="surrogateescape"), 0o600):
         has_changed = True
         yield f"wrote {AWS_FILE}"
+    if shared and _write_if_changed(MOUNTS_TARGET, systemd.mounts_target(shared).encode(), 0o644):
+        yield f"wrote {MOUNTS_TARGET}"
     for path, content, mode in (
         (PROGRAM, program.read_bytes(), 0o755),
         (SETTINGS_FILE, after.encode(errors="surrogateescape"), 0o644),

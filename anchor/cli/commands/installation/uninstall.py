@@ -17,6 +17,7 @@ from anchor.cli.serve.systemd import (
     CACHE,
     CERTIFICATE_DIRECTORY,
     DATA_DIRECTORY,
+    MOUNTS_TARGET,
     NAME,
     PROGRAM,
     STATE,
@@ -42,7 +43,9 @@ def run(_plan: RunUninstall) -> int:
         settings = systemd.parse_settings(SETTINGS_FILE.read_text())
     if UNIT.exists():
         systemd.systemctl("disable", "--now", "--quiet", NAME)
-    for path in (UNIT, SETTINGS_FILE, AWS_FILE, PROGRAM):
+    if MOUNTS_TARGET.exists():
+        systemd.systemctl("stop", MOUNTS_TARGET.name)
+    for path in (UNIT, MOUNTS_TARGET, SETTINGS_FILE, AWS_FILE, PROGRAM):
         path.unlink(missing_ok=True)
     for directory in (CERTIFICATE_DIRECTORY, CACHE.resolve()):
         shutil.rmtree(directory, ignore_errors=True)

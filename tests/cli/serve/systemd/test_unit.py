@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from anchor.cli.serve.systemd import quoted, quoted_program, unit
+from anchor.cli.serve.systemd import mounts_target, quoted, quoted_program, unit
 
 EXAMPLE = Path(__file__).parents[4] / "examples" / "anchor.service"
 
@@ -49,3 +49,9 @@ def test_quoting_escapes_systemd_expansions() -> None:
 
 def test_unit_waits_for_the_mount_of_the_data_directory() -> None:
     assert 'RequiresMountsFor="/srv/a b"\n' in unit("x", [Path("/srv/a b")])
+
+
+def test_the_target_names_every_possible_mount_point_of_a_linked_directory(tmp_path: Path) -> None:
+    (link := tmp_path / "backups").symlink_to("/.mnt/nas-1/ü %")
+    names = r"\x2emnt-nas\x2d1-\xc3\xbc\x20\x25.mount \x2emnt-nas\x2d1.mount \x2emnt.mount"
+    assert f" {names}\n" in mounts_target([link])
