@@ -45,7 +45,7 @@ def test_an_unreachable_index_fails_the_build(
     tmp_path: Path,
 ) -> None:
     """A warning follows the first attempt and an error the last, each with the URL and a hint."""
-    monkeypatch.setattr(build_zipapp, "SILENT_SECONDS", 600)  # pip may be slow to start
+    monkeypatch.setattr("environments.SILENT_SECONDS", 600)  # pip may be slow to start
     url = f"http://me:****@127.0.0.1:{index.getsockname()[1]}/simple"
     index.close()
     assert install(tmp_path) == f"the package index {url} does not respond: {HINT}"
@@ -57,9 +57,9 @@ def test_a_hanging_index_is_reported_before_pip_times_out(
     index: socket.socket, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("PIP_DEFAULT_TIMEOUT", "250")
-    monkeypatch.setattr(build_zipapp, "SILENT_SECONDS", 0.5)
+    monkeypatch.setattr("environments.SILENT_SECONDS", 0.5)
     messages: SimpleQueue[str] = SimpleQueue()
-    monkeypatch.setattr(build_zipapp, "report", messages.put)
+    monkeypatch.setattr("environments.report", messages.put)
     with ThreadPoolExecutor(1) as pool:
         failure = pool.submit(install, tmp_path)
         with index, index.accept()[0]:

@@ -1,0 +1,108 @@
+"""Fetches the pinned CPython: the packages of conda-forge that ``cpython.sha256`` lists.
+
+Each directory of the cache is named after a hash and appears by a rename, so concurrent and
+interrupted runs are safe. Run as a script, this file pins the newest packages.
+
+This file must load in Python 3.6 and later, and work in 3.9 and later.
+"""
+
+import hashlib
+import os
+import platform
+import shutil
+import tempfile
+from pathlib import Path
+
+from environments import LOCKS, ROOT, BuildError, create_environment, install, report, start
+
+VERSION = "3.14"
+LOCK = LOCKS / "cpython.sha256"
+SUBDIRS = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
+# "cp314" is the build with the GIL. Some wheels need the C++ library.
+SPECS = (f"python {VERSION}.* *_cp{VERSION.replace('.', '')}", "libstdcxx")
+# Dependencies that neither anchor nor its tests load.
+UNUSED = ("_openmp_mutex", "ld_impl_", "libgomp", "python_abi", "tk", "tzdata")
+
+
+def fetch(machine: str) -> "dict[str, Path]":
+    """Return the directory of each package by name, extracted unchanged and with its ``info/``."""
+    cache = cache_directory()
+    directories = {
+        pin: cache / pin.split()[0]
+        for pin in LOCK.read_text().splitlines()
+        if os.path.dirname(pin.split()[1]) in {SUBDIRS[machine], "noarch"}
+    }
+    missing = [pin for pin, directory in directories.items() if not directory.exists()]
+    if missing:
+        report(f"fetching CPython {VERSION} for {machine} from conda-forge")
+        with tempfile.TemporaryDirectory(prefix="partial-", dir=cache) as work:
+            run_conda_forge("download", work, *missing)
+            for pin in missing:
+                publish(Path(work, directories[pin].name), directories[pin])
+    return {package_name(pin): directory for pin, directory in directories.items()}
+
+
+def interpreter() -> Path:
+    """Merge this machine's packages into one prefix, and return the path of its interpreter."""
+    machine = platform.machine()
+    prefix = cache_directory() / f"{machine}-{hashlib.sha256(LOCK.read_bytes()).hexdigest()[:12]}"
+    if not prefix.exists():
+        packages = fetch(machine)
+        with tempfile.TemporaryDirectory(prefix="partial-", dir=prefix.parent) as work:
+            merged, metadata = Path(work, "prefix"), shutil.ignore_patterns("info")
+            for package in packages.values():
+                shutil.copytree(package, merged, symlinks=True, ignore=metadata, dirs_exist_ok=True)
+            publish(merged, prefix)
+    return prefix / "bin" / f"python{VERSION}"
+
+
+def cache_directory() -> Path:
+    """Return the cache in the checkout, or the user's own if the checkout is read-only."""
+    own = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+    choices = ROOT / ".cache" / "cpython", Path(own, "anchor-build")
+    for directory in choices:
+        try:
+            directory.mkdir(parents=True, exist_ok=True)
+        except OSError:
+            continue
+        if os.access(directory, os.W_OK):
+            return directory
+    raise BuildError(f"cannot write to {choices[0]} or {choices[1]}: set XDG_CACHE_HOME")
+
+
+def publish(finished: Path, directory: Path) -> None:
+    """Rename a directory, unless another process has published the same contents first."""
+    try:
+        finished.rename(directory)
+    except OSError:
+        if not directory.is_dir():
+            raise
+
+
+def package_name(pin: str) -> str:
+    """Return the name in ``SHA256  SUBDIR/NAME-VERSION-BUILD.conda``."""
+    return os.path.basename(pin).rsplit("-", 2)[0]
+
+
+def run_conda_forge(*arguments: "str | Path") -> None:
+    """Run conda_forge.py in a temporary virtual environment."""
+    with tempfile.TemporaryDirectory(prefix="anchor-build-") as directory:
+        python = create_environment(Path(directory))
+        install(python, "conda")
+        with start([python, LOCKS / "conda_forge.py", *arguments]) as process:
+            output = process.communicate()[0].decode(errors="replace").strip()
+    if process.returncode != 0:
+        raise BuildError(output or f"conda_forge.py failed ({process.returncode})")
+
+
+def write_lock() -> None:
+    """Pin the newest packages for every architecture."""
+    with tempfile.NamedTemporaryFile("r") as solved:
+        for subdir in SUBDIRS.values():
+            run_conda_forge("solve", solved.name, subdir, *SPECS)
+        pins = {pin for pin in solved if not package_name(pin).startswith(UNUSED)}
+    LOCK.write_text("".join(sorted(pins, key=lambda pin: pin.split()[1])))
+
+
+if __name__ == "__main__":
+    write_lock()
