@@ -1,7 +1,7 @@
 """Build ``anchor.pyz``: anchor and its dependencies in one executable zip file.
 
-``python3 build_zipapp.py [--arch ARCH] [--output FILE]`` needs only a Python listed in
-:data:`SUPPORTED`, with ``venv``, and a package index. The file runs on all of :data:`PYTHONS`.
+``python3 build_zipapp.py [--arch ARCH] [--output FILE]`` needs only Python with ``venv`` (see
+``.build/interpreters.py``) and a package index. The file runs on all of :data:`PYTHONS`.
 
 1. Create a private virtual environment with pip and the tools in ``.build/tools.txt``.
 2. Download the wheels for each Python and architecture, verifying the hashes in
@@ -14,12 +14,11 @@
 The file has no bytecode, which would add 6 MB for each Python: the launcher compiles it. The build
 is reproducible: the same checkout and zlib give the same bytes.
 
-Annotations are quoted so that Python 3.6 and later can parse this file and report being too old.
+Annotations are quoted so that Python 3.6 and later can parse this file and look for a newer one.
 """
 
 import argparse
 import hashlib
-import importlib.util
 import json
 import os
 import platform
@@ -47,6 +46,7 @@ from environments import (
     report,
     run,
 )
+from interpreters import GLIBC, MACHINES, PYTHONS, switch_if_needed
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -58,14 +58,6 @@ FILE = ROOT / "anchor.pyz"
 # `docker build examples/docker` can only use files in that directory.
 CONTEXT = ROOT / "examples" / "docker"
 
-# The platforms for which every locked package has wheels.
-PYTHONS = ("3.11", "3.12", "3.13", "3.14")
-MACHINES = ("x86_64", "aarch64")
-GLIBC = (2, 28)
-SUPPORTED = (
-    "CPython 3.11 to 3.14 on x86-64 or ARM64 Linux with glibc 2.28 or later "
-    "(for development also on macOS, from 3.12)"
-)
 # Isolates the program from installed packages. .build/main.py does the same if the file is started
 # without its shebang.
 SHEBANG = "/usr/bin/env -S python3 -I -S"
@@ -128,10 +120,14 @@ def main(arguments: "list[str] | None" = None) -> int:
         choices=(*MACHINES, "all"),
         help="the architecture of the Linux hosts (default: this machine's)",
     )
+    arguments = sys.argv[1:] if arguments is None else arguments
     options = parser.parse_args(arguments)
     output: Path = options.output.absolute()
     started = time.monotonic()
     try:
+        check_output(output)
+        # A machine that needs the pinned CPython could not run the plain file.
+        switch_if_needed([__file__, *arguments], [] if options.arch == "all" else ["--standalone"])
         build(output, options.arch)
     except (BuildError, OSError) as error:
         print(f"build_zipapp.py: {error}", file=sys.stderr)
@@ -144,8 +140,6 @@ def main(arguments: "list[str] | None" = None) -> int:
 
 def build(output: Path, arch: "str | None" = None) -> None:
     """Build the archive and move it to ``output`` atomically."""
-    check_interpreter()
-    check_output(output)
     system = "linux" if arch else sys.platform
     machines = MACHINES if arch == "all" else (arch or platform.machine(),)
     pythons = PYTHONS if system == "linux" else (f"3.{sys.version_info.minor}",)
@@ -173,39 +167,10 @@ def build(output: Path, arch: "str | None" = None) -> None:
             move_into_place(finished, CONTEXT / FILE.name)
 
 
-def check_interpreter() -> None:
-    """Reject an unsupported interpreter or platform before starting."""
-    if not is_supported():
-        current = f"{platform.python_implementation()} {sys.version.split()[0]}"
-        raise BuildError(f"needs {SUPPORTED}; this is {current} on {platform.platform()}")
-    if importlib.util.find_spec("ensurepip") is None:
-        raise BuildError("needs Python's venv with ensurepip (on Debian: apt install python3-venv)")
-
-
 def check_output(output: Path) -> None:
     """Reject an unwritable output path before starting the slow build."""
     if output.is_dir() or not os.access(f"{output.parent}/", os.W_OK):
         raise BuildError(f"cannot write {output}: choose another --output")
-
-
-def is_supported() -> bool:
-    """Return whether this interpreter and platform are among :data:`SUPPORTED`."""
-    on_mac = sys.platform == "darwin"
-    return (
-        sys.platform in {"linux", "darwin"}
-        and sys.implementation.name == "cpython"
-        and ((3, 12) if on_mac else (3, 11)) <= sys.version_info[:2] <= (3, 14)
-        and "t" not in sys.abiflags  # free-threaded builds: the dependencies need the GIL
-        and sys.maxsize > 2**32
-        and platform.machine() in {*MACHINES, "arm64"}
-        and (on_mac or has_glibc())
-    )
-
-
-def has_glibc() -> bool:
-    """Return whether the C library is glibc 2.28 or later."""
-    name, version = platform.libc_ver()
-    return name == "glibc" and tuple(map(int, version.split(".")[:2])) >= GLIBC
 
 
 def download(

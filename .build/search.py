@@ -1,5 +1,6 @@
 """Looks for a Python that can run anchor.pyz, or explains why this host cannot.
 
+The build uses the same search, so only the functions for anchor.pyz import its ``__main__``.
 This file must parse in Python 2.7 and later.
 """
 
@@ -8,8 +9,6 @@ import os
 import select
 import subprocess
 import sys
-
-from __main__ import BUILT_FOR, is_supported_host
 
 # Run by another interpreter with the archive as its argument. Prints the interpreter's own path,
 # without any shim or wrapper, if the file runs on it.
@@ -27,6 +26,8 @@ SWITCHED = "anchor_switched"
 
 def complaint(current):
     """Return one line with what the file needs, what this host has, and what to do."""
+    from __main__ import BUILT_FOR, is_supported_host
+
     pythons, machines = BUILT_FOR["pythons"], BUILT_FOR["machines"]
     versions = " to ".join(sorted({pythons[0], pythons[-1]}))
     needs = "CPython %s on %s %s" % (versions, BUILT_FOR["system"], " or ".join(machines))
@@ -39,6 +40,8 @@ def complaint(current):
         has += " with musl or another C library"
     if is_supported_host(current):
         advice = "found no such Python: install one, such as python" + pythons[-1]
+        if current["system"] == "linux":
+            advice += ", or use a file from build_zipapp.py --standalone, which needs none"
     elif current["system"] == "linux" and is_supported_host(dict(current, machine=machines[0])):
         advice = "build_zipapp.py --arch builds it for x86_64, aarch64 or all"
     else:
@@ -46,9 +49,9 @@ def complaint(current):
     return "%s needs %s; this is %s; %s" % (os.path.basename(sys.argv[0]), needs, has, advice)
 
 
-def candidates():
+def candidates(versions):
     """Yield the programs that may be a supported Python: on the PATH, then pyenv's and uv's."""
-    names = ["python" + version for version in reversed(BUILT_FOR["pythons"])]
+    names = ["python" + version for version in reversed(versions)]
     for directory in os.environ.get("PATH", os.defpath).split(os.pathsep):
         if os.path.isabs(directory):
             for name in names:
@@ -65,12 +68,12 @@ def candidates():
                     yield path
 
 
-def probe(program):
-    """Return the interpreter that a program starts if the file runs on it, or else None.
+def probe(program, code, argument):
+    """Return the interpreter that a program starts if ``code`` prints its path, or else None.
 
     The name proves nothing: pyenv has a shim for each version, but only the selected ones work.
     """
-    command = [program, "-I", "-S", "-c", PROBE, sys.argv[0]]
+    command = [program, "-I", "-S", "-c", code, argument]
     with open(os.devnull, "r+b") as null:
         try:
             process = subprocess.Popen(command, stdin=null, stdout=subprocess.PIPE, stderr=null)
@@ -84,11 +87,26 @@ def probe(program):
     return python if os.path.isfile(python) and os.access(python, os.X_OK) else None
 
 
+def find(versions, code, argument):
+    """Return the first interpreter of these versions in which ``code`` prints its path, or None."""
+    for program in filter(os.path.isfile, candidates(versions)):
+        python = probe(program, code, argument)
+        if python:
+            return python
+    return None
+
+
+def has_switched():
+    """Return whether this interpreter is already the result of a search."""
+    return SWITCHED in getattr(sys, "_xoptions", {})
+
+
 def switch_interpreter(current):
-    """Re-execute under a supported interpreter, or exit with one line."""
-    if is_supported_host(current) and SWITCHED not in getattr(sys, "_xoptions", {}):
-        for program in filter(os.path.isfile, candidates()):
-            python = probe(program)
-            if python:
-                os.execv(python, [python, "-I", "-S", "-X", SWITCHED] + sys.argv)
+    """Re-execute anchor.pyz under a supported interpreter, or exit with one line."""
+    from __main__ import BUILT_FOR, is_supported_host
+
+    if is_supported_host(current) and not has_switched():
+        python = find(BUILT_FOR["pythons"], PROBE, sys.argv[0])
+        if python:
+            os.execv(python, [python, "-I", "-S", "-X", SWITCHED] + sys.argv)
     sys.exit(complaint(current))

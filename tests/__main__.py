@@ -1,4 +1,4 @@
-"""Runs the tests on a machine that has only a supported Python.
+"""Runs the tests on a machine that has only Python; ``.build/interpreters.py`` chooses which.
 
 ``python3 -m tests [--default]``    runs the default tier: no root, and only packages from PyPI
 ``python3 -m tests --coverage``     requires full branch coverage of the pure packages
@@ -31,9 +31,9 @@ from build_zipapp import (
     LOCKS,
     ROOT,
     BuildError,
-    check_interpreter,
     create_environment,
     install,
+    switch_if_needed,
 )
 from tests.branch_coverage import PURE_PACKAGES
 
@@ -50,6 +50,7 @@ _CORES = min(os.cpu_count() or 1, 8)
 def main(arguments: "list[str]") -> int:
     """Run the command line and return its exit status."""
     try:
+        switch_if_needed(["-m", "tests", *arguments])
         if not arguments:
             return run_default_tier()
         if arguments == ["--environment"]:
@@ -60,7 +61,7 @@ def main(arguments: "list[str]") -> int:
         if arguments[0] in STEPS:
             return STEPS[arguments[0]](*arguments[1:])
         return run(environment(), "pytest", *arguments)
-    except BuildError as error:
+    except (BuildError, OSError) as error:
         print(f"tests: {error}", file=sys.stderr)
         return 1
 
@@ -73,7 +74,6 @@ def environment(steps: "tuple[tuple[str, ...], ...]" = FULL) -> "Path":
     finished = directory / "finished"
     if finished.exists():
         return directory / "bin" / "python"
-    check_interpreter()
     directory.parent.mkdir(exist_ok=True)
     with directory.with_suffix(".lock").open("w") as lock_file:
         fcntl.flock(lock_file, fcntl.LOCK_EX)
