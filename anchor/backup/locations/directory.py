@@ -1,6 +1,7 @@
 """A location in a local or mounted directory. Calls have no timeout.
 
-The directory itself is never created, because a missing one usually means a missing mount.
+The directory itself is never created, because a missing one usually means a missing mount. Nothing
+is written below an unused mount point, but backups that are already there can be read.
 Subdirectories come and go with their objects. An object is written under a hidden name first.
 """
 
@@ -13,7 +14,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from anchor.backup.locations.interface import CHUNK_BYTES, LocationError, Problem, StoredObject
-from anchor.system import shared_directory
+from anchor.system import mounts, shared_directory
 from anchor.system.fsync import sync, sync_directory
 
 if TYPE_CHECKING:
@@ -66,6 +67,7 @@ class DirectoryLocation:
         path = self.path / name
         temporary = path.with_name(f".{path.name}.{int.from_bytes(os.urandom(6))}.part")
         with self._translated(name):
+            mounts.check_mounted(self.path)
             self._make_directory(path.parent)
             file = self.create_file(temporary)
         try:
@@ -144,6 +146,8 @@ class DirectoryLocation:
             reason = error.strerror or str(error)
             if problem is Problem.MISSING and not self.path.is_dir():
                 name, reason = "", f"{reason}; create or mount it"
+            elif error.errno == errno.EACCES and os.geteuid() == 0:
+                reason += "; NFS denies root by default (root_squash), so run as the files' owner"
             elif error.errno == errno.EACCES:
                 reason += "; if the nodes' UIDs differ, give it a common group and the mode 2770"
             raise LocationError(problem, str(self.path / name), reason) from None

@@ -33,6 +33,7 @@ from anchor.backup.locations.directory import DirectoryLocation
 from anchor.backup.segment_writer import checksum_prefix, parse_checksum_name
 from anchor.backup.segments import gap_prefix, parse_gap_name, parse_segment_name, segment_prefix
 from anchor.backup.timelines import cluster_of
+from anchor.system import mounts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -213,7 +214,8 @@ def recipients_name(name: str, fingerprint: str) -> str:
 
 
 def list_backups(directory: Path, timeline: str, node_id: str, now: float) -> BackupListing:
-    """List this cluster's files. Raises OSError if the directory is unreadable or read-only."""
+    """List this cluster's files. Raises OSError if the directory cannot take backups."""
+    mounts.check_mounted(directory)
     names = {path.name for path in directory.iterdir()}
     if os.statvfs(directory).f_flag & os.ST_RDONLY:
         raise OSError(errno.EROFS, "the file system is read-only", str(directory))

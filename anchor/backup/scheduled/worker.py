@@ -35,7 +35,7 @@ from anchor.backup.segment_writer import write_checksums
 from anchor.storage.errors import StorageError
 from anchor.storage.log.stable import Identity
 from anchor.storage.state.database import RocksState
-from anchor.system import child_server, gc_tuning, shared_directory, supervisor
+from anchor.system import child_server, gc_tuning, mounts, shared_directory, supervisor
 from anchor.system.fsync import sync
 
 if TYPE_CHECKING:
@@ -165,6 +165,7 @@ def write_file(
 
     The file is closed before it is read back, because a FUSE mount stores it only then.
     """
+    mounts.check_mounted(location.path)
     partial = task.path.with_name(_partial_name(task.name))
     try:
         with os.fdopen(location.create_file(partial), "wb") as file:

@@ -122,6 +122,8 @@ def _repair(cluster: Cluster, member_id: str, step: str, failure: str) -> Fix:
     if not location.startswith(S3_SCHEME) and failure.endswith("create or mount it"):
         advice = f"On the host of {member_id}, mount the directory, or create it as the node's user"
         return Fix(advice, f"mkdir -p {word(location)}")
+    if failure.endswith("is not mounted; mount it"):
+        return Fix(f"On the host of {member_id}, mount the storage", "sudo mount -a")
     advice = f"Repair the location, or set BACKUP_TO to another one. {deployment.restart_advice}"
     return Fix(advice, deployment.restart({"backup-to": Variable("BACKUP_TO")}))
 

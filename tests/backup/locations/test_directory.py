@@ -8,6 +8,8 @@ import os
 import pytest
 
 from anchor.backup.locations import LocationError, Problem, open_location
+from anchor.backup.scheduled.retention import list_backups
+from anchor.system import mounts
 
 
 def failing(number):
@@ -23,6 +25,25 @@ def test_missing_directory_is_not_created(tmp_path):
         with pytest.raises(LocationError, match=r"mount: No such file.*; create or mount it"):
             call()
     assert not list(tmp_path.iterdir())
+
+
+def test_an_unused_mount_point_is_read_but_not_written(tmp_path, monkeypatch):
+    for table in ("FSTAB", "MOUNTS"):
+        monkeypatch.setattr(mounts, table, tmp_path / table)
+        (tmp_path / table).write_text(f"nas:/export {tmp_path}/nas nfs defaults 0 0\n")
+    (directory := tmp_path / "nas/backups").mkdir(parents=True)
+    location = open_location(directory)
+    assert location.create("a", [b"x"])
+
+    mounts.MOUNTS.write_text("")
+    with pytest.raises(LocationError, match="is not mounted; mount it"):
+        location.create("b/c", [b"x"])
+    with pytest.raises(OSError, match="is not mounted; mount it"):
+        list_backups(directory, "0" * 32, "node1", 0.0)
+    assert list(directory.iterdir()) == [directory / "a"]
+    assert list(location.read("a")) == [b"x"]
+    (tmp_path / "nas2").mkdir()
+    assert open_location(tmp_path / "nas2").create("a", [b"x"])
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ import pytest
 from anchor.node.witness.stores import directory
 from anchor.node.witness.stores.directory import RECORD_DIRECTORY, DirectoryBackend
 from anchor.node.witness.stores.interface import WitnessError
-from anchor.system import fsync
+from anchor.system import fsync, mounts
 
 STEPS = "utime", "listdir", "mkdir", "chmod", "fchmod", "fsync", "rename", "rmdir", "unlink"
 
@@ -67,7 +67,7 @@ def append(record, text):
 @pytest.fixture(autouse=True)
 def fstab(tmp_path_factory, monkeypatch):
     path = tmp_path_factory.mktemp("etc") / "fstab"
-    monkeypatch.setattr(directory, "FSTAB", path)
+    monkeypatch.setattr(mounts, "FSTAB", path)
     return path
 
 

@@ -39,7 +39,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.backup.locations.directory import sync_location
 from anchor.node.witness.stores.cleaner import Cleaner
 from anchor.node.witness.stores.interface import MAX_RECORD_BYTES, Stored, WitnessError
-from anchor.system import fsync, shared_directory
+from anchor.system import fsync, mounts, shared_directory
 from anchor.system.fsync import sync_directory
 
 if TYPE_CHECKING:
@@ -278,25 +278,12 @@ def _translated(verb: str) -> Iterator[None]:
         raise WitnessError(f"cannot {verb} the directory: {reason}") from None
 
 
-# --------------------------------------------------------------------- mounts
-# Recognizes a mount point whose file system is not mounted.
-#
-# It looks like an empty directory. A record in it would be on one host's own disk.
-
-FSTAB = Path("/etc/fstab")
-MOUNTS = Path("/proc/self/mounts")
-
-
 def check_mounted(location: Path) -> None:
-    """Raise WitnessError if fstab(5) has a file system for this path that is not mounted."""
+    """Raise WitnessError if a record at this path would be in an unused mount point."""
     try:
-        absent = _mount_points(FSTAB) - _mount_points(MOUNTS)
-    except OSError:
-        return
-    resolved = Path(os.path.realpath(location))
-    for path in (resolved, *resolved.parents[:-1]):
-        if path in absent:
-            raise WitnessError(f"{path} is in {FSTAB} but is not mounted; mount it")
+        mounts.check_mounted(location)
+    except OSError as error:
+        raise WitnessError(str(error.strerror)) from None
 
 
 def make_directory(location: Path) -> None:
@@ -314,12 +301,3 @@ def make_directory(location: Path) -> None:
         )
     with suppress(OSError):  # not all network file systems support it
         sync_directory(parent)
-
-
-def _mount_points(table: Path) -> set[Path]:
-    lines = (line.split() for line in table.read_text(errors="replace").splitlines())
-    return {
-        Path(re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), fields[1]))
-        for fields in lines
-        if len(fields) > 1 and not fields[0].startswith("#")
-    }
