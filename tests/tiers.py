@@ -50,6 +50,7 @@ PATHS = {  # the longest path that matches decides
     "tests/packaging": EXTENDED,
     "tests/packaging/test_host_changes.py": SYSTEM,
     "tests/packaging/test_lock_files.py": SYSTEM,
+    "tests/packaging/test_service_recovery.py": SYSTEM,
     "tests/released": SYSTEM,
     "tests/soak": SYSTEM,
     "tests/soak/heavy": EXTENDED,

@@ -188,6 +188,10 @@ def _replace(path: Path, content: bytes) -> None:
     temporary = path.with_name(f".{path.name}.new")
     temporary.unlink(missing_ok=True)
     _write(temporary, content)
+    if os.geteuid() == 0:  # a node that runs as another user must still be able to read it
+        with suppress(OSError):
+            previous = path.stat()
+            os.lchown(temporary, previous.st_uid, previous.st_gid)
     temporary.replace(path)
 
 

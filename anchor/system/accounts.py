@@ -11,13 +11,14 @@ The kernel does not let the user trace a process that has more capabilities (ptr
 from __future__ import annotations
 
 import ctypes
+import grp
 import os
 import pwd
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
 # From <linux/capability.h> and <linux/prctl.h>.
 _CAPABILITY_VERSION_3 = 0x20080522
@@ -27,16 +28,20 @@ _EFFECTIVE, _INHERITABLE = 0, 2
 
 
 @contextmanager
-def acting_as(name: str) -> Iterator[None]:
+def acting_as(name: str, more_groups: Iterable[str] = ()) -> Iterator[None]:
     """Give this process, and the threads and children that it starts, a user's ID and groups.
 
     ``os.access`` then reports what that user may do without the capability. Requires root.
     Raises KeyError if there is no such user.
     """
     user = pwd.getpwnam(name)
+    groups = os.getgrouplist(name, user.pw_gid)
+    for group in more_groups:
+        with suppress(KeyError):  # an unknown group gives no access
+            groups.append(int(group) if group.isdecimal() else grp.getgrnam(group).gr_gid)
     with ExitStack() as undo:
         undo.callback(os.setgroups, os.getgroups())
-        os.initgroups(name, user.pw_gid)
+        os.setgroups(groups)
         undo.callback(os.setresgid, *os.getresgid())
         os.setresgid(user.pw_gid, user.pw_gid, -1)
         undo.callback(os.setresuid, *os.getresuid())

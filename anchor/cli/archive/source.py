@@ -23,6 +23,7 @@ from anchor.backup.replay.verify import verify
 from anchor.backup.timelines import timeline_id
 from anchor.cli.archive.backup_file import initial_member, print_restored
 from anchor.cli.remote.history import note_expiring_keys
+from anchor.cli.serve import service_user
 from anchor.cli.serve.preflight import StartError
 from anchor.cli.terminal.errors import fail, print_error, print_note
 from anchor.cli.terminal.output import ERROR, OK, table, write_json
@@ -118,7 +119,11 @@ def open_archive_source(
     """Yield the source, and delete its temporary data afterwards. Raises StartError."""
     try:
         option = _POINT_OPTIONS.get(subcommand, "--to")
-        with open_archive(options, int, own_cluster, option) as archive, ExitStack() as resources:
+        with (
+            service_user.for_backups(options.location),
+            open_archive(options, int, own_cluster, option) as archive,
+            ExitStack() as resources,
+        ):
             yield ArchiveSource(archive, resources)
     except StorageError as error:
         raise StartError(f"{subcommand}: {error}") from None

@@ -10,14 +10,22 @@ import os
 import sys
 import textwrap
 import uuid
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING
 
 from anchor.cli.commands.backups.snapshot import RESTORE_OPTIONS, SKIP_HASH_SWITCH
 from anchor.cli.options import value_types
-from anchor.cli.options.loader import read_environment, unknown_variables
-from anchor.cli.options.options import JSON_SWITCH, NODE_OPTIONS, OWN, YES_SWITCH, Option, switch
+from anchor.cli.options.loader import read_environment, read_file, unknown_variables
+from anchor.cli.options.options import (
+    JSON_SWITCH,
+    NODE_OPTIONS,
+    OWN,
+    SETTINGS_FILE,
+    YES_SWITCH,
+    Option,
+    switch,
+)
 from anchor.cli.parse.actions import LocalPlan, Plan
 from anchor.cli.parse.node import COMMON_SETTINGS
 from anchor.cli.parse.sources import Sources
@@ -66,6 +74,19 @@ class RunRecover(LocalPlan):
 
 def run(plan: RunRecover) -> int:
     """Run the subcommand and return the exit code."""
+    from anchor.cli.serve import service_user  # noqa: PLC0415 - slow to import
+
+    with service_user.for_data(plan.directory) as is_service:
+        if is_service and plan.witness_credentials == WitnessCredentials():
+            installed = Sources(read_file(SETTINGS_FILE, NODE_OPTIONS, [], set()) or {})
+            plan = replace(plan, witness_credentials=_witness_credentials(installed))
+        exit_code = _recover(plan)
+    if is_service and exit_code == OK and not plan.show:
+        print(service_user.START_HINT, flush=True)
+    return exit_code
+
+
+def _recover(plan: RunRecover) -> int:
     from anchor.backup import recovery  # noqa: PLC0415 - loads RocksDB
     from anchor.cli.commands.backups.recover_witness import WitnessReport  # noqa: PLC0415 - the same
     from anchor.storage import StorageError  # noqa: PLC0415 - the same
@@ -163,7 +184,7 @@ def _describe(state: Survivor, witness: WitnessReport | None) -> str:
 
 def _restore_advice(state: Survivor) -> str:
     """Offer the archive, which may have the writes that only the lost nodes had."""
-    from anchor.backup.scheduled.location_memory import read_remembered  # noqa: PLC0415 - as in run
+    from anchor.backup.scheduled.location_memory import read_remembered  # noqa: PLC0415 - slow
 
     remembered = read_remembered(state.path)
     if not any("@" in name for name in remembered.holdings.names):
@@ -286,6 +307,7 @@ Recover only one node.
 
 If the cluster has a witness, recover fences it, so that an omitted member
 cannot lead again. Pass the node's --witness flags and AWS_* variables.
+With sudo, those of an installed service are the default.
 
 Step-by-step instructions: {program} help backups
 

@@ -7,7 +7,9 @@ accepts node options, because it creates a node's data directory.
 from __future__ import annotations
 
 import os
+import stat
 import sys
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -40,7 +42,7 @@ from anchor.etcd.snapshot.bbolt import SnapshotError
 from anchor.settings import S3_SCHEME, Settings
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator, Mapping
 
     from anchor.conventions.points import Point
 
@@ -124,12 +126,19 @@ def _dispatch(plan: RunSnapshot) -> int:
     if plan.archive is not None:
         return _run_on_archive(plan, plan.archive)
     from anchor.cli.archive import backup_file  # noqa: PLC0415 - loads RocksDB
+    from anchor.cli.serve import service_user  # noqa: PLC0415 - slow to import
 
     if plan.source is not None:
-        with connect(plan.source) as client:
+        with connect(plan.source) as client, ExitStack() as access:
+            if not is_standard_output(str(plan.file)):
+                access.enter_context(service_user.for_backups(Path(plan.file).parent, os.W_OK))
             backup_file.save(client, plan.file, plan.source.consistency)
         return OK
-    with backup_file.open_backup(plan.file, plan.identity) as stream:
+    with ExitStack() as resources:
+        with service_user.for_backups(plan.file):  # on NFS, only root may be able to open it
+            stream = resources.enter_context(backup_file.open_backup(plan.file, plan.identity))
+        if plan.settings is not None:
+            resources.enter_context(_restoring_to(plan.settings.directory))
         backup_file.describe_or_restore(
             stream,
             plan.file,
@@ -143,13 +152,30 @@ def _dispatch(plan: RunSnapshot) -> int:
 
 def _run_on_archive(plan: RunSnapshot, archive: ArchiveOptions) -> int:
     from anchor.cli.archive import source  # noqa: PLC0415 - loads RocksDB
+    from anchor.cli.serve import service_user  # noqa: PLC0415 - slow to import
 
     for note in plan.notes:
         print_note(note)
     if plan.settings is None:
-        return source.describe(archive, as_json=plan.as_json)
-    source.restore(archive, plan.point, plan.settings)
+        with service_user.for_backups(archive.location):
+            return source.describe(archive, as_json=plan.as_json)
+    directory = plan.settings.directory
+    with (
+        _restoring_to(directory),
+        service_user.for_backups(archive.location, restores_to=directory),
+    ):
+        source.restore(archive, plan.point, plan.settings)
     return OK
+
+
+@contextmanager
+def _restoring_to(directory: Path) -> Iterator[None]:
+    from anchor.cli.serve import service_user  # noqa: PLC0415 - slow to import
+
+    with service_user.for_data(directory, creates=True) as is_service:
+        yield
+    if is_service:
+        print(service_user.START_HINT, flush=True)
 
 
 def _parse(line: CommandLine) -> Plan:
@@ -251,7 +277,9 @@ def _is_archive(location: Path | str, *, is_expected: bool) -> bool:
     if str(location) == "-":
         return False
     try:
-        return location.is_dir() or (is_expected and not location.exists())
+        return stat.S_ISDIR(location.stat().st_mode)
+    except PermissionError:  # the service's user may have access
+        return is_expected or not location.name.endswith(_FILE_SUFFIXES)
     except OSError:  # opening it reports the reason
         return is_expected
 
@@ -278,6 +306,7 @@ restore creates the data directory of a single-node cluster with a new cluster
 ID. Pass the options that you will start the node with: --id, --port,
 --http-port, --host, --advertise and --dir, which must be empty. Then start the
 node with its usual flags, and any other members with empty data directories.
+For an installed service, use sudo and --config /etc/anchor/anchor.toml.
 
 An etcd snapshot keeps its revisions, leases, users and roles. info and restore
 accept a member's db file, which has no hash, only with --skip-hash-check.
