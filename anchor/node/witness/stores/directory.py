@@ -33,7 +33,6 @@ import stat
 import time
 from contextlib import contextmanager, suppress
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.backup.locations.directory import sync_location
@@ -44,6 +43,7 @@ from anchor.system.fsync import sync_directory
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
 
 RECORD_DIRECTORY = "anchor-record"
 RECORD_FILE = "record.json"
