@@ -11,6 +11,9 @@
    bootstrap, and with fixed times, modes and order. The other files go below ``native/``, by
    architecture (``native/x86_64/``) or by architecture and Python (``native/x86_64-3.11/``).
 
+With ``--standalone``, the file has the wheels for one Python, and ``.build/standalone.py`` adds
+that Python itself.
+
 The file has no bytecode, which would add 6 MB for each Python: the launcher compiles it. The build
 is reproducible: the same checkout and zlib give the same bytes.
 
@@ -25,9 +28,9 @@ import platform
 import re
 import shutil
 import sys
+import tarfile
 import tempfile
 import time
-import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -35,6 +38,8 @@ from typing import TYPE_CHECKING
 
 sys.path.insert(0, str(Path(__file__).resolve().parent / ".build"))
 
+import cpython
+from archives import archive_bytes, filled_in, read_archive, stored_offsets
 from environments import (
     LOCKS,
     ROOT,
@@ -51,7 +56,8 @@ from interpreters import GLIBC, MACHINES, PYTHONS, switch_if_needed
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    Files = dict[str, bytes]  # contents by path
+    from archives import Files
+
     Target = tuple[str, str]  # an architecture and a Python version
 
 FILE = ROOT / "anchor.pyz"
@@ -62,11 +68,6 @@ CONTEXT = ROOT / "examples" / "docker"
 # without its shebang.
 SHEBANG = "/usr/bin/env -S python3 -I -S"
 ENTRY_POINT = "anchor.__main__:main"
-
-# Measured: level 9 takes three times as long (9 s) and saves 0.6%; level 1 is 10% larger.
-COMPRESSION_LEVEL = 6
-# The earliest timestamp that a zip file can store.
-ZIP_EPOCH = (1980, 1, 1, 0, 0, 0)
 
 # Omitted from the archive: files that only developers of these packages use, …
 UNWANTED_TREES = (
@@ -120,15 +121,24 @@ def main(arguments: "list[str] | None" = None) -> int:
         choices=(*MACHINES, "all"),
         help="the architecture of the Linux hosts (default: this machine's)",
     )
+    parser.add_argument(
+        "--standalone",
+        action="store_true",
+        help=f"include CPython {cpython.VERSION} from conda-forge, so that hosts need no Python",
+    )
     arguments = sys.argv[1:] if arguments is None else arguments
     options = parser.parse_args(arguments)
+    if options.standalone and options.arch == "all":
+        parser.error("a standalone file is for one architecture: build one for each --arch")
+    if options.standalone and sys.platform != "linux":
+        parser.error("--standalone runs Linux's CPython: build on Linux, or in a container")
     output: Path = options.output.absolute()
     started = time.monotonic()
     try:
         check_output(output)
         # A machine that needs the pinned CPython could not run the plain file.
         switch_if_needed([__file__, *arguments], [] if options.arch == "all" else ["--standalone"])
-        build(output, options.arch)
+        build(output, options.arch, is_standalone=options.standalone)
     except (BuildError, OSError) as error:
         print(f"build_zipapp.py: {error}", file=sys.stderr)
         return 1
@@ -138,11 +148,13 @@ def main(arguments: "list[str] | None" = None) -> int:
     return 0
 
 
-def build(output: Path, arch: "str | None" = None) -> None:
+def build(output: Path, arch: "str | None" = None, *, is_standalone: bool = False) -> None:
     """Build the archive and move it to ``output`` atomically."""
     system = "linux" if arch else sys.platform
     machines = MACHINES if arch == "all" else (arch or platform.machine(),)
     pythons = PYTHONS if system == "linux" else (f"3.{sys.version_info.minor}",)
+    if is_standalone:
+        pythons = (cpython.VERSION,)
     built_for = {"system": system, "machines": machines, "pythons": pythons, "glibc": GLIBC}
     with tempfile.TemporaryDirectory(prefix="anchor-build-") as directory:
         work = Path(directory)
@@ -160,11 +172,21 @@ def build(output: Path, arch: "str | None" = None) -> None:
         contents = pack(python, layers.pop(""), work)
         for layer, files in layers.items():
             contents.update({f"native/{layer}/{name}": files[name] for name in files})
+        header = f"#!{SHEBANG}\n".encode()
+        if is_standalone:
+            import standalone  # noqa: PLC0415 - an older Python cannot load it
+
+            standalone.add_runtime(contents, machines[0], work)
+            built_for["runtime"] = standalone.runtime_name(contents)
+            header = standalone.header(contents, machines[0])
+        add_launcher(contents, built_for)
         finished = work / "finished.pyz"
-        finish(contents, built_for, finished)
+        stored = *stored_offsets(contents), "__main__.py"  # which loads a standalone file's zlib
+        finished.write_bytes(archive_bytes(contents, header, stored))
+        finished.chmod(0o755)
         move_into_place(finished, output)
         if output == FILE:
-            move_into_place(finished, CONTEXT / FILE.name)
+            fill_context(CONTEXT, finished if is_standalone else None)
 
 
 def check_output(output: Path) -> None:
@@ -276,24 +298,14 @@ def pack(python: Path, shared: "Files", work: Path) -> "Files":
     return {name: contents[name] for name in contents if not name.startswith("_bootstrap/")}
 
 
-def finish(contents: "Files", built_for: "Mapping[str, object]", finished: Path) -> None:
-    """Write the archive reproducibly, with our launcher."""
-    main, placeholder = (LOCKS / "main.py").read_text(), "\nBUILT_FOR = {}\n"
-    if placeholder not in main:
-        raise BuildError(".build/main.py has no line `BUILT_FOR = {}` to fill in")
-    contents["__main__.py"] = main.replace(placeholder, f"\nBUILT_FOR = {built_for!r}\n").encode()
+def add_launcher(contents: "Files", built_for: "Mapping[str, object]") -> None:
+    """Add our launcher, and the ID of the finished contents."""
+    contents["__main__.py"] = filled_in("main.py", "BUILT_FOR", built_for)
     for name in ("anchor_bundle.py", "launcher.py", "search.py", "unpacking.py"):
         contents[name] = (LOCKS / name).read_bytes()
     settings = json.loads(contents.pop("environment.json"))
     settings["build_id"] = build_id(contents)
     contents["environment.json"] = json.dumps(settings, sort_keys=True).encode()
-    write_archive(contents, finished)
-
-
-def read_archive(path: Path) -> "Files":
-    """Return the contents of a zip archive's files by name."""
-    with zipfile.ZipFile(path) as archive:
-        return {name: archive.read(name) for name in archive.namelist() if name[-1] != "/"}
 
 
 def build_id(contents: "Files") -> str:
@@ -305,17 +317,15 @@ def build_id(contents: "Files") -> str:
     return digest.hexdigest()[:16]
 
 
-def write_archive(contents: "Files", path: Path) -> None:
-    """Write an executable zip archive; equal contents give equal bytes."""
-    with path.open("wb") as file:
-        file.write(f"#!{SHEBANG}\n".encode())
-        with zipfile.ZipFile(file, "w") as archive:
-            for name, content in sorted(contents.items()):
-                entry = zipfile.ZipInfo(name, date_time=ZIP_EPOCH)
-                entry.external_attr = (0o100755 if name.endswith(".so") else 0o100644) << 16
-                entry.create_system = 3  # Unix: the attributes are file modes
-                archive.writestr(entry, content, zipfile.ZIP_DEFLATED, COMPRESSION_LEVEL)
-    path.chmod(0o755)
+def fill_context(context: Path, standalone: "Path | None") -> None:
+    """Give ``docker build`` the standalone file, or else the source from which to build one."""
+    if standalone:
+        move_into_place(standalone, context / FILE.name)
+        return
+    (context / FILE.name).unlink(missing_ok=True)
+    with tarfile.open(context / "source.tar", "w") as source:
+        for name in ("build_zipapp.py", ".build", "anchor"):
+            source.add(ROOT / name, name, filter=lambda e: None if "__pycache__" in e.name else e)
 
 
 def move_into_place(finished: Path, output: Path) -> None:

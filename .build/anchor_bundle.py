@@ -30,9 +30,11 @@ from _frozen_importlib_external import (
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from types import CodeType, ModuleType
+    from typing import TypeVar
 
+    Loaded = TypeVar("Loaded")
     Index = dict[str, tuple[int, int, int]]
     """The offset, compressed size and CRC of the archive's files, by name."""
 
@@ -41,9 +43,10 @@ TARGET = f"{MACHINE}-3.{sys.version_info.minor}"
 LAYERS = ("site-packages/", f"native/{MACHINE}/", f"native/{TARGET}/")
 CHUNK_BYTES = 1 << 16
 BYTECODE_HEADER_BYTES = 16
-FIRST_DESCRIPTOR = 10  # clear of closed standard streams, and of the numbers that a child gets
+FIRST_DESCRIPTOR = 20  # clear of closed standard streams, and of the numbers that a child gets
 
 SOURCE: bytes = globals().get("SOURCE", b"")  # of this file, from the code that loads it
+RUNTIME = sys.modules.get("anchor_runtime")  # only a standalone file has it
 current: Bundle
 
 
@@ -58,6 +61,11 @@ def install(packages: str, index: Index, archives: list[int]) -> None:
         os.set_inheritable(descriptor, False)
     sys.path_hooks.insert(0, Finder)
     sys.path.append(packages)
+    if RUNTIME:  # All other modules are in the bundle, also those of packages that are loaded.
+        sys.path[:] = [packages]
+        for name, module in sys.modules.items():
+            if "__path__" in vars(module):
+                module.__path__ = [os.path.join(packages, *name.split("."))]
 
 
 class Bundle:
@@ -121,12 +129,17 @@ class Bundle:
         entry = self.entry(path)
         return entry is not None and self._is_private() and checksum(path) == entry[2]
 
-    def copy_library(self, path: str) -> str:
-        """Return a path outside the cache from which an extension module can be loaded."""
+    def load_library(self, path: str, load: Callable[[str], Loaded]) -> Loaded:
+        """Call ``load`` with the unpacked library, or else with a copy from the archive."""
+        if self.is_intact(path):
+            try:
+                return load(path)
+            except ImportError:  # it may have been deleted since the check; other errors recur
+                pass
         self.has_found_damage = True
         # The file stays open, because the dynamic linker identifies a library by its path.
         descriptor = anonymous_file(os.path.basename(path), self.read(path))
-        return f"{'/proc/self/fd' if sys.platform == 'linux' else '/dev/fd'}/{descriptor}"
+        return load(f"{'/proc/self/fd' if sys.platform == 'linux' else '/dev/fd'}/{descriptor}")
 
     def _is_private(self) -> bool:
         """Return whether the cache is still ours. In /tmp, anybody can recreate a deleted one."""
@@ -177,14 +190,19 @@ class LibraryLoader(ExtensionFileLoader):
     """Loads an extension module of the bundle."""
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
-        """Load the unpacked library, or else a copy from the archive."""
-        if current.is_intact(self.path):
-            try:
-                return super().create_module(spec)
-            except ImportError:  # it may have been deleted since the check; other errors recur
-                pass
-        spec.origin = current.copy_library(self.path)
-        return super().create_module(spec)
+        """Load the module, after the bundled libraries that it needs."""
+
+        def create(path: str) -> ModuleType:
+            spec.origin = path
+            return ExtensionFileLoader.create_module(self, spec)
+
+        if RUNTIME:
+            for name in RUNTIME.NEEDED.get(self.path[len(current.packages) + 1 :], ()):
+                if name not in RUNTIME.loaded:
+                    path = f"{current.packages}/{RUNTIME.LIBRARY_DIRECTORY}/{name}"
+                    current.load_library(path, RUNTIME.load_library)
+                    RUNTIME.loaded.add(name)
+        return current.load_library(self.path, create)
 
 
 def hold(path: str) -> int:
@@ -195,8 +213,8 @@ def hold(path: str) -> int:
 
 def anonymous_file(name: str, content: bytes) -> int:
     """Return the descriptor of a new file that no directory lists."""
-    if hasattr(os, "memfd_create"):
-        descriptor = os.memfd_create(name)
+    if memfd_create := getattr(RUNTIME or os, "memfd_create", None):
+        descriptor = memfd_create(name)
     else:
         import tempfile
 

@@ -19,6 +19,8 @@ differ, and after a boot (a power failure may leave files empty), each file is c
 archive and rewritten if necessary. This also completes an interrupted first start. A lock
 serializes concurrent repairs. ``anchor_bundle.py`` protects a running process from later damage.
 Other builds are never removed, because an older anchor may be running from one.
+
+In a standalone file, ``header.sh`` has first unpacked the interpreter by the same rules.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ import stat
 import sys
 
 import anchor_bundle
-from anchor_bundle import TARGET, hold, read_checked
+from anchor_bundle import RUNTIME, TARGET, hold, read_checked
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -38,6 +40,7 @@ if TYPE_CHECKING:
     from anchor_bundle import Index
 
 BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id"
+LOCAL_HEADER_BYTES = 30  # of a zip entry, without its name
 MARKER = ".unpacked"
 # Unlike anchor.pyz itself, this copy is not overwritten by an upgrade with ``cp``.
 ARCHIVE_COPY = ".archive"
@@ -67,8 +70,10 @@ def launch(archive_path: str) -> None:
             skipped.append(f"{root} ({reason})")
             continue
         set_up_imports(archive_path, os.path.join(root, name), index)
+        if RUNTIME:
+            RUNTIME.restore_environment()
         try:
-            run(root, entry_point)
+            run(entry_point)
         finally:
             if is_quick and anchor_bundle.current.has_found_damage:
                 repair(archive_path, root, name)
@@ -86,8 +91,7 @@ def repair(archive_path: str, root: str, name: str) -> None:
 
 def exit_on_sigterm() -> None:
     """Exit on SIGTERM while unpacking. PID 1 ignores signals for which it has no handler."""
-    import signal
-
+    signal = sys.modules["_signal"]  # a standalone file cannot import the public module yet
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
 
 
@@ -104,12 +108,8 @@ def set_up_imports(archive_path: str, target: str, index: Index) -> None:
     anchor_bundle.install(os.path.join(target, "site-packages"), index, archives)
 
 
-def run(root: str, entry_point: str) -> None:
+def run(entry_point: str) -> None:
     """Call the entry point directly; shiv's bootstrap would spend 60 ms reopening the archive."""
-    # Variables meant for another shiv archive, such as SHIV_INTERPRETER, must not reach children.
-    for variable in [name for name in os.environ if name.startswith("SHIV_")]:
-        del os.environ[variable]
-    os.environ["SHIV_ROOT"] = root
     module, _, function = entry_point.partition(":")
     sys.exit(getattr(__import__(module, fromlist=[function]), function)())
 
@@ -186,7 +186,7 @@ def check_executable(root: str) -> None:
 def boot_id() -> str:
     """Return the kernel's boot ID, or "" if it is unavailable."""
     try:
-        with open(BOOT_ID_PATH, encoding="ascii") as file:
+        with open(BOOT_ID_PATH, encoding="utf-8") as file:
             return file.read().strip()
     except OSError:
         return ""
@@ -215,8 +215,23 @@ def stamp_of(target: str, names: bytes) -> int:
         os.close(directory)
 
 
+def import_from_archive(archive_path: str, target: str) -> None:
+    """Make a standalone file's standard library importable before it is unpacked."""
+    import zipimport
+
+    entries = zipimport.zipimporter(archive_path)._get_files()  # type: ignore[attr-defined]  # noqa: SLF001 - this Python is pinned
+    index = {}
+    for name in filter(entries.get, entries):  # a directory has no entry
+        _, _, compressed_bytes, _, offset, _, _, crc = entries[name]
+        index[name] = offset + LOCAL_HEADER_BYTES + len(name.encode()), compressed_bytes, crc
+    anchor_bundle.install(os.path.join(target, "site-packages"), index, [hold(archive_path)])
+    sys.path.append(archive_path)
+
+
 def unpack_once(archive_path: str, root: str, target: str) -> Index:
     """Unpack under a lock, unless another process has done so meanwhile."""
+    if RUNTIME and not hasattr(anchor_bundle, "current"):
+        import_from_archive(archive_path, target)
     import fcntl
 
     import unpacking

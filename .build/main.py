@@ -83,10 +83,26 @@ def load(name):
     return module
 
 
+def start_runtime(name, current):
+    """Continue on a standalone file's own interpreter, whose directory has this name."""
+    if os.path.basename(os.path.dirname(sys.executable or "")) != name:
+        os.execv("/bin/sh", ["sh"] + sys.argv)  # runs header.sh
+    if not is_supported(current):  # header.sh has checked all but the version
+        versions = BUILT_FOR["glibc"] + current["glibc"]
+        needs = "needs glibc %d.%d or later; this is glibc %d.%d" % versions
+        sys.exit("%s %s; use another host, or the container image" % (sys.argv[0], needs))
+    import anchor_runtime
+
+    anchor_runtime.start()
+
+
 def main():
     """Check the interpreter, then run launcher.py."""
+    runtime = BUILT_FOR.get("runtime")
     current = current_platform()
-    if not is_supported(current):
+    if runtime:
+        start_runtime(runtime, current)
+    elif not is_supported(current):
         import search
 
         search.switch_interpreter(current)

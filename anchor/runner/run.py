@@ -11,7 +11,7 @@ import socket
 import subprocess
 import sys
 import threading
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from anchor.client.clock import clock
 from anchor.runner import reaper
@@ -19,7 +19,7 @@ from anchor.runner.command import CommandError
 from anchor.system import interpreter
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from anchor.runner.command import Command
 
@@ -28,9 +28,20 @@ if TYPE_CHECKING:
 _REAPER_SOURCE = interpreter.read_file(reaper.__file__)
 _FLAGS = "-PS" if "PYTHONHOME" in os.environ and not sys.flags.ignore_environment else "-IS"
 _BOOTSTRAP = (
-    "import marshal,sys;s,a=marshal.load(open(int(sys.argv[1]),'rb',closefd=False));"
-    "exec(s);main(*a)"
+    "import marshal,sys;i,s,a=marshal.load(open(int(sys.argv[1]),'rb',closefd=False));"
+    "exec(i,{});exec(s);main(*a)"
 )
+_spawning = threading.Lock()
+
+
+@contextlib.contextmanager
+def _inheritable(descriptors: list[int]) -> Iterator[list[int]]:
+    """Let one reaper inherit these descriptors, unlike all others that Python opens."""
+    with _spawning, contextlib.ExitStack() as stack:
+        for descriptor in descriptors:
+            os.set_inheritable(descriptor, True)
+            stack.callback(os.set_inheritable, descriptor, False)
+        yield descriptors
 
 
 class Run:
@@ -70,27 +81,34 @@ class Run:
             command.grace_seconds, keeps_daemons, inherits_descriptors,
         )  # fmt: skip
 
-        def spawn(channel: int) -> subprocess.Popen[bytes]:
-            os.set_inheritable(channel, inherits_descriptors)  # unlike all else that Python opens
+        def spawn(passed: list[int]) -> subprocess.Popen[bytes]:
+            python, words, environment = interpreter.invocation(_FLAGS)
             return subprocess.Popen(  # noqa: S603 - our own program
-                [interpreter.executable(), _FLAGS, "-c", _BOOTSTRAP, str(channel)],
+                [*words, "-c", _BOOTSTRAP, str(passed[0])],
+                executable=python,
+                env=environment,
                 stdin=None if stdin else subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
                 close_fds=not inherits_descriptors,
-                pass_fds=[] if inherits_descriptors else [channel],
+                pass_fds=[] if inherits_descriptors else passed,
                 # Out of the reach of the terminal and of a kill of our group, or it leaves later.
                 process_group=None if shares_group else 0,
             )
 
         try:
-            self._start(spawn, marshal.dumps((_REAPER_SOURCE, arguments)))
+            self._start(spawn, arguments)
         except OSError as error:
             raise CommandError(command.name, error.strerror) from None
         self._waiter = threading.Thread(target=self._wait, daemon=True, name="run")
         self._waiter.start()
 
-    def _start(self, spawn: Callable[[int], subprocess.Popen[bytes]], program: bytes) -> None:
+    def _start(
+        self, spawn: Callable[[list[int]], subprocess.Popen[bytes]], arguments: tuple[Any, ...]
+    ) -> None:
+        # The reaper needs only the standard library, which a standalone file has in its bundle.
+        bundle = interpreter.bundle_descriptors() if interpreter.is_standalone() else []
+        import_setup = interpreter.import_setup(bundle) if bundle else ""
         self._channel, other_end = socket.socketpair()
         self._replies = self._channel.makefile("rb")
         with contextlib.ExitStack() as on_failure, other_end:
@@ -99,9 +117,10 @@ class Run:
             # Another run, or children from before an ``exec``, must not be taken for this run's.
             self._is_subreaper = not _has_children() and _adopt_orphans(True)
             on_failure.callback(self._stop_adopting)
-            self._reaper = spawn(other_end.fileno())
+            with _inheritable([other_end.fileno(), *bundle]) as passed:
+                self._reaper = spawn(passed)
             other_end.close()
-            self._send(program)
+            self._send(marshal.dumps((import_setup, _REAPER_SOURCE, arguments)))
             self._pid = self._receive() or 0
             if self._pid < 0:
                 self._reaper.wait()

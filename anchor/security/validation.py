@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import os
 import ssl
+import sys
 import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NoReturn
@@ -272,6 +273,7 @@ def reject(path: Path, reason: str) -> NoReturn:
 # quarter of the handshake's cost.
 
 _PEM_HEADER = "-----BEGIN CERTIFICATE-----"
+_MFD_CLOEXEC = 1
 
 
 def preload_chain(
@@ -283,18 +285,30 @@ def preload_chain(
     preloaded, the context still works and only handshakes are slower.
     """
     leaf = certificate.read_text(encoding="ascii", errors="replace")
-    if leaf.count(_PEM_HEADER) != 1 or not hasattr(os, "memfd_create"):
+    if leaf.count(_PEM_HEADER) != 1 or sys.platform != "linux":
         return  # the file already has the chain, or there is no memfd (macOS)
     issuers = _issuers(context, fields)
     if not issuers:
         return
     try:  # OpenSSL loads certificate chains only from files
-        with os.fdopen(os.memfd_create("certificates"), "wb") as file:
+        with os.fdopen(_memory_file(), "wb") as file:
             file.write("\n".join((leaf, *issuers)).encode())
             file.flush()
             context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", key, password=lambda: b"")
     except OSError:  # for example, without /proc
         context.load_cert_chain(certificate, key, password=lambda: b"")
+
+
+def _memory_file() -> int:
+    """Return the descriptor of a new file in memory. Raises OSError."""
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create("certificates")
+    import ctypes  # noqa: PLC0415 - only for a Python that was built for an older glibc
+
+    descriptor: int = ctypes.CDLL(None).memfd_create(b"certificates", _MFD_CLOEXEC)
+    if descriptor < 0:
+        raise OSError("cannot create a file in memory")
+    return descriptor
 
 
 def _issuers(context: ssl.SSLContext, fields: Mapping[str, object]) -> list[str]:

@@ -193,15 +193,16 @@ class ChildProcess:
     def __init__(self, path: Path, line: bytes, niceness: int) -> None:
         priority = min(niceness, PRIORITY)
         inherited = dict(enumerate(interpreter.bundle_descriptors(), start=3))
-        command = [interpreter.executable(), "-I", "-S", "-c", _PRELUDE, str(priority), str(path)]
+        python, command, environment = interpreter.invocation("-I", "-S")
+        command += ["-c", _PRELUDE, str(priority), str(path)]
         command += [str(3 + len(inherited)), interpreter.import_setup(list(inherited))]
         child_stdin, self._input = os.pipe()
         self._output, child_stdout = os.pipe()
         try:
             self._pid: int = get_original("os", "posix_spawn")(
-                command[0],
+                python,
                 command,
-                os.environ,
+                environment,
                 file_actions=[
                     (os.POSIX_SPAWN_DUP2, child_stdin, 0),
                     (os.POSIX_SPAWN_DUP2, child_stdout, 1),

@@ -9,6 +9,7 @@ import os
 import sys
 
 _RESOLVED = os.path.realpath(sys.executable)
+_RUNTIME = sys.modules.get("anchor_runtime")  # of a standalone anchor.pyz
 
 # The first descriptor has the source of anchor.pyz's ``bundle`` module, and its state.
 _INSTALL_BUNDLE = """
@@ -22,12 +23,34 @@ bundle.install(*arguments, archives)
 """
 
 
-def executable() -> str:
-    """Return this process's interpreter, even if a link such as ``python3`` now leads to another.
+def is_standalone() -> bool:
+    """Return whether anchor.pyz has brought this interpreter, which then lies in a cache."""
+    return _RUNTIME is not None
 
-    If it was uninstalled, return its successor. The path is outside any virtual environment.
+
+def invocation(*flags: str) -> tuple[str, list[str], dict[str, str]]:
+    """Return the executable, the first arguments and the environment of a child interpreter.
+
+    It is this process's interpreter, even if a link such as ``python3`` now leads to another, or
+    its successor if it was uninstalled. It is outside any virtual environment. ``flags`` isolate
+    it; a standalone one is always isolated, and has no standard library before ``import_setup``.
     """
-    return _RESOLVED if os.access(_RESOLVED, os.X_OK) else sys.executable
+    if _RUNTIME:
+        return _RUNTIME.child_invocation()  # type: ignore[no-any-return]
+    python = _RESOLVED if os.access(_RESOLVED, os.X_OK) else sys.executable
+    return python, [python, *flags], dict(os.environ)
+
+
+def own_arguments() -> list[str]:
+    """Return the arguments for ``command`` that start this program again."""
+    return sys.argv[:] if _RUNTIME else sys.orig_argv[1:]
+
+
+def command(arguments: list[str]) -> list[str]:
+    """Return the command that starts anchor from its file, which may have been replaced."""
+    if not _RUNTIME:
+        return [sys.executable, *arguments]
+    return arguments if os.access(arguments[0], os.X_OK) else ["/bin/sh", *arguments]
 
 
 def read_file(path: str) -> bytes:
@@ -48,10 +71,11 @@ def files_below(directory: str) -> list[str]:
 def bundle_descriptors() -> list[int]:
     """Return the open files of anchor.pyz that a child must inherit; none in other installations.
 
-    Their numbers are 10 or higher. Raises OSError.
+    Their numbers are 20 or higher. Raises OSError.
     """
     bundle = sys.modules.get("anchor_bundle")
-    return bundle.current.export() if bundle else []
+    libraries = _RUNTIME.descriptors if _RUNTIME else []
+    return [*libraries, *bundle.current.export()] if bundle else []
 
 
 def import_setup(descriptors: list[int]) -> str:
@@ -59,32 +83,37 @@ def import_setup(descriptors: list[int]) -> str:
 
     ``descriptors`` are the child's numbers for ``bundle_descriptors``.
     """
+    if _RUNTIME:
+        count = len(_RUNTIME.descriptors)
+        start = f"import anchor_runtime; anchor_runtime.start_child({descriptors[:count]})"
+        return start + _INSTALL_BUNDLE.format(descriptors[count:])
     if descriptors:
         return _INSTALL_BUNDLE.format(descriptors)
     return f"import sys; sys.path[:] = {list(map(str, sys.path))!a}"
 
 
-def prepare_exec() -> tuple[str, str]:
-    """Return the interpreter and the ``import_setup``, if any, to replace this process with.
+def prepare_exec(*flags: str) -> tuple[str, list[str], dict[str, str], str]:
+    """Return the ``invocation`` and the ``import_setup``, if any, to replace this process with.
 
     Raises OSError.
     """
     if not (descriptors := bundle_descriptors()):
-        return sys.executable, ""  # a restart needs the virtual environment
+        python = sys.executable  # a restart needs the virtual environment
+        return python, [python, *flags], dict(os.environ), ""
     for descriptor in descriptors:
         os.set_inheritable(descriptor, True)
-    return executable(), import_setup(descriptors)
+    return *invocation(*flags), import_setup(descriptors)
 
 
 def unpacking_error(arguments: list[str]) -> str:
     """Let anchor.pyz repair its unpacked files, and return why it cannot start, or "".
 
-    ``arguments`` are those of the interpreter that has started it.
+    ``arguments`` are its ``own_arguments``.
     """
     if "anchor_bundle" not in sys.modules:
         return ""
     import subprocess  # noqa: PLC0415 - rarely needed
 
-    command = [sys.executable, *arguments, "--version"]
-    result = subprocess.run(command, capture_output=True, check=False)  # noqa: S603 - ourselves
+    probe = command([*arguments, "--version"])
+    result = subprocess.run(probe, capture_output=True, check=False)  # noqa: S603 - ourselves
     return result.stderr.decode(errors="replace").strip() if result.returncode else ""

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import ipaddress
 import socket
+import sys
+
+# A Python that was built for old kernels, as that of the standalone file, lacks this name.
+_UNNAMED_OPTIONS = {"TCP_NOTSENT_LOWAT": 25} if sys.platform == "linux" else {}
 
 
 def listen(host: str, port: int, backlog: int) -> socket.socket:
@@ -29,8 +33,8 @@ def enable_keepalive(sock: socket.socket, tcp_options: dict[str, int]) -> None:
     """Make a connection detect a dead host, with those options that the platform has."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in tcp_options.items():
-        if hasattr(socket, name):
-            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+        if option := getattr(socket, name, _UNNAMED_OPTIONS.get(name)):
+            sock.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
 # --------------------------------------------------------------------- loopback

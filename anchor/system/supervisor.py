@@ -10,6 +10,7 @@ does not harm its cluster, but a killed one is lost to it.
 
 from __future__ import annotations
 
+import marshal
 import os
 import sys
 
@@ -72,15 +73,16 @@ def become_supervisor(child: int, on_failure: OnFailure) -> NoReturn:
     script, name = Path(__file__), ""
     with suppress(OSError, ValueError):
         name = Path(_NAME_FILE).read_text().rstrip("\n")
-    path = [*sys.path, str(script.parents[2])]  # An editable installation is not on ``sys.path``.
+    # An editable installation is not on ``sys.path``.
+    path = [*map(str, sys.path), str(script.parents[2])]
     flags = "-I" if sys.flags.isolated else "-P", "-S"
     # The original command is not used, but lets ``ps`` and ``pkill -f`` identify the node.
-    command = [*flags, __file__, str(child), name, *sys.orig_argv]
+    arguments = [__file__, str(child), name, *sys.orig_argv]
     if script.is_file():
         with suppress(OSError, ValueError):
-            python, import_setup = interpreter.prepare_exec()
-            state = pickle.dumps((path, import_setup, pickle.dumps(on_failure))).hex()
-            os.execve(python, [python, *command], {**os.environ, _STATE_VARIABLE: state})  # noqa: S606 - our own file
+            python, command, environment, import_setup = interpreter.prepare_exec(*flags)
+            state = marshal.dumps((path, import_setup, pickle.dumps(on_failure))).hex()
+            os.execve(python, [*command, *arguments], {**environment, _STATE_VARIABLE: state})  # noqa: S606 - our own file
     sys.exit(_supervise(child, on_failure))  # No interpreter could be started, so this one stays.
 
 
@@ -124,12 +126,13 @@ def _describe_exit(child: int, status: int) -> tuple[str, int]:
 
 
 def _call_pickled(message: str, code: int) -> int:
-    import pickle  # noqa: PLC0415 - see above
-
     state = bytes.fromhex(os.environ.pop(_STATE_VARIABLE))
-    sys.path[:], import_setup, function = pickle.loads(state)  # noqa: S301 - written above
+    path, import_setup, function = marshal.loads(state)  # noqa: S302 - written above
     exec(import_setup, {})  # noqa: S102 - as above
+    sys.path[:] = path
     try:
+        import pickle  # noqa: PLC0415 - see above
+
         on_failure: OnFailure = pickle.loads(function)  # noqa: S301 - as above
     except (ImportError, AttributeError, OSError) as error:  # anchor was removed or replaced
         import select  # noqa: PLC0415 - see above

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import ssl
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -14,9 +14,7 @@ from anchor.security.validation import preload_chain
 from tests.security.pki import intermediate_ca
 from tests.tiers import UNSUPPORTED
 
-pytestmark = pytest.mark.skipif(
-    not hasattr(os, "memfd_create"), reason=f"{UNSUPPORTED}no memfd_create"
-)
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason=f"{UNSUPPORTED}no memfd_create")
 
 
 class RecordingContext(ssl.SSLContext):

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from anchor.cli.options.options import NODE_OPTIONS, SETTINGS_FILE, SUPERVISED_VARIABLE
 from anchor.cli.parse.node import COMMON_SETTINGS
 from anchor.settings import Settings
+from anchor.system import interpreter
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -53,7 +54,7 @@ def command_for(name: str) -> list[str]:
     program = Path(name).absolute()
     if program.name == "__main__.py":
         return [sys.executable, "-m", "anchor"]
-    return [str(program)] if os.access(program, os.X_OK) else [sys.executable, str(program)]
+    return [str(program)] if os.access(program, os.X_OK) else interpreter.command([str(program)])
 
 
 def _deployment(plan: RunNode, environ: Mapping[str, str]) -> str:

@@ -34,6 +34,7 @@ from anchor.client import Client, ClientError
 from anchor.client.core.operations.cluster import peers_in
 from anchor.runner.command import describe_exit
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
+from anchor.system import interpreter
 from anchor.system.line_writer import LineWriter
 from anchor.system.supervisor import STOP_SIGNALS
 
@@ -64,7 +65,7 @@ def self_command() -> list[str]:
     program = sys.argv[0]
     if os.path.basename(program) == "__main__.py":  # noqa: PTH119 - argv[0] need not be a path
         return [sys.executable, "-m", "anchor"]
-    return [sys.executable, program]
+    return interpreter.command([program])
 
 
 def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:

@@ -88,7 +88,7 @@ def run(plan: RunNode) -> NoReturn:
         )
         limits = Limits.from_settings(settings)
         log_options = settings.node_id, settings.log_level, settings.log_format
-        arguments = sys.orig_argv[1:]
+        arguments = interpreter.own_arguments()
         on_failure = partial(_on_failure, log_options, directory, manager.variables, arguments)
         application.serve(limits, starter, listener, on_failure, directory, security)
 
@@ -182,7 +182,8 @@ def _restart(manager: ServiceManager, arguments: list[str]) -> NoReturn:
     _wait_until_unpacked(manager, arguments)
     os.environ.update(manager.variables)
     line_writer.drain_stderr()
-    os.execv(sys.executable, [sys.executable, *arguments])  # noqa: S606 - our own command line
+    command = interpreter.command(arguments)
+    os.execv(command[0], command)  # noqa: S606 - our own command line
 
 
 def _wait_until_unpacked(manager: ServiceManager, arguments: list[str]) -> None:
