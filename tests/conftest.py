@@ -8,20 +8,24 @@ import shutil
 import signal
 import sys
 import tempfile
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 from hypothesis import is_hypothesis_test, settings
 
-from anchor.api.auth.audit import AuditLog
-from anchor.node.recorders.slow_requests import SlowLog
 from anchor.system import gc_tuning
 from tests.branch_coverage import is_traced
 from tests.order import long_tests_first
 
 if TYPE_CHECKING:
     from collections.abc import Generator
+
+_HAS_SERVER = find_spec("rocksdict") is not None  # see packaging/test_newest_client.py
+if _HAS_SERVER:
+    from anchor.api.auth.audit import AuditLog
+    from anchor.node.recorders.slow_requests import SlowLog
 
 pytest_plugins = [
     "tests.tiers",
@@ -71,7 +75,7 @@ def long_discovery_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("anchor.client.core.retry.DISCOVERY_TIMEOUT_SECONDS", 60.0)
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture(autouse=_HAS_SERVER)
 def _no_late_summaries() -> Generator[None]:
     """Keep the timers that a test has started from writing into the log of a later test."""
     has_ended = False

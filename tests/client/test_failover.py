@@ -169,6 +169,7 @@ def test_ctrl_c_interrupts_a_waiting_subcommand(subcommand: list[str]) -> None:
 
 @pytest.mark.system
 @pytest.mark.blocking
+@pytest.mark.filterwarnings("ignore:.*is multi-threaded")  # from Python 3.15, fork can raise it
 def test_forked_child_is_not_blocked_by_locks_of_other_threads() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         is_forked, has_written = threading.Event(), threading.Semaphore(0)
