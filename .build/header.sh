@@ -89,7 +89,7 @@ unpack() {
     partial=''
     trap 'rm -f "$partial"' EXIT
     trap 'exit 1' HUP INT TERM
-    [ -d "$runtime" ] || check_space @UNPACKED_BYTES@
+    [ -d "$runtime" ] || check_space @UNPACKED_BYTES@ @UNPACKED_FILES@
     set -- @FILES@
     while [ $# -gt 0 ]; do
         { [ -x "$runtime/$1" ] && has_digest "$runtime/$1" $4; } || extract "$@"
@@ -101,7 +101,7 @@ unpack() {
 }
 
 extract() { # NAME POSITION SIZE DIGEST
-    check_space $3
+    check_space $3 1
     partial=$(mktemp "$root/.partial.XXXXXX") && chmod 755 "$partial" || exit
     "$partial" 2>/dev/null || reject 'mounted noexec' # the file is still an empty script
     tail -c +$2 <"$0" 2>/dev/null | head -c $3 >"$partial" || exit
@@ -114,12 +114,15 @@ has_digest() {
 }
 
 # Filling the disk even for a moment could stop a node that has its data there.
-check_space() { # BYTES
+check_space() { # BYTES FILES
     [ "$(id -u)" = 0 ] && free=%f || free=%a
-    # shellcheck disable=SC2046 # the free blocks, their size, and all blocks
-    set -- $1 $(stat -f -c "$free %S %b" "$root")
-    [ "${4:-0}" = 0 ] || [ $(($2 * $3)) -ge $1 ] ||
-        reject "needs $(($1 / 1000000 + 1)) MB of free space, and has $(($2 * $3 / 1000000)) MB"
+    # shellcheck disable=SC2046 # the free blocks, their size, all blocks, and the free and all inodes
+    set -- $1 $2 $(stat -f -c "$free %S %b %d %c" "$root")
+    [ "${5:-0}" = 0 ] || [ $(($3 * $4)) -ge $1 ] || # some file systems report no size
+        reject "needs $(($1 / 1000000 + 1)) MB of free space, and has $(($3 * $4 / 1000000)) MB"
+    if [ $7 -gt 0 ] && [ $6 -ge 0 ] && [ $6 -lt $2 ]; then
+        reject "needs space for $2 files, and has $6 free inodes"
+    fi
 }
 
 reject() {

@@ -114,13 +114,15 @@ def runtime_name(contents: Files) -> str:
 
 def header(contents: Files, machine: str) -> bytes:
     """Return the shell script with which the archive of these contents starts."""
-    source_bytes = sum(len(contents[name]) for name in contents if name.endswith(".py"))
+    # The launcher adds bytecode and a copy of the archive, of which each is less than half of this.
+    unpacked_bytes = sum(map(len, contents.values()))
     values = {
         "RUNTIME": runtime_name(contents),
         "MACHINE": machine,
         "GLIBC": ".".join(map(str, GLIBC)),
         "LOADER": LOADERS[machine],
-        "UNPACKED_BYTES": str(sum(map(len, contents.values())) + source_bytes),
+        "UNPACKED_BYTES": str(2 * unpacked_bytes),
+        "UNPACKED_FILES": str(2 * len(contents)),
     }
 
     def script(own_bytes: int) -> bytes:

@@ -115,5 +115,8 @@ def unpacking_error(arguments: list[str]) -> str:
     import subprocess  # noqa: PLC0415 - rarely needed
 
     probe = command([*arguments, "--version"])
-    result = subprocess.run(probe, capture_output=True, check=False)  # noqa: S603 - ourselves
+    try:
+        result = subprocess.run(probe, capture_output=True, check=False)  # noqa: S603 - ourselves
+    except OSError as error:  # for example, while a new file is being copied
+        return str(error)
     return result.stderr.decode(errors="replace").strip() if result.returncode else ""

@@ -13,7 +13,7 @@ import pytest
 import build_zipapp
 from anchor import console
 from anchor.cli.usage import manual
-from tests.packaging.built_file import MAX_SIZE_BYTES, ROOT, build
+from tests.packaging.built_file import MAX_SIZE_BYTES, PYTHON, ROOT, build
 from tests.packaging.dockerfile import copy_context
 
 if TYPE_CHECKING:
@@ -53,11 +53,13 @@ def test_a_full_disk_is_reported_without_a_traceback() -> None:
         build_zipapp.run([sys.executable, "-c", full])
 
 
-def test_the_build_is_reproducible(pyz: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("file", "options"), [("pyz", []), ("standalone", ["--standalone"])])
+def test_the_build_is_reproducible(file, options, request, tmp_path) -> None:
     """The second build runs in another directory, on the files that Docker's context has."""
+    pyz = request.getfixturevalue(file)
     elsewhere = tmp_path / "a checkout elsewhere"
     copy_context(ROOT, ROOT / "examples/docker/Dockerfile.dockerignore", elsewhere)
-    build(elsewhere, tmp_path / "again.pyz")
+    build(elsewhere, tmp_path / "again.pyz", PYTHON, *options)
     assert differences(pyz, tmp_path / "again.pyz") == []
     assert pyz.read_bytes() == (tmp_path / "again.pyz").read_bytes()
 

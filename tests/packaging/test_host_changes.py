@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 SECONDS = 120
+with_both_files = pytest.mark.parametrize("host", ["pyz", "standalone"], indirect=True)
 
 
 class Host:
@@ -73,7 +74,8 @@ class Host:
 
 
 @pytest.fixture
-def host(pyz: Path, tmp_path: Path) -> Iterator[Host]:
+def host(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Host]:
+    pyz = request.getfixturevalue(getattr(request, "param", "pyz"))
     with ExitStack() as cleanup:
         cleanup.callback(lambda: print(smoke.logs(tmp_path)))
         yield Host(tmp_path, pyz, cleanup)
@@ -125,6 +127,7 @@ def wait_for_backups(host: Host, node: smoke.Program) -> None:
     eventually("there are two more backups", is_done, SECONDS)
 
 
+@with_both_files
 def test_programs_outlast_their_cache_their_file_and_their_python(host: Host) -> None:
     other = find_python(OTHERS[-1])
     node = start_with_backups(host)
@@ -176,6 +179,7 @@ def test_children_run_on_the_successor_of_a_removed_python(host: Host) -> None:
     wait_for_backups(host, node)
 
 
+@with_both_files
 def test_a_start_repairs_every_kind_of_damage(host: Host) -> None:
     host.start_node()
     intact = host.files()
@@ -197,6 +201,7 @@ def test_a_start_repairs_every_kind_of_damage(host: Host) -> None:
     assert page.exists()
 
 
+@with_both_files
 def test_a_node_that_waits_for_space_restarts_after_the_host_has_changed(host: Host) -> None:
     other = find_python(OTHERS[-1])
     with small_disk(host.directory / "data", "size=100m") as disk:
@@ -214,6 +219,7 @@ def test_a_node_that_waits_for_space_restarts_after_the_host_has_changed(host: H
         eventually("the node has restarted", host.accepts_writes, SECONDS)
 
 
+@with_both_files
 @pytest.mark.parametrize("options", ["size=60m", "size=300m,nr_inodes=100"])
 def test_a_start_without_space_cleans_up_and_gives_advice(host: Host, options: str) -> None:
     host.cache.mkdir()

@@ -1,7 +1,9 @@
 """One built file works on every supported Python, on the oldest glibc and on ARM64."""
 
 import platform
+import re
 import shlex
+import shutil
 import subprocess
 from contextlib import ExitStack
 from functools import partial
@@ -86,6 +88,36 @@ def test_a_file_for_both_architectures_works_on_both(tmp_path, s3):
     (tmp_path / "pyvenv.cfg").write_text(f"home = {prefix}/bin\n")  # finds its standard library
     check_features((*environment, file), tmp_path, s3)
     assert list(tmp_path.glob("cache/*_aarch64-3.11"))
+
+
+# Since Linux 6.7, a user namespace has its own table of emulators. The shell is not emulated, so
+# its `uname` is replaced.
+ON_ARM64 = r"""
+qemu=$1 loader=$2 && shift 2
+mount -t binfmt_misc none /proc/sys/fs/binfmt_misc
+printf %s ":arm:M:18:\xb7\x00::$qemu:P" >/proc/sys/fs/binfmt_misc/register
+mount -t overlay -o "lowerdir=$loader:/usr/lib" none /usr/lib
+exec sh -c 'uname() { echo Linux aarch64; }; . "$0"' "$@"
+"""
+
+
+@on_x86
+@pytest.mark.exclusive
+def test_a_standalone_file_for_arm64_works_there_and_names_its_architecture(tmp_path, s3):
+    if tuple(map(int, re.findall(r"\d+", platform.release())[:2])) < (6, 7):
+        pytest.skip(f"{UNSUPPORTED}binfmt_misc in a user namespace")
+    qemu = debian.require_packages("bookworm", "qemu-user-static") / "usr/bin/qemu-aarch64-static"
+    prefix = require_package("sysroot_linux-aarch64=2.28", platform="linux-aarch64").parent
+    (sysroot,) = prefix.glob("aarch64-*/sysroot")
+    file, loader = tmp_path / "anchor.pyz", tmp_path / "loader"
+    loader.mkdir()
+    shutil.copy(sysroot / "lib64/ld-linux-aarch64.so.1", loader)
+    build(ROOT, file, PYTHON, "--standalone", "--arch", "aarch64")
+    environment = "env", f"SHIV_ROOT={tmp_path}/cache", f"QEMU_LD_PREFIX={sysroot}"
+    here = subprocess.run([*environment, file], capture_output=True, text=True, check=False)
+    assert re.fullmatch(r".* needs Linux aarch64 .* this is Linux x86_64.*--arch.*\n", here.stderr)
+    emulation = "unshare", "--map-root-user", "--mount", "sh", "-ec", ON_ARM64, "sh", qemu, loader
+    back_up_to_s3(*environment, *emulation, file, s3=s3, directory=tmp_path)
 
 
 def test_members_with_different_pythons_form_a_cluster_and_can_change_theirs(pyz, tmp_path):

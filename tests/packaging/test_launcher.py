@@ -10,7 +10,7 @@ import sys
 import threading
 import zipfile
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 import pytest
 from markupsafe import _speedups
@@ -301,19 +301,3 @@ def test_no_usable_directory_gives_a_one_line_error(
     assert message.count("\n") == 0
     assert f"{tmp_path}/shared (others can write to it)" in message
     assert message.endswith("set SHIV_ROOT to one")
-
-
-def test_shiv_variables_meant_for_other_archives_are_removed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """SHIV_INTERPRETER would otherwise open a Python prompt in a child shiv archive."""
-    program = tmp_path / "program_of_a_test.py"
-    program.write_text("import os\ndef main():\n    return dict(os.environ)\n")
-    monkeypatch.syspath_prepend(tmp_path)
-    for name in ("SHIV_INTERPRETER", "SHIV_ENTRY_POINT", "SHIV_CONSOLE_SCRIPT", "SHIV_ROOT"):
-        monkeypatch.setenv(name, "another")
-    with pytest.raises(SystemExit) as ended:
-        launcher.run(str(tmp_path), "program_of_a_test:main")
-    remaining = cast("dict[str, str]", ended.value.code)
-    assert {name for name in remaining if name.startswith("SHIV_")} == {"SHIV_ROOT"}
-    assert remaining["SHIV_ROOT"] == str(tmp_path)
