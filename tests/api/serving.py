@@ -4,7 +4,8 @@
 keys make requests slow or fail: see ``served_store.py``.
 
 ``TEST_USERS`` lists users. Each one's token is its name, and it may read and write the keys with
-that prefix. ``TEST_ADMIN`` is an administrator.
+that prefix. ``TEST_ADMIN`` is an administrator. ``TEST_SERVER_PYTHON`` is the server's interpreter,
+if that of the tests can only run the client.
 """
 
 from __future__ import annotations
@@ -118,12 +119,14 @@ class Server:
 
     def __init__(self, environ: Mapping[str, str] | None = None, **limits: float) -> None:
         self._directory = node_directory()
-        command = [sys.executable, "-m", self.program, json.dumps(limits), self._directory.name]
+        python = os.environ.get("TEST_SERVER_PYTHON", sys.executable)
+        command = [python, "-m", self.program, json.dumps(limits), self._directory.name]
         variables = os.environ | dict(environ or {})
         if self.may_fork and Path.cwd() == ROOT and can_fork(command, variables):
             self.process = fork_with_pipes(command, variables, "r", start_new_session=True)
         else:
-            path = {"PYTHONPATH": os.pathsep.join([str(ROOT), *sys.path])}
+            packages = sys.path if python == sys.executable else []
+            path = {"PYTHONPATH": os.pathsep.join([str(ROOT), *packages])}
             self.process = subprocess.Popen(
                 command,
                 cwd=ROOT,
