@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import os
 import shutil
+import tempfile
 from contextlib import closing, contextmanager, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.conventions.text import counted
@@ -39,7 +41,6 @@ from anchor.system.fsync import sync_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-    from pathlib import Path
 
     from anchor.storage.log.raft_database import WriteCounts
     from anchor.storage.log.sync_mark import SyncMark
@@ -71,6 +72,24 @@ def inspect_raft_database(
                     f"{family!r} family: acknowledged data was lost",
                 )
     return identity
+
+
+def check_live_identity(path: Path, node_id: str) -> None:
+    """Raise a StorageError if a database that may be in use has another ID or a newer format.
+
+    It is read through links, because even a read-only database writes to its directory. An
+    unreadable database passes, since its node may have changed the files meanwhile. Blocking.
+    """
+    try:
+        with tempfile.TemporaryDirectory() as links:
+            for pattern in ("CURRENT", "MANIFEST-*", "*.sst", "*.log"):
+                for file in path.absolute().glob(pattern):
+                    Path(links, file.name).symlink_to(file)
+            with closing(RaftDatabase(Path(links), read_only=True)) as database:
+                identity = read_identity(database)
+    except (OSError, StorageError):
+        return
+    _check_identity(path, identity, node_id)
 
 
 def check_state(raft_path: Path, log: RocksLog, state: RocksState) -> None:

@@ -14,11 +14,14 @@ import shlex
 import shutil
 import subprocess
 import sys
+import tempfile
 import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.cli.serve.preflight import StartError
+from anchor.system import accounts
+from anchor.system.interpreter import is_standalone
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -26,6 +29,8 @@ if TYPE_CHECKING:
 
 # --------------------------------------------------------------------- host
 # Access to this machine: the root check, ``systemctl`` and the service's user account.
+
+STOPPED = frozenset(("inactive", "failed"))  # values of ``state``
 
 _BOOTED = Path("/run/systemd/system")  # sd_booted(3)
 _PYTHON_MINORS = (14, 13, 12, 11)  # as in build_zipapp.py
@@ -44,25 +49,28 @@ def check(subcommand: str) -> None:
         raise StartError(f"{subcommand}: requires root: sudo {shlex.join(sys.argv)}")
 
 
-def interpreter() -> str:
-    """Return a Python that the service can access, by a name that survives upgrades of Python.
+def interpreter() -> list[str]:
+    """Return the Python that the unit must name before the program, if there is such a need.
 
-    That is the system's ``python3`` if it leads to a supported one: anchor.pyz searches the PATH.
+    Without one, the unit survives upgrades of Python, and suits both kinds of file. A plain file
+    starts with the system's ``python3``, and searches the PATH for a supported version.
     """
+    if is_standalone():
+        return []
     current = Path(sys.executable).resolve()
     names = (f"python3.{minor}" for minor in _PYTHON_MINORS)
     installed = [path for name in names if (path := _system_program(name))]
-    if installed and (default := _system_program("python3")):
-        return default
+    if installed and _system_program("python3"):
+        return []
     if is_hidden(current):
         if installed:
-            return installed[0]
+            return installed[:1]
         raise StartError(
             f"install: {current}: the service cannot access this Python; install one from 3.11 to "
-            "3.14 system-wide"
+            "3.14 system-wide, or build the file with --standalone"
         )
     alias = current.with_name("python3")
-    return str(alias if alias.resolve() == current else current)
+    return [str(alias if alias.resolve() == current else current)]
 
 
 def _system_program(name: str) -> str | None:
@@ -77,7 +85,11 @@ def systemctl(*arguments: str) -> None:
 
 def state() -> str:
     """Return the service's ActiveState, such as ``active``, ``activating`` or ``inactive``."""
-    return run("systemctl", "show", "--value", "--property=ActiveState", NAME).strip()
+    return _property("ActiveState")
+
+
+def _property(name: str) -> str:
+    return run("systemctl", "show", "--value", f"--property={name}", NAME).strip()
 
 
 def create_user() -> bool:
@@ -99,24 +111,45 @@ def is_owner(path: Path) -> bool:
         return False
 
 
-def can_read(path: Path) -> bool:
-    """Return whether the service user can read a file."""
-    return _passes_test("-r", path)
+def can_access(path: Path, mode: int) -> bool:
+    """Return ``os.access`` for the service user."""
+    with accounts.acting_as(NAME):
+        return os.access(path, mode)
 
 
-def can_write(path: Path) -> bool:
-    """Return whether the service user can write to a directory."""
-    return _passes_test("-w", path)
+def may_hold_port(port: int) -> bool:
+    """Return whether a port that is in use may be the service's own, judging by its user."""
+    if (current := state()) != "active":
+        return current not in STOPPED
+    uid = Path("/proc", _property("MainPID")).stat().st_uid
+    listener = rf":{port:04X} \S+ 0A \S+ \S+ \S+ +{uid} "  # proc_net(5); 0A is LISTEN
+    return any(re.search(listener, table.read_text()) for table in Path("/proc/net").glob("tcp*"))
 
 
-def _passes_test(option: str, path: Path) -> bool:
-    group = pwd.getpwnam(NAME).pw_gid
-    groups = os.getgrouplist(NAME, group)
-    command = ("test", option, str(path))
-    result = subprocess.run(  # noqa: S603 - a system program
-        command, user=NAME, group=group, extra_groups=groups, check=False, env=_environment()
-    )
-    return result.returncode == 0
+def unpack(program: Path) -> None:
+    """Let a file unpack itself into the service's cache. Raises StartError if it does not run."""
+    if CACHE.is_symlink():  # left by DynamicUser; systemd moves the directory at the next start
+        return
+    CACHE.mkdir(mode=0o700, exist_ok=True)
+    shutil.chown(CACHE, NAME, NAME)
+    with tempfile.TemporaryDirectory(prefix=".anchor-", dir=PROGRAM.parent) as directory:
+        copy = shutil.copyfile(program, Path(directory, PROGRAM.name))  # the cache goes by name
+        for path in (copy, copy.parent):
+            path.chmod(0o755)
+        result = subprocess.run(  # noqa: S603 - ourselves
+            [*interpreter(), str(copy), "--version"],
+            user=NAME,
+            group=NAME,
+            extra_groups=(),
+            cwd="/",
+            env=_environment() | {"CACHE_DIRECTORY": str(CACHE)},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+    if result.returncode:
+        reason = result.stderr.strip().rpartition("\n")[2] or f"exited with {result.returncode}"
+        raise StartError(f"install: the user {NAME} cannot run {program}: {reason}")
 
 
 def remove_user() -> bool:

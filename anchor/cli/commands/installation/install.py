@@ -3,21 +3,28 @@
 It accepts node options and stores them in the service's configuration file. Options that are
 omitted keep their values from that file, or from the file named by ``--config``. A repeated
 ``install`` changes only what differs.
+
+A running node stops only after all checks have passed and the new file is unpacked. If the new node
+exits before it reports readiness, the previous files are put back. No timeout is involved, and a
+node reports readiness without a quorum too, so a slow start or a degraded cluster undoes nothing.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import sys
 import time
 import zipfile
-from contextlib import suppress
+from contextlib import closing
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from anchor.cli.commands.installation import directories
+from anchor.cli.commands.installation.file_changes import FileChanges
 from anchor.cli.options import value_types
 from anchor.cli.options.loader import OptionValue, read_environment, read_flags, unknown_variables
 from anchor.cli.options.options import NODE_OPTIONS, SETTINGS_FILE, Option
@@ -36,18 +43,13 @@ from anchor.cli.serve.systemd import (
     NAME,
     PROGRAM,
     REPLACE_FILE,
-    STATE,
     UNIT,
-    is_hidden,
     quoted_program,
-    tree_without_links,
     unit,
 )
-from anchor.cli.terminal.errors import print_error
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES
 from anchor.security.witness_location import WitnessCredentials
 from anchor.settings import LOCK_FILE, S3_SCHEME, Settings
-from anchor.system.fsync import atomic_write
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Mapping, Sequence
@@ -78,16 +80,15 @@ class RunInstall(LocalPlan):
 
 
 def run(plan: RunInstall) -> int:
-    """Install the service and print each change. Checks raise StartError before any change."""
+    """Install the service and print each change. Raises StartError."""
     systemd.check("install")
     os.umask(0o022)  # the service must be able to enter the directories that are created
-    program, python = _program(), systemd.interpreter()
-    state = systemd.state()
+    program = _program()
     is_unchanged = True
     try:
-        _check(plan, is_stopped=state in {"inactive", "failed"})
+        _check(plan)
         is_new = not (plan.settings.directory / LOCK_FILE).exists()
-        for line in _steps(plan, program, python, is_active=state in {"active", "reloading"}):
+        for line in _steps(plan, program, systemd.state()):
             is_unchanged = False
             print(line, flush=True)
     except OSError as error:
@@ -101,58 +102,97 @@ def run(plan: RunInstall) -> int:
     return 0
 
 
-def _steps(plan: RunInstall, program: Path, python: str, *, is_active: bool) -> Iterator[str]:
+def _steps(plan: RunInstall, program: Path, state: str) -> Iterator[str]:
     """Perform the installation, yielding a message for each step that changed something."""
+    is_active = state in {"active", "reloading"}
     if "\nDynamicUser=yes" in _read_text(UNIT):
         # otherwise its dynamic user would look like an existing account
         systemd.systemctl("stop", NAME)
         is_active = False
+    with closing(FileChanges()) as files:
+        try:
+            yield from _prepare(plan, program)
+            has_changed = yield from _write_files(plan, program, files)
+            systemd.systemctl("daemon-reload")
+            systemd.systemctl("enable", "--quiet", NAME)
+        except BaseException:
+            files.undo()
+            if state not in systemd.STOPPED:  # it still runs, unless it had a dynamic user
+                systemd.systemctl("start", "--no-block", NAME)
+            raise
+        if has_changed or plan.settings.replace or not is_active:
+            if reason := _start(replaces=plan.settings.replace):
+                # The settings of a stopped service may be obsolete, as after a move of its data.
+                if state in systemd.STOPPED or not files.paths:
+                    raise StartError(
+                        f"{NAME}.service failed to start and will keep retrying: {reason}"
+                    )
+                raise StartError(
+                    f"{NAME}.service failed to start: {reason}", _roll_back(files, program)
+                )
+            yield f"{'restarted' if is_active else 'started'} {NAME}.service"
+    _remove_old_builds(program)
+
+
+def _prepare(plan: RunInstall, program: Path) -> Iterator[str]:
+    """Create the user, run the checks that need it, and do what leaves a running node alone."""
     if systemd.create_user():
         yield f"created the user {NAME}"
-    for path in _external_tls_files(plan):  # only now can the operator give the user access
-        if not systemd.can_read(path.absolute()):
+    for path in _external_tls_files(plan):
+        if not systemd.can_access(path.absolute(), os.R_OK):
             raise StartError(
                 f"{path}: the user {NAME} cannot read this file; run chgrp {NAME} and chmod g+r on "
                 "it, check that the user can enter its directory, and install again"
             )
-    if plan.secure is not None and _copy_certificates(plan.secure):
-        yield f"copied the certificates to {CERTIFICATE_DIRECTORY}"
-    yield from _prepare_directories(plan.settings)
-    has_changed = yield from _write_files(plan, program, python)
+    directories.check_contents(plan.settings)
+    yield from directories.prepare(plan.settings)
+    systemd.unpack(program)
+
+
+def _roll_back(files: FileChanges, program: Path) -> str:
+    """Start the service with its previous files, and return a message about the outcome."""
+    is_upgrade = PROGRAM in files.paths
+    systemd.systemctl("stop", NAME)
+    files.undo()
     systemd.systemctl("daemon-reload")
-    systemd.systemctl("enable", "--quiet", NAME)
-    if has_changed or plan.settings.replace or not is_active:
-        _start(replaces=plan.settings.replace)
-        yield f"{'restarted' if is_active else 'started'} {NAME}.service"
-    _remove_old_builds(program)
+    if not (reason := _start()):
+        return "the previous installation was put back, and runs again"
+    if is_upgrade:  # The new version may have raised the data's format, which the old one rejects.
+        files.write(PROGRAM, program.read_bytes(), 0o755)
+        if not _start():
+            return f"the new file runs with the previous settings; the old file failed: {reason}"
+    return f"the previous settings were put back, but fail too; systemd keeps retrying: {reason}"
 
 
-def _write_files(plan: RunInstall, program: Path, python: str) -> Generator[str, None, bool]:
-    """Write the program, its settings and the unit; return whether any of them changed."""
+def _write_files(plan: RunInstall, program: Path, files: FileChanges) -> Generator[str, None, bool]:
+    """Write the service's files; return whether a change needs a restart."""
+    if plan.secure is not None and _copy_certificates(plan.secure, files):
+        yield f"copied the certificates to {CERTIFICATE_DIRECTORY}"
     settings, installed = plan.settings, _read_text(SETTINGS_FILE)
     before = systemd.HEADER if plan.file is None else _read_text(plan.file)
     after = systemd.apply_changes(before, plan.changes)
-    command = f"{quoted_program(python)} {PROGRAM} --config {SETTINGS_FILE}"
-    shared = _external(settings.backup_to, preflight.witness_directory(settings))
+    python = map(quoted_program, systemd.interpreter())
+    command = " ".join((*python, f"{PROGRAM} --config {SETTINGS_FILE}"))
+    shared = directories.external(settings.backup_to, preflight.witness_directory(settings))
     text = unit(
         command,
-        _external(settings.directory.absolute()),
+        directories.external(settings.directory.absolute()),
         (settings.port, settings.http_port),
         shared=shared,
         has_witness=bool(settings.witness),
     )
     has_changed, variables = False, _aws_text(settings)
-    if variables and _write_if_changed(AWS_FILE, variables.encode(errors="surrogateescape"), 0o600):
+    if variables and files.write(AWS_FILE, variables.encode(errors="surrogateescape"), 0o600):
         has_changed = True
         yield f"wrote {AWS_FILE}"
-    if shared and _write_if_changed(MOUNTS_TARGET, systemd.mounts_target(shared).encode(), 0o644):
+    if shared and files.write(MOUNTS_TARGET, systemd.mounts_target(shared).encode(), 0o644):
         yield f"wrote {MOUNTS_TARGET}"
     for path, content, mode in (
         (PROGRAM, program.read_bytes(), 0o755),
         (SETTINGS_FILE, after.encode(errors="surrogateescape"), 0o644),
         (UNIT, text.encode(errors="surrogateescape"), 0o644),
     ):
-        if _write_if_changed(path, content, mode):
+        if files.write(path, content, mode):
             has_changed = True
             yield f"wrote {path}"
     if installed:
@@ -183,7 +223,7 @@ def _aws_text(settings: Settings) -> str:
     return systemd.updated(_read_text(AWS_FILE), os.environ)
 
 
-def _check(plan: RunInstall, *, is_stopped: bool) -> None:
+def _check(plan: RunInstall) -> None:
     """Raise StartError for anything that would keep the service from starting."""
     settings = plan.settings
     preflight.load_credentials(settings)
@@ -194,21 +234,17 @@ def _check(plan: RunInstall, *, is_stopped: bool) -> None:
         hint = f"Put the variables in {AWS_FILE}, or pass them with sudo --preserve-env"
         raise StartError(f"{error}. {hint}") from None
     paths = [("--dir", settings.directory), ("--backup-to", settings.backup_to)]
-    paths.append(("--witness", witness := preflight.witness_directory(settings)))
+    paths.append(("--witness", preflight.witness_directory(settings)))
     for flag, path in (*paths, *(("TLS file", file) for file in _external_tls_files(plan))):
-        if isinstance(path, Path) and is_hidden(path.resolve()):
-            raise StartError(
-                f"{flag} {path}: the service cannot access this path; use one under {STATE}"
-            )
-    if witness is not None and not witness.is_dir():  # the service may not write to its parent
-        raise StartError(
-            f"--witness {witness}: is not a directory; create it on the shared storage, and let "
-            f"the user {NAME} of every node write to it"
-        )
-    _check_directory(settings.directory)
-    if is_stopped:  # otherwise the service itself may hold the ports, even while restarting
-        preflight.check_port_free(settings.host, settings.port, "--port")
-        preflight.check_port_free(settings.host, settings.http_port, "--http-port")
+        if isinstance(path, Path):
+            directories.check_path(flag, path)
+    directories.check_data_directory(settings.directory)
+    for flag, port in (("--port", settings.port), ("--http-port", settings.http_port)):
+        try:
+            preflight.check_port_free(settings.host, port, flag)
+        except preflight.PortInUse:
+            if not systemd.may_hold_port(port):
+                raise
 
 
 def _external_tls_files(plan: RunInstall) -> list[Path]:
@@ -222,73 +258,11 @@ def _external_tls_files(plan: RunInstall) -> list[Path]:
     return [*paths, Path(ca_bundle)] if ca_bundle else paths
 
 
-def _check_directory(directory: Path) -> None:
-    if (directory / LOCK_FILE).exists():
-        return
-    if any(_names_in(directory)):
-        raise StartError(f"--dir {directory}: is not empty and is not a node's data directory")
-    with suppress(OSError, ValueError):
-        installed = systemd.parse_settings(SETTINGS_FILE.read_text())
-        before = Path(str(installed.get("dir", DATA_DIRECTORY)))
-        if (before / LOCK_FILE).exists():
-            raise StartError(
-                f"--dir {directory}: is empty, but the service has data in {before}; stop the "
-                f"service (systemctl stop {NAME}), then move that data there, or aside to start "
-                "without it"
-            )
-
-
-def _names_in(directory: Path) -> Iterator[str]:
-    with suppress(FileNotFoundError):
-        yield from (path.name for path in directory.iterdir() if path.name != "lost+found")
-
-
-def _external(*locations: Path | str | None) -> list[Path]:
-    """Return the locations that are directories outside the service's state directory."""
-    return [path for path in locations if isinstance(path, Path) and not path.is_relative_to(STATE)]
-
-
-def _prepare_directories(settings: Settings) -> Iterator[str]:
-    for directory in filter(Path.exists, (SETTINGS_FILE.parent, CERTIFICATE_DIRECTORY)):
-        if not systemd.can_read(directory):  # it was created under a strict umask
-            directory.chmod(0o755)
-            yield f"made {directory} readable"
-    for directory in _external(settings.directory.absolute()):
-        if _chown_to_service(directory):
-            yield f"changed the owner of {directory} to {NAME}"
-    for directory in _external(settings.backup_to):
-        yield from _prepare_backup_directory(directory)
-
-
-def _prepare_backup_directory(directory: Path) -> Iterator[str]:
-    """Create the directory for the service. An existing one may be shared, and keeps its owner."""
-    if not directory.exists():
-        directory.mkdir(mode=0o700, parents=True)
-        shutil.chown(directory, NAME, NAME)
-        yield f"created {directory}"
-    elif not systemd.can_write(directory):
-        print_error(
-            f"warning: --backup-to {directory}: the user {NAME} cannot write to it, so backups "
-            f"will fail; if only this host uses it, run chown -R {NAME}: on it, and otherwise give "
-            f"it the mode 2770 and a group that {NAME} is in on every host"
-        )
-
-
-def _chown_to_service(directory: Path) -> bool:
-    """Create the data directory and chown it to the service user; return whether that changed."""
-    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    if systemd.is_owner(directory):
-        return False
-    for path in tree_without_links(directory):
-        shutil.chown(path, NAME, NAME)
-    return True
-
-
-def _copy_certificates(directory: Path) -> bool:
+def _copy_certificates(directory: Path, files: FileChanges) -> bool:
     """Copy the certificates, readable only by the service; return whether any changed."""
     CERTIFICATE_DIRECTORY.mkdir(mode=0o755, parents=True, exist_ok=True)
     changed = [
-        _write_if_changed(
+        files.write(
             CERTIFICATE_DIRECTORY / name,
             (directory / name).read_bytes(),
             0o644 if name == CA_FILE else 0o600,
@@ -300,28 +274,13 @@ def _copy_certificates(directory: Path) -> bool:
     return any(changed)
 
 
-def _write_if_changed(path: Path, content: bytes, mode: int, *, owner: str = "root") -> bool:
-    """Write a file atomically unless it already has this content; return whether it changed."""
-    with suppress(OSError):
-        if path.read_bytes() == content:
-            if not mode & 0o077:  # a secret that the operator may have written
-                path.chmod(mode)
-            return False
-    path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-    with atomic_write(path) as file:
-        os.fchmod(file.fileno(), mode)
-        shutil.chown(file.fileno(), owner, owner)
-        file.write(content)
-    return True
-
-
-def _start(*, replaces: bool) -> None:
-    """Start or restart the service. Raises StartError with the last logged error if it fails.
+def _start(*, replaces: bool = False) -> str:
+    """Start or restart the service. Return the last logged error if that fails, and otherwise "".
 
     ``replaces`` sets ``--replace`` for this start only. The unit deletes that setting when the
     service stops, so it does not remain if this process is killed.
     """
-    since = f"--since=@{int(time.time())}"
+    started_at = time.time()
     try:
         systemd.systemctl("unset-environment", _REPLACE_VARIABLE)  # left by an earlier version
         if replaces:
@@ -329,25 +288,28 @@ def _start(*, replaces: bool) -> None:
             REPLACE_FILE.write_text(f"{_REPLACE_VARIABLE}=yes\n")
         systemd.systemctl("restart", NAME)
     except StartError:
-        systemd.run("journalctl", "--sync")
-        command = ("journalctl", "--unit", NAME, since, "--priority", "err", "--lines", "1")
-        reason = (
-            systemd.run(*command, "--output", "cat", "--quiet").strip().removeprefix("anchor: ")
-        )
-        raise StartError(
-            f"{NAME}.service failed to start and will keep retrying: "
-            f"{reason or f'see journalctl -u {NAME}'}"
-        ) from None
+        return _last_error(started_at) or f"see journalctl -u {NAME}"
     finally:
         REPLACE_FILE.unlink(missing_ok=True)
+    return ""
+
+
+def _last_error(since: float) -> str:
+    """Return the service's last error. One from before it has set up logging has no priority."""
+    systemd.run("journalctl", "--sync")
+    query = ("journalctl", f"--identifier={NAME}", f"--since=@{since:.6f}", "--output=cat", "-q")
+    if errors := systemd.run(*query, "--priority=err").splitlines():
+        return errors[-1].removeprefix("anchor: ")
+    return "; ".join(re.findall(r"^anchor: (.*)", systemd.run(*query), re.MULTILINE))
 
 
 def _remove_old_builds(program: Path) -> None:
     """Delete the files that other versions of the program unpacked into the cache."""
     with zipfile.ZipFile(program) as archive:
         build = json.loads(archive.read("environment.json"))["build_id"]
-    for path in CACHE.glob(f"{PROGRAM.name}_*"):
-        if not path.name.startswith(f"{PROGRAM.name}_{build}"):  # then comes the Python version
+    runtime = Path(sys.executable).parent.name  # of a standalone file; it is the same in any cache
+    for path in (*CACHE.glob(f"{PROGRAM.name}_*"), *CACHE.glob("runtime_*")):
+        if path.name != runtime and not path.name.startswith(f"{PROGRAM.name}_{build}"):
             shutil.rmtree(path, ignore_errors=True)
 
 
@@ -432,7 +394,8 @@ Pass the options that you would start the node with. install does the following:
 Data is stored in /var/lib/anchor/data unless you pass --dir.
 
 Run install again to change options, to upgrade to another version of this file,
-or to replace the certificates. Options that you omit keep their values.
+or to replace the certificates. Options that you omit keep their values. If a
+running node does not start again, install puts the previous files back.
 
 Details: {program} help systemd"""
 

@@ -41,18 +41,7 @@ def run(_plan: RunUninstall) -> int:
     settings = {}
     with suppress(OSError, ValueError):
         settings = systemd.parse_settings(SETTINGS_FILE.read_text())
-    if UNIT.exists():
-        systemd.systemctl("disable", "--now", "--quiet", NAME)
-    if MOUNTS_TARGET.exists():
-        systemd.systemctl("stop", MOUNTS_TARGET.name)
-    for path in (UNIT, MOUNTS_TARGET, SETTINGS_FILE, AWS_FILE, PROGRAM):
-        path.unlink(missing_ok=True)
-    for directory in (CERTIFICATE_DIRECTORY, CACHE.resolve()):
-        shutil.rmtree(directory, ignore_errors=True)
-    with suppress(OSError):
-        SETTINGS_FILE.parent.rmdir()  # fails if it contains other files
-    CACHE.unlink(missing_ok=True)  # a symbolic link if the unit used DynamicUser
-    systemd.systemctl("daemon-reload")
+    _remove_service()
     data_directories = [Path(str(settings.get("dir", DATA_DIRECTORY)))]
     shared = [Path(str(settings[name])) for name in ("backup-to", "witness") if name in settings]
     for directory in (STATE, *data_directories):
@@ -75,6 +64,21 @@ def run(_plan: RunUninstall) -> int:
             f"another node: {PROGRAM.name} member remove {node_id}"
         )
     return 0
+
+
+def _remove_service() -> None:
+    if UNIT.exists():
+        systemd.systemctl("disable", "--now", "--quiet", NAME)
+    if MOUNTS_TARGET.exists():
+        systemd.systemctl("stop", MOUNTS_TARGET.name)
+    for path in (UNIT, MOUNTS_TARGET, SETTINGS_FILE, AWS_FILE, PROGRAM):
+        path.unlink(missing_ok=True)
+    for directory in (CERTIFICATE_DIRECTORY, CACHE.resolve()):
+        shutil.rmtree(directory, ignore_errors=True)
+    with suppress(OSError):
+        SETTINGS_FILE.parent.rmdir()  # fails if it contains other files
+    CACHE.unlink(missing_ok=True)  # a symbolic link if the unit used DynamicUser
+    systemd.systemctl("daemon-reload")
 
 
 def _belongs_to_service(directory: Path) -> bool:
