@@ -115,12 +115,12 @@ def _supervise(child: int, on_failure: OnFailure) -> int:
 
 def _describe_exit(child: int, status: int) -> tuple[str, int]:
     """Return the arguments of ``OnFailure`` for the wait status of an unexpected exit."""
-    from signal import Signals  # noqa: PLC0415 - see above
-
     code = os.waitstatus_to_exitcode(status)
     if code > 0:
         return "", code
-    names = {-each.value: each.name for each in Signals}
+    # A standalone file has no ``Signals`` yet. Of two names, the first is the usual one: SIGABRT.
+    known = [name for name in dir(signal) if name.startswith("SIG") and "_" not in name]
+    names = {-getattr(signal, name): name for name in reversed(known)}
     cause = f"was terminated by {names.get(code, -code)}" if code else "exited unexpectedly"
     return f"the node's process {child} {cause}; stopping", 1
 
