@@ -7,10 +7,13 @@ This file must load in Python 3.6 and later, and work in 3.9 and later.
 """
 
 import hashlib
+import json
 import os
 import platform
+import re
 import shutil
 import tempfile
+from functools import lru_cache
 from pathlib import Path
 
 from environments import LOCKS, ROOT, BuildError, create_environment, install, report, start
@@ -22,6 +25,18 @@ SUBDIRS = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
 SPECS = (f"python {VERSION}.* *_cp{VERSION.replace('.', '')}", "libstdcxx")
 # Dependencies that neither anchor nor its tests load.
 UNUSED = ("_openmp_mutex", "ld_impl_", "libgomp", "python_abi", "tk", "tzdata")
+
+# The packages contain paths below the directory in which they were built. These lead to the host's
+# files instead, and all others to a directory that cannot exist. That includes openssl.cnf: the
+# host's may have options and modules for another OpenSSL.
+HOST_PATHS = {
+    b"/ssl/certs": b"/etc/ssl/certs",
+    b"/share/terminfo": b"/etc/terminfo:/lib/terminfo:/usr/share/terminfo",
+    b"/share/zoneinfo": b"/usr/share/zoneinfo",
+}
+NOWHERE = b"/proc/none"
+# conda-forge's ncurses looks for 78/xterm, but Linux distributions have x/xterm.
+TERMINFO_FORMATS = b"%s/./%02x/%s\0", b"%s/././%c/%s\0"
 
 
 def fetch(machine: str) -> "dict[str, Path]":
@@ -45,15 +60,42 @@ def fetch(machine: str) -> "dict[str, Path]":
 def interpreter() -> Path:
     """Merge this machine's packages into one prefix, and return the path of its interpreter."""
     machine = platform.machine()
-    prefix = cache_directory() / f"{machine}-{hashlib.sha256(LOCK.read_bytes()).hexdigest()[:12]}"
+    digest = hashlib.sha256(LOCK.read_bytes() + Path(__file__).read_bytes()).hexdigest()
+    prefix = cache_directory() / f"{machine}-{digest[:12]}"
     if not prefix.exists():
         packages = fetch(machine)
         with tempfile.TemporaryDirectory(prefix="partial-", dir=prefix.parent) as work:
             merged, metadata = Path(work, "prefix"), shutil.ignore_patterns("info")
             for package in packages.values():
                 shutil.copytree(package, merged, symlinks=True, ignore=metadata, dirs_exist_ok=True)
+                for name in placeholders(package):
+                    (merged / name).write_bytes(relocated(package, (package / name).read_bytes()))
             publish(merged, prefix)
     return prefix / "bin" / f"python{VERSION}"
+
+
+def relocated(package: Path, content: bytes) -> bytes:
+    """Return a package's file with the paths of its build replaced; see :data:`HOST_PATHS`."""
+    is_binary = content.startswith(b"\x7fELF")
+
+    def relocate(match: "re.Match[bytes]") -> bytes:
+        text, prefix = match[0], match[1]
+        for path, host_path in HOST_PATHS.items():
+            text = text.replace(prefix + path, host_path)
+        text = text.replace(prefix, NOWHERE)
+        return text.ljust(len(match[0]), b"\0") if is_binary else text
+
+    for prefix in sorted(set(placeholders(package).values()), reverse=True):
+        content = re.sub(b"(%s)[^\0]*" % re.escape(prefix), relocate, content)
+    return content.replace(*TERMINFO_FORMATS)
+
+
+@lru_cache(maxsize=None)  # noqa: UP033 - Python 3.6 has no functools.cache
+def placeholders(package: Path) -> "dict[str, bytes]":
+    """Return, by file, the text that conda would replace with the installation's directory."""
+    files = json.loads((package / "info" / "paths.json").read_bytes())["paths"]
+    key = "prefix_placeholder"
+    return {file["_path"]: file[key].encode() for file in files if file.get(key)}
 
 
 def cache_directory() -> Path:
