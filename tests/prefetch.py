@@ -27,6 +27,8 @@ STEPS = {
     "SeaweedFS": seaweedfs.program,
     "MinIO": minio.program,
     "another Python": partial(interpreters.find_python, interpreters.OTHERS[-1]),
+    "Python 3.9": partial(interpreters.find_python, "3.9"),
+    "the newest Python": partial(interpreters.find_python, interpreters.TOO_NEW),
     "Lua": unpack_lua,
     "age": age_program,
     "Chromium": chromium.unpack,

@@ -1,4 +1,4 @@
-"""Finds the supported versions of Python."""
+"""Finds other versions of Python."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from pathlib import Path
 from tests.conda import require_package
 
 SUPPORTED = ("3.11", "3.12", "3.13", "3.14")
+TOO_NEW = "3.15"  # for the server, but not for the client
 RUNNING = f"3.{sys.version_info.minor}"  # the other tests cover this one
 OTHERS = [each for each in SUPPORTED if each != RUNNING]
 
@@ -27,7 +28,3 @@ def find_python(version: str) -> Path:
         if done.returncode == 0:
             return Path(done.stdout.strip())
     return require_package(f"python={version}") / name
-
-
-if __name__ == "__main__":  # for .ci/run
-    print(find_python(SUPPORTED[-1]))

@@ -1,9 +1,9 @@
-"""Every supported Python builds the same file, and others get a one-line error."""
+"""Every supported Python builds the same file, and other platforms get a one-line error."""
 
 from __future__ import annotations
 
+import os
 import platform
-import subprocess
 import sys
 import tomllib
 import zipfile
@@ -18,8 +18,6 @@ from tests.packaging.interpreters import OTHERS, find_python
 if TYPE_CHECKING:
     from pathlib import Path
 
-OLD = ("3.6", "3.7", "3.8", "3.9", "3.10")
-
 
 @pytest.mark.long
 def test_another_python_builds_the_same_contents(pyz: Path, tmp_path: Path) -> None:
@@ -31,46 +29,46 @@ def test_another_python_builds_the_same_contents(pyz: Path, tmp_path: Path) -> N
     assert contents(tmp_path / "anchor.pyz") == contents(pyz)
 
 
-@pytest.mark.parametrize("version", OLD)
-@pytest.mark.parametrize("program", [["build_zipapp.py"], ["-m", "tests"]])
-def test_an_old_python_gets_a_one_line_error(version: str, program: list[str]) -> None:
-    """The version check must run even though the interpreter cannot parse newer syntax."""
-    command = [str(find_python(version)), *program]
-    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert result.returncode == 1
-    assert result.stderr.count("\n") == 1
-    assert f"needs {build_zipapp.SUPPORTED}; this is CPython {version}." in result.stderr
+@pytest.fixture
+def _no_other_python(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    for name in ("PATH", "PYENV_ROOT", "UV_PYTHON_INSTALL_DIR"):
+        monkeypatch.setenv(name, str(tmp_path))
+    monkeypatch.delattr(os, "execv")  # a wrong choice must not replace pytest
 
 
+@pytest.mark.usefixtures("_no_other_python")
 @pytest.mark.parametrize(
-    ("module", "name", "value"),
+    ("module", "changes", "message"),
     [
-        (sys, "version_info", (3, 15, 0, "final", 0)),
-        (sys, "abiflags", "t"),
-        (sys, "maxsize", 2**31 - 1),
-        (sys, "platform", "win32"),
-        (sys.implementation, "name", "pypy"),
-        (platform, "machine", lambda: "riscv64"),
-        (platform, "libc_ver", lambda: ("", "")),  # musl
-        (platform, "libc_ver", lambda: ("glibc", "2.17")),
+        (sys, {"abiflags": "t"}, "free-threaded CPython .*; install python3.14"),
+        (sys, {"maxsize": 2**31 - 1}, "32-bit CPython"),
+        (sys, {"platform": "win32"}, "on win32 .*; use another machine"),
+        (sys, {"platform": "darwin", "version_info": (3, 15)}, "on darwin .*; install python3.14"),
+        (sys.implementation, {"name": "pypy"}, "; install python3.14"),
+        (platform, {"machine": lambda: "riscv64"}, "on linux riscv64"),
+        (os, {"confstr": lambda _: None}, "with musl .*; use another machine"),
+        (os, {"confstr": lambda _: "glibc 2.17"}, "with glibc 2.17; use another machine"),
     ],
 )
 def test_unsupported_platforms_are_rejected_before_pip_runs(
-    monkeypatch: pytest.MonkeyPatch, module: object, name: str, value: object
+    module: object, changes: dict[str, object], message: str
 ) -> None:
-    build_zipapp.check_interpreter()
-    monkeypatch.setattr(module, name, value)
-    with pytest.raises(build_zipapp.BuildError, match=r"^needs CPython .*; this is "):
-        build_zipapp.check_interpreter()
+    build_zipapp.switch_if_needed([])
+    with pytest.MonkeyPatch.context() as patch:
+        for name, value in changes.items():
+            patch.setattr(module, name, value)
+        with pytest.raises(build_zipapp.BuildError, match=f"^needs CPython .*this is .*{message}"):
+            build_zipapp.switch_if_needed([])
 
 
+@pytest.mark.usefixtures("_no_other_python")
 def test_a_python_without_ensurepip_gets_an_installation_hint(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Debian's Python lacks it until python3-venv is installed."""
     monkeypatch.setitem(sys.modules, "ensurepip", None)
     with pytest.raises(build_zipapp.BuildError, match="apt install python3-venv"):
-        build_zipapp.check_interpreter()
+        build_zipapp.switch_if_needed([])
 
 
 def test_pyproject_requires_the_same_python_versions() -> None:

@@ -40,10 +40,11 @@ def test_every_dependency_is_locked_at_a_declared_version() -> None:
     patroni = {re.sub(r"\[.*\]", "", each) for each in PROJECT["dependency-groups"]["patroni"]}
     assert patroni <= pins("patroni")
     assert set(PROJECT["dependency-groups"]["tla"]) <= pins("tla")
+    assert set(PROJECT["dependency-groups"]["conda"]) <= pins("conda")
 
 
 def test_the_tests_use_the_bundled_dependency_versions() -> None:
-    assert pins("runtime") | pins("tests") <= pins("development")
+    assert pins("runtime") | pins("tests") | pins("client") <= pins("development")
 
 
 def test_locks_that_are_installed_concurrently_share_no_package() -> None:
@@ -64,6 +65,12 @@ def test_every_locked_package_has_hashes(lock: str) -> None:
 def test_locks_name_no_registry_and_no_path(lock: str) -> None:
     """The package source is left to pip's own configuration."""
     assert not re.search(r"://|--index|--find-links|--trusted|\s/", LOCKS[lock])
+
+
+def test_cpython_is_pinned_by_hash_and_file_name_for_both_architectures() -> None:
+    lock = (ROOT / ".build" / "cpython.sha256").read_text()
+    assert re.fullmatch(r"([0-9a-f]{64}  [\w-]+/[\w.+-]+\n)+", lock)
+    assert re.findall(r"(\S+)/python-3\.14\..*_cp314\.", lock) == ["linux-64", "linux-aarch64"]
 
 
 def test_the_program_version_matches_pyproject() -> None:

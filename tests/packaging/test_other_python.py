@@ -72,3 +72,4 @@ def test_without_the_right_interpreter_it_is_named(other, start, tmp_path, line)
     result = start(other, "--version")
     assert (result.returncode, result.stdout, result.stderr.count("\n")) == (1, "", 1)
     assert "; found no such Python: install one" in result.stderr
+    assert "build_zipapp.py --standalone" in result.stderr

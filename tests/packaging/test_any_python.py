@@ -1,0 +1,106 @@
+"""The README's commands on a machine whose ``python3`` is too old or too new."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+
+from build_zipapp import cpython
+from tests.packaging.built_file import PYTHON, ROOT
+from tests.packaging.interpreters import TOO_NEW, find_python
+
+SOME_TESTS = "-m", "tests", "--default", "-n0", "tests/client/ticks"  # these need time zones
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Run a Python that can find others only in the directories ``1``, ``2`` and ``3``."""
+
+    def run(version, *arguments, cwd=ROOT, **variables):
+        environment = {k: v for k, v in os.environ.items() if not k.startswith("PYTEST_")}
+        environment |= dict.fromkeys(["PYENV_ROOT", "UV_PYTHON_INSTALL_DIR"], str(tmp_path))
+        environment |= {"PATH": f"{tmp_path}/1:{tmp_path}/2:{tmp_path}/3", **variables}
+        command = [find_python(version), *arguments]
+        return subprocess.run(
+            command, cwd=cwd, env=environment, capture_output=True, text=True, check=False
+        )
+
+    return run
+
+
+def test_the_search_passes_over_a_failing_shim_and_a_python_without_venv(run, tmp_path):
+    hide_venv = "import sys; sys.modules['ensurepip'] = None; sys.executable = '/bin/false'"
+    lines = "exit 127", f'exec {PYTHON} -c "{hide_venv}$4" "$5"', f'exec {PYTHON} "$@"'
+    for number, line in enumerate(lines, 1):
+        program = tmp_path / str(number) / PYTHON.name
+        program.parent.mkdir()
+        program.write_text(f"#!/bin/sh\n{line}\n")
+        program.chmod(0o755)
+    result = run(TOO_NEW, "-m", "tests", "--environment")
+    assert result.returncode == 0, result.stderr
+    assert f"; using {PYTHON}\n" in result.stderr
+    assert PYTHON.samefile(result.stdout.strip())
+
+
+def test_without_a_supported_python_the_tests_run_on_the_pinned_one(run):
+    result = run(TOO_NEW, *SOME_TESTS)
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "; using the pinned CPython 3.14\n" in result.stderr
+    assert "-- Python 3.14." in result.stdout
+
+
+def test_the_pinned_python_finds_the_hosts_terminal_descriptions():
+    command = [cpython.interpreter(), "-c", "import curses; curses.setupterm('xterm')"]
+    assert subprocess.call(command, env={}) == 0
+
+
+@pytest.mark.extended
+@pytest.mark.long
+def test_without_a_supported_python_the_build_is_standalone(run, tmp_path):
+    file = tmp_path / "anchor.pyz"
+    result = run("3.9", "build_zipapp.py", "--output", file)
+    assert result.returncode == 0, result.stderr
+    assert "; using the pinned CPython 3.14 and --standalone\n" in result.stderr
+    assert file.read_bytes().startswith(b"#!/bin/sh\n")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("version", ["3.6", "3.8"])
+@pytest.mark.parametrize("program", [["build_zipapp.py"], ["-m", "tests"]])
+def test_a_python_that_is_too_old_to_fetch_another_gets_a_one_line_error(run, version, program):
+    result = run(version, *program)
+    assert (result.returncode, result.stderr.count("\n")) == (1, 1)
+    assert f"; this is CPython {version}." in result.stderr
+    assert result.stderr.endswith("; install python3.14\n")
+
+
+@pytest.mark.parametrize(
+    ("version", "status", "problem"),
+    [("3.9", 200, ", not the pinned "), (TOO_NEW, 404, ": cannot download linux-")],
+)
+def test_a_wrong_or_missing_package_is_reported_and_not_cached(
+    run, tmp_path, version, status, problem
+):
+    class Mirror(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response(status)
+            self.end_headers()
+            self.wfile.write(b"not a package")
+
+    shutil.copytree(ROOT / ".build", tmp_path / ".build")
+    shutil.copy(ROOT / "build_zipapp.py", tmp_path)
+    with HTTPServer(("127.0.0.1", 0), Mirror) as mirror:
+        threading.Thread(target=mirror.serve_forever).start()
+        try:
+            url = f"http://127.0.0.1:{mirror.server_port}/mirror"
+            result = run(version, "build_zipapp.py", cwd=tmp_path, CONDA_FORGE_URL=url)
+        finally:
+            mirror.shutdown()
+    assert result.returncode == 1
+    assert problem in result.stderr.splitlines()[-1]
+    assert list((tmp_path / ".cache" / "cpython").iterdir()) == []
