@@ -70,6 +70,7 @@ def test_security(page, shell, past):
 
 
 def test_backups(page, shell, past, admin):
+    page.omit("Restoring and recovering under systemd")  # tests/packaging runs it
     page.run("snapshot save")
     assert re.search(rf"KEYS +{len(admin.keys().entries)}\n", page.run("info all.backup"))
     assert "All of it was verified." in page.run("info /mnt/backups")

@@ -18,10 +18,9 @@ from anchor.cli.serve import systemd
 from anchor.cli.serve.preflight import StartError
 from anchor.cli.serve.systemd import AWS_FILE, DATA_DIRECTORY, NAME, STATE, UNIT
 from anchor.cli.terminal.errors import describe_file_error, print_error, print_note
-from anchor.node.witness.stores.directory import check_mounted
-from anchor.node.witness.stores.interface import WitnessError
 from anchor.settings import LOCK_FILE
 from anchor.system import accounts
+from anchor.system.mounts import check_mounted
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -144,13 +143,13 @@ def _prepare_directory(service: _Service) -> None:
             path.mkdir(mode=0o700, exist_ok=True)
             if all(entry.name == "lost+found" for entry in path.iterdir()):
                 os.lchown(path, user.pw_uid, user.pw_gid)  # a link could lead anywhere
-    except WitnessError as error:
-        raise StartError(str(error)) from None
-    except OSError as error:
+    except PermissionError as error:
         raise StartError(
             f"{describe_file_error(error)}; {directory} must be a directory that the user "
             f"{user.pw_name} (ID {user.pw_uid}) can write to"
         ) from None
+    except OSError as error:
+        raise StartError(describe_file_error(error)) from None
 
 
 def _check_target(service: _Service, directory: Path, location: Path) -> None:
