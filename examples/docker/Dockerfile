@@ -4,10 +4,10 @@
 #   python3 build_zipapp.py && docker build -t anchor examples/docker
 #   docker build -t anchor -f examples/docker/Dockerfile .
 #
-# The first uses the built file and needs the network only for the base image. The second builds the
-# file inside Docker and needs nothing else on this machine. --build-arg PYTHON=3.13 selects another
-# Python.
+# Both build the standalone file inside Docker, which needs PyPI and conda-forge. After
+# `python3 build_zipapp.py --standalone`, the first uses that file, and fetches only the base image.
 
+# This Python only runs the build. The image has that of the standalone file.
 ARG PYTHON=3.11
 FROM python:${PYTHON}-slim AS build
 # A package index to use instead of PyPI.

@@ -17,7 +17,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python3 -m tests.kubernetes", description=__doc__)
     parser.add_argument("scenarios", metavar="SCENARIO", nargs="*", help="run only these")
     parser.add_argument("--render", metavar="DIR", help="only write the plain manifests there")
-    parser.add_argument("--file", type=Path, help="the anchor.pyz to run; default: build one")
+    parser.add_argument("--file", type=Path, help="the standalone file to run; default: build one")
     arguments = parser.parse_args()
     try:
         python = environment()
@@ -44,7 +44,7 @@ def main() -> int:
         print(*problems, sep="\n", file=sys.stderr)
         return 1
     if arguments.file is None:
-        subprocess.run([sys.executable, "build_zipapp.py"], cwd=ROOT, check=True)
+        subprocess.run([sys.executable, "build_zipapp.py", "--standalone"], cwd=ROOT, check=True)
     return 1 if running.run(arguments.scenarios, arguments.file) else 0
 
 

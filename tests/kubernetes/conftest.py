@@ -1,5 +1,5 @@
-"""Shares the ``anchor.pyz`` that the packaging tests build."""
+"""Shares the standalone ``anchor.pyz`` that the packaging tests build."""
 
-from tests.packaging.built_file import pyz
+from tests.packaging.built_file import standalone
 
-__all__ = ["pyz"]
+__all__ = ["standalone"]

@@ -47,7 +47,7 @@ def why_unavailable() -> str | None:
 def run(names: Iterable[str] = (), file: Path | None = None) -> int:
     """Run the named scenarios (default: all except ``short``) and return the failure count.
 
-    Prints one line per scenario. ``file`` is the ``anchor.pyz`` under test. Raises
+    Prints one line per scenario. ``file`` is the standalone file under test. Raises
     :exc:`tests.debian.NotFoundError` if a required package is unavailable.
     """
     file = file or ROOT / "anchor.pyz"

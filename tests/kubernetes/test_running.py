@@ -17,10 +17,10 @@ WITNESSES = list(witnesses.BY_KIND)
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["short", *WITNESSES])
-def test_clients_stay_consistent_while_pods_are_replaced(name: str, pyz: Path) -> None:
+def test_clients_stay_consistent_while_pods_are_replaced(name: str, standalone: Path) -> None:
     try:
         reason = running.why_unavailable()
-        failed = 0 if reason else running.run([name], pyz)
+        failed = 0 if reason else running.run([name], standalone)
     except NotFoundError as error:
         reason, failed = str(error), 0
     if reason:

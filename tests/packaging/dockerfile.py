@@ -1,4 +1,4 @@
-"""Executes a Dockerfile without Docker, offline and as root. Supports only what ours uses."""
+"""Executes a Dockerfile without Docker, as root. Supports only what ours uses."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
     from pathlib import Path
+
+CA_STORE = "/etc/ssl/certs/ca-certificates.crt"
 
 
 @dataclass(frozen=True)
@@ -30,11 +32,17 @@ class Image:
 
 
 def build_image(
-    context: Path, bases: Mapping[str, Path], arguments: Mapping[str, str], work_directory: Path
+    context: Path,
+    bases: Mapping[str, Path],
+    arguments: Mapping[str, str],
+    work_directory: Path,
+    *,
+    is_online: bool,
 ) -> Image:
     """Execute the Dockerfile in ``context`` and return the last stage.
 
-    ``bases`` maps base image names to their roots. ``work_directory`` must be empty.
+    ``bases`` maps base image names to their roots. ``work_directory`` must be empty. Without
+    ``is_online``, the steps have no network.
     """
     visible_context = work_directory / "context"
     copy_context(context, context / "Dockerfile.dockerignore", visible_context)
@@ -62,14 +70,24 @@ def build_image(
             directory.mkdir(parents=True, exist_ok=True)
             run("cp", "--archive", f"{origin / source.strip('/')}/.", directory)
         elif instruction == "RUN":
-            processes = image.root / "proc"
-            processes.mkdir(exist_ok=True)
-            unshare = ("unshare", "--net", "--pid", "--fork", f"--mount-proc={processes}")
-            inside = f"cd {image.directory} && {rest}"
-            run(*unshare, "chroot", image.root, "/bin/sh", "-c", inside)
+            run_inside(image, rest, is_online=is_online)
         else:
             image = configured(image, instruction, rest)
     return image
+
+
+def run_inside(image: Image, script: str, *, is_online: bool) -> None:
+    """Execute a RUN instruction. Online, it resolves names and trusts CAs as this machine does."""
+    processes = image.root / "proc"
+    processes.mkdir(exist_ok=True)
+    command = ["unshare", "--pid", "--fork", f"--mount-proc={processes}"]
+    if is_online:
+        for path in ("/etc/hosts", "/etc/resolv.conf", CA_STORE):
+            shutil.copy(path, f"{image.root}{path}")
+        command += ["env", f"SSL_CERT_FILE={CA_STORE}", f"PIP_CERT={CA_STORE}"]
+    else:
+        command += ["--net"]
+    run(*command, "chroot", image.root, "/bin/sh", "-c", f"cd {image.directory} && {script}")
 
 
 def steps(dockerfile: Path) -> Iterator[tuple[str, str]]:

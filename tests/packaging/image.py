@@ -4,7 +4,8 @@
 ``python:…-slim``. :mod:`tests.packaging.containers` runs the result. Both need root and a
 Debian-based system.
 
-``python -m tests.packaging.image [FILE]`` prints the image's size and start-up time.
+``python -m tests.packaging.image [FILE]`` prints the image's size and start-up time. FILE is a
+standalone file.
 """
 
 from __future__ import annotations
@@ -32,21 +33,25 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 CONTEXT = ROOT / "examples/docker"
 CACHE = ROOT / ".cache/images"
 CACHE_SECONDS = 24 * 3600
+BUILT = {".pyz", ".tar"}  # what build_zipapp.py puts into the context
 STARTS = 5
 
 PYTHON = f"3.{sys.version_info.minor}"
 # The Debian releases that have a supported Python.
 SUITES = {"3.11": "bookworm", "3.13": "trixie"}
 # The packages of python:…-slim that the Dockerfile needs besides Python.
-PACKAGES = "ca-certificates,dash,bash,coreutils,findutils,libc-bin,libstdc++6,ncurses-base,tzdata"
+PACKAGES = (
+    "ca-certificates,dash,coreutils,findutils,grep,gzip,libc-bin,libstdc++6,ncurses-base,sed,tar,"
+    "tzdata,util-linux"
+)
 
 
 def image_of(file: Path) -> Image:
-    """Return the image for this ``anchor.pyz``, building it unless it is cached.
+    """Return the image for a standalone ``anchor.pyz``, building it unless it is cached.
 
     Raises :exc:`tests.debian.NotFoundError` if it cannot be built on this machine.
     """
-    sources = [path for path in CONTEXT.iterdir() if path.suffix != ".pyz"]
+    sources = [path for path in CONTEXT.iterdir() if path.is_file() and path.suffix not in BUILT]
     inputs = [file, *sorted(sources), Path(__file__), Path(dockerfile.__file__)]
     digests = [hashlib.sha256(path.read_bytes()).digest() for path in inputs]
     directory = CACHE / hashlib.sha256(b"".join(digests)).hexdigest()[:12]
@@ -65,13 +70,15 @@ def image_of(file: Path) -> Image:
     return Image(**{**made, "root": directory / "root"})
 
 
-def make(context: Path, root: Path) -> Image:
+def make(context: Path, root: Path, *, is_online: bool = False) -> Image:
     """Build a context like ``docker build``, for the running Python version."""
     bases = {f"python:{PYTHON}-slim": python_slim()}
     CACHE.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(dir=CACHE) as work_directory:
-        image = dockerfile.build_image(context, bases, {"PYTHON": PYTHON}, Path(work_directory))
-        return replace(image, root=image.root.rename(root))
+        image = dockerfile.build_image(
+            context, bases, {"PYTHON": PYTHON}, Path(work_directory), is_online=is_online
+        )
+        return replace(image, root=Path(shutil.move(image.root, root)))
 
 
 def evict_old_images() -> None:
@@ -93,7 +100,7 @@ def python_slim() -> Path:
         if not root.exists():
             partial_root = root.with_suffix(".half")
             shutil.rmtree(partial_root, ignore_errors=True)
-            options = "--variant=extract", f"--include=python{PYTHON},{PACKAGES}"
+            options = "--variant=extract", f"--include=python{PYTHON}-venv,{PACKAGES}"
             debian.bootstrap(suite, partial_root, *options)
             move_python_to_usr_local(partial_root)
             bundle_ca_certificates(partial_root)

@@ -13,6 +13,7 @@ import pytest
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunNode
 from anchor.client.ticks.protocol import Record
+from build_zipapp import fill_context
 from tests import debian
 from tests.packaging.containers import OFFLINE, RunningContainer
 from tests.packaging.dockerfile import StepError, steps, variables
@@ -21,8 +22,7 @@ from tests.waiting import eventually
 
 # A module that no test loads could still need a library that the image lacks.
 IMPORT_ALL = """
-import importlib, pkgutil, sys
-sys.path.append("/usr/local/lib/anchor")
+import importlib, pkgutil
 import anchor
 for module in pkgutil.walk_packages(anchor.__path__, "anchor."):
     if module.name not in ("anchor.__main__", "anchor.testing.plugin"):  # only pytest loads it
@@ -45,10 +45,10 @@ def root_without_docker() -> None:
 
 @pytest.mark.long
 @pytest.mark.usefixtures("_root")
-def test_the_default_command_starts_a_working_node(pyz: Path) -> None:
+def test_the_default_command_starts_a_working_node(standalone: Path) -> None:
     """The container is offline and unprivileged, and can write only to its volume."""
-    image = image_of(pyz)
-    assert size_bytes(image) < 130_000_000
+    image = image_of(standalone)
+    assert size_bytes(image) < 140_000_000
     with RunningContainer(image, *OFFLINE) as container:
 
         def output_of(*command: str) -> str:
@@ -61,13 +61,25 @@ def test_the_default_command_starts_a_working_node(pyz: Path) -> None:
         output_of("anchor", "put", "greeting", "hello")
         assert output_of("anchor", "get", "greeting") == "hello"
         output_of("python3", "-c", IMPORT_ALL)
-        certificates = "print(open('/etc/ssl/certs/ca-certificates.crt').read())"
-        assert "BEGIN CERTIFICATE" in output_of("python3", "-c", certificates)
+        output_of("python3", "-c", "import curses, urllib.request; curses.setupterm('xterm')")
+        certificates = "import ssl; print(len(ssl.create_default_context().get_ca_certs()))"
+        assert int(output_of("python3", "-c", certificates)) > 0
         cron = ("anchor", "cron", "job", "* * * * *", "--timezone=Asia/Kathmandu", "--")
         output_of("anchor", "put", "job.ticks", Record(0, "earlier", "", ((0, 0),)).encode())
         assert container.execute(*cron, "python3", "-c", RUN_ONCE).stdout.endswith(":00+05:45\n")
         assert "Read-only" in container.execute("python3", "-c", "open('/etc/new', 'w')").stderr
         assert container.stop() == 0
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("_root")
+def test_the_image_can_be_built_after_a_plain_build(tmp_path: Path) -> None:
+    context = shutil.copytree(CONTEXT, tmp_path / "context")
+    (context / "anchor.pyz").write_text("#!/bin/sh\necho an earlier build; exit 1\n")
+    fill_context(context, None)
+    image = make(context, tmp_path / "root", is_online=True)
+    with RunningContainer(image, *OFFLINE) as container:
+        eventually("it is healthy", lambda: container.execute(*image.health).returncode == 0)
 
 
 @pytest.mark.usefixtures("_root")
