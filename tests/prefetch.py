@@ -18,7 +18,7 @@ from tests.etcd import servers
 from tests.etcd.clients.programs import go_program
 from tests.etcd.control_plane import kubeadm
 from tests.etcd.gateway.lua import unpack_lua
-from tests.packaging import interpreters
+from tests.packaging import bare_host, interpreters
 
 STEPS = {
     "etcd 3.5": partial(servers.program, "etcd"),
@@ -29,6 +29,7 @@ STEPS = {
     "another Python": partial(interpreters.find_python, interpreters.OTHERS[-1]),
     "Python 3.9": partial(interpreters.find_python, "3.9"),
     "the newest Python": partial(interpreters.find_python, interpreters.TOO_NEW),
+    "glibc 2.28 and BusyBox": bare_host.fetch,
     "Lua": unpack_lua,
     "age": age_program,
     "Chromium": chromium.unpack,

@@ -48,6 +48,7 @@ PATHS = {  # the longest path that matches decides
     "tests/kubernetes": EXTENDED,
     "tests/mutants/test_mutants.py": EXTENDED,
     "tests/packaging": EXTENDED,
+    "tests/packaging/test_bare_host.py": SYSTEM,
     "tests/packaging/test_any_python.py": SYSTEM,
     "tests/packaging/test_host_changes.py": SYSTEM,
     "tests/packaging/test_lock_files.py": SYSTEM,

@@ -54,7 +54,8 @@ def unsupported_reason(environ: Mapping[str, str]) -> str:
         curses.setupterm(name or "unknown")
         is_capable = all(curses.tigetstr(capability) for capability in _REQUIRED_CAPABILITIES)
     except curses.error:
-        return f"TERM={name} is unknown here; try TERM=xterm-256color"
+        advice = "install ncurses-base" if name == "xterm-256color" else "try TERM=xterm-256color"
+        return f"TERM={name} is unknown here; {advice}"
     return "" if is_capable else f"the terminal TERM={name} lacks required capabilities"
 
 
