@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -38,6 +39,8 @@ CacheDirectory=anchor
 [Install]
 WantedBy=multi-user.target
 """
+
+STOP_NEEDS_MOUNT = "[Service]\nExecStopPost=+mountpoint /mnt/my-nas"
 
 # Every access fails, as on a network file system whose server is gone.
 MOUNT_WITHOUT_SERVER = (
@@ -76,6 +79,7 @@ def unit_value(machine: Machine, name: str) -> str:
     return run(machine, "systemctl", "show", "--value", f"--property={name}", "anchor").strip()
 
 
+@pytest.mark.extended
 def test_install_reconfigure_and_uninstall(machine: Machine, pyz: Path) -> None:
     """The data survives an uninstall, and the next installation uses it."""
     output = run(machine, PYTHON, pyz, "install", "--id", "node1")
@@ -99,10 +103,6 @@ def test_install_reconfigure_and_uninstall(machine: Machine, pyz: Path) -> None:
         rejected.stderr
         == "anchor: uninstall: requires root: sudo /usr/local/bin/anchor.pyz uninstall\n"
     )
-    failed = machine.run("anchor.pyz", "install", "--id=node2")
-    assert "failed to start and will keep retrying: " in failed.stderr
-    assert "node1" in failed.stderr  # the owner of the data
-    run(machine, "anchor.pyz", "install", "--id=node1")
 
     warned = run(machine, "journalctl", "--unit=anchor", "--priority=warning", "--output=cat")
     everything = run(machine, "journalctl", "--unit=anchor", "--output=cat")
@@ -118,6 +118,138 @@ def test_install_reconfigure_and_uninstall(machine: Machine, pyz: Path) -> None:
     assert run(machine, "anchor.pyz", "get", "k") == "kept"
 
 
+def installed_files(machine: Machine) -> str:
+    """Return the checksums of all that ``install`` may write."""
+    places = ("/etc/anchor", "/etc/systemd/system", "/usr/local/bin")
+    find = ("find", *places, "-type", "f", "-path", "*anchor*", "-exec", "cksum", "{}", "+")
+    return "\n".join(sorted(run(machine, *find).splitlines()))
+
+
+@contextmanager
+def runtime_unit(machine: Machine, name: str, text: str) -> Iterator[None]:
+    """Add a unit or a drop-in file for the duration of the block."""
+    path = Path("/run/systemd/system", name)
+    run(machine, "mkdir", "-p", path.parent)
+    run(machine, "sh", "-c", 'echo "$0" >"$1" && systemctl daemon-reload', text, path)
+    try:
+        yield
+    finally:
+        run(machine, "rm", "-r", path.parent if "/" in name else path)
+        run(machine, "systemctl", "daemon-reload")
+
+
+def test_a_failed_install_leaves_the_node_serving(machine: Machine, pyz: Path) -> None:
+    run(machine, PYTHON, pyz, "install", "--id=node1")
+    run(machine, "anchor.pyz", "put", "k", "kept", "--timeout=60")
+    main, files = unit_value(machine, "MainPID"), installed_files(machine)
+    run(machine, "systemd-run", "--unit=busy", "--socket-property=ListenStream=8099", "true")
+    for flag, error in {
+        "--id=node2": "belongs to node 'node1'",
+        "--host=192.0.2.1": "this machine has no such address",
+        "--http-port=8099": "the port is in use",
+    }.items():
+        assert error in machine.run("anchor.pyz", "install", flag).stderr
+        assert (unit_value(machine, "MainPID"), installed_files(machine)) == (main, files)
+
+    newer = "/srv/newer/anchor.pyz"
+    run(machine, "sh", "-c", f"install -D {pyz} {newer} && echo >>{newer}")
+    hidden = "[Service]\nInaccessiblePaths=-/etc/anchor/secure"  # which no check foresees
+    run(machine, "anchor.pyz", "secure", "new", "/srv/newer/tls", "--node=node1=localhost")
+    upgrade = (newer, "install", "--secure=/srv/newer/tls/node1")
+    with runtime_unit(machine, "anchor.service.d/a.conf", hidden):
+        failed = machine.run(*upgrade)
+    assert failed.returncode == 1
+    assert "/etc/anchor/secure" in failed.stderr
+    assert "the previous installation was put back, and runs again" in failed.stderr
+    assert installed_files(machine) == files
+    assert run(machine, "anchor.pyz", "get", "k") == "kept"
+
+    # Only the new file starts, as if it had raised the format of the data.
+    migrated = f"{hidden}\nExecStartPre=cmp {newer} /usr/local/bin/anchor.pyz"
+    with runtime_unit(machine, "anchor.service.d/a.conf", migrated):
+        assert "the new file runs with the previous settings" in machine.run(*upgrade).stderr
+    assert run(machine, "anchor.pyz", "get", "k") == "kept"
+
+
+@pytest.mark.extended
+def test_a_change_is_kept_without_a_quorum(machine: Machine, pyz: Path) -> None:
+    pair = ("--bootstrap-expect=2", "--peers=localhost:7001,localhost:7002")
+    run(machine, PYTHON, pyz, "install", "--id=a", *pair)
+    peer = ("anchor.pyz", "--id=b", "--dir=/var/lib/anchor/b", "--port=7002", "--http-port=8002")
+    run(machine, "systemd-run", "--unit=d", "--uid=anchor", "-pCacheDirectory=anchor", *peer, *pair)
+    run(machine, "anchor.pyz", "ready", "--wait=60")
+    run(machine, "systemctl", "stop", "d")
+    assert "restarted" in run(machine, "anchor.pyz", "install", "--log-level=debug")
+    assert unit_value(machine, "StatusText").startswith("not ready")
+
+
+def test_backups_need_their_mount_but_the_start_does_not(
+    machine: Machine, pyz: Path, request: pytest.FixtureRequest
+) -> None:
+    run(machine, "sh", "-c", "mkdir /mnt/my-nas && echo nas /mnt/my-nas tmpfs rw >/etc/fstab")
+    request.addfinalizer(lambda: machine.run("rm", "/etc/fstab"))
+    install = (PYTHON, pyz, "install", "--id=node1", "--backup-to=/mnt/my-nas/backups")
+    reason = "/mnt/my-nas is in /etc/fstab but is not mounted"
+    assert reason in machine.run(*install).stderr
+    assert run(machine, "ls", "/mnt/my-nas") == ""
+    run(machine, "install", "-dm777", "/mnt/my-nas/backups")  # as anchor 0.6.0 left it
+    run(machine, "mount", "/mnt/my-nas")
+    assert "created /mnt/my-nas/backups" in run(machine, *install)
+
+    mount = r"mnt-my\x2dnas.mount"
+    with runtime_unit(machine, "anchor.service.d/a.conf", STOP_NEEDS_MOUNT):
+        run(machine, "systemctl", "stop", "anchor", "anchor-mounts.target", mount)
+        assert unit_value(machine, "Result") == "success"
+
+    hanging = "[Unit]\nBefore=remote-fs.target\n[Service]\nType=oneshot\nExecStart=sleep 900"
+    with runtime_unit(machine, "hanging.service", hanging):
+        run(machine, "systemctl", "start", "--no-block", "hanging", "remote-fs.target")
+        run(machine, "timeout", "60", "systemctl", "start", "anchor")
+        run(machine, "systemctl", "is-active", "anchor-mounts.target")
+        run(machine, "systemctl", "stop", "hanging")
+    eventually(
+        "doctor fails", lambda: "sudo mount -a" in machine.run("anchor.pyz", "doctor").stdout
+    )
+    assert run(machine, "ls", "-A", "/mnt/my-nas/backups") == ""
+
+
+def test_the_backup_directory_is_created_where_root_has_no_privileges(
+    machine: Machine, pyz: Path
+) -> None:
+    run(machine, PYTHON, pyz, "install", "--id=node1")
+    run(machine, "install", "-d", "-m700", "-oanchor", "/srv/ours")
+    run(machine, "install", "-d", "-m755", "-o4711", "/srv/theirs")
+    squashed = ("setpriv", "--bounding-set=-dac_override", "anchor.pyz", "install")
+    assert "on the file server" in machine.run(*squashed, "--backup-to=/srv/theirs/backups").stderr
+    assert "created /srv/ours/backups" in run(machine, *squashed, "--backup-to=/srv/ours/backups")
+    assert "nothing to do" in run(machine, *squashed)
+
+
+@pytest.mark.extended
+def test_a_standalone_file_replaces_a_plain_one_and_needs_no_python(
+    machine: Machine, pyz: Path, standalone: Path
+) -> None:
+    def cache() -> str:
+        return run(machine, "ls", "/var/cache/anchor")
+
+    run(machine, PYTHON, pyz, "install", "--id=node1")
+    run(machine, "anchor.pyz", "put", "k", "kept", "--timeout=60")
+    plain_cache = cache()
+    pythons = run(machine, "find", "/usr/bin", "/usr/local/bin", "-name", "python3*").split()
+    with ExitStack() as undo:
+        for path in map(Path, pythons):
+            run(machine, "mv", path, hidden := path.with_name(f"no-{path.name}"))
+            undo.callback(run, machine, "mv", hidden, path)
+        output = run(machine, standalone, "install")
+        assert output.startswith("wrote /usr/local/bin/anchor.pyz\nrestarted")  # the same unit
+        assert run(machine, "anchor.pyz", "get", "k") == "kept"
+        assert len(cache().split()) == 2  # this build and its interpreter
+    run(machine, pyz, "install")
+    assert run(machine, "anchor.pyz", "get", "k") == "kept"
+    assert cache() == plain_cache
+
+
+@pytest.mark.extended
 def test_install_gives_the_service_no_file_that_its_data_links_to(
     machine: Machine, pyz: Path
 ) -> None:
@@ -129,6 +261,7 @@ def test_install_gives_the_service_no_file_that_its_data_links_to(
     assert run(machine, "stat", "--format=%U", "/srv/private") == "root\n"
 
 
+@pytest.mark.extended
 def test_credentials_for_s3_are_protected_and_reach_the_sandboxed_node(
     machine: Machine, pyz: Path
 ) -> None:
@@ -139,7 +272,7 @@ def test_credentials_for_s3_are_protected_and_reach_the_sandboxed_node(
     assert run(machine, "stat", "--format=%U %a", "/etc/anchor/aws.env") == "root 600\n"
     holders = run(machine, "grep", "-rl", "writer-secret", "/etc/anchor", "/etc/systemd/system")
     assert holders == "/etc/anchor/aws.env\n"
-    assert "/python3 " in unit_value(machine, "ExecStart")  # a name that survives upgrades
+    assert "python" not in unit_value(machine, "ExecStart")  # the file finds one, or has its own
     assert "nothing to do" in run(machine, "anchor.pyz", "install")
     reason = "s3://bucket/anchor: the server refuses connections (http://127.0.0.1:9000)"
     eventually("it is logged", lambda: reason in run(machine, "journalctl", "--unit=anchor"), 300)
@@ -148,6 +281,7 @@ def test_credentials_for_s3_are_protected_and_reach_the_sandboxed_node(
 
 
 @pytest.mark.skipif(not Path("/dev/fuse").exists(), reason=f"{UNSUPPORTED}the kernel has no FUSE")
+@pytest.mark.extended
 def test_the_service_starts_while_shared_storage_is_down_and_follows_remounts(
     machine: Machine, pyz: Path, request: pytest.FixtureRequest
 ) -> None:
@@ -199,6 +333,7 @@ def test_the_service_starts_while_shared_storage_is_down_and_follows_remounts(
     assert "removed anchor.service" in run(machine, "anchor.pyz", "uninstall")
 
 
+@pytest.mark.extended
 def test_hosts_with_different_uids_share_the_witness_and_the_backups(
     machine: Machine, pyz: Path, request: pytest.FixtureRequest
 ) -> None:
@@ -254,6 +389,7 @@ def test_hosts_with_different_uids_share_the_witness_and_the_backups(
     eventually("the peer continues the archive", lambda: is_archived(8002), 120)
 
 
+@pytest.mark.extended
 def test_install_ignores_ports_held_by_its_own_starting_service(
     machine: Machine, pyz: Path
 ) -> None:
@@ -271,6 +407,7 @@ def test_install_ignores_ports_held_by_its_own_starting_service(
     assert unit_value(machine, "ActiveState") == "active"
 
 
+@pytest.mark.extended
 def test_the_watchdog_restarts_a_hung_node(machine: Machine, pyz: Path) -> None:
     """The parent process stays healthy meanwhile. Also checks that the keys are private."""
     run(machine, PYTHON, pyz, "secure", "new", "/srv/certificates", "--node=node1=localhost")
@@ -301,6 +438,7 @@ def test_the_watchdog_restarts_a_hung_node(machine: Machine, pyz: Path) -> None:
     run(machine, "anchor.pyz", "ready", "--wait=60", "--config=/etc/anchor/anchor.toml")
 
 
+@pytest.mark.extended
 def test_install_checks_that_the_service_can_read_other_tls_files(
     machine: Machine, pyz: Path
 ) -> None:
@@ -321,6 +459,7 @@ def test_install_checks_that_the_service_can_read_other_tls_files(
     run(machine, "anchor.pyz", "ready", "--wait=60", "--config=/etc/anchor/anchor.toml")
 
 
+@pytest.mark.extended
 def test_install_migrates_a_dynamic_user_service(machine: Machine, pyz: Path) -> None:
     """The earlier example unit used DynamicUser, for which systemd stores data elsewhere."""
     run(machine, "install", pyz, "/usr/local/bin/anchor.pyz")
@@ -346,6 +485,7 @@ def test_install_migrates_a_dynamic_user_service(machine: Machine, pyz: Path) ->
 
 
 @pytest.mark.parametrize("is_drained", [True, False], ids=["as in the manual", "without KillMode"])
+@pytest.mark.extended
 def test_a_registered_service_is_drained(machine: Machine, pyz: Path, *, is_drained: bool) -> None:
     changes = {
         "host1:8001,host2:8001,host3:8001": "localhost:8001",
