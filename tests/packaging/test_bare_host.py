@@ -148,7 +148,7 @@ def test_exec_as_pid_1_passes_on_a_signal_and_the_exit_code(host, start_node):
 
 @pytest.mark.parametrize("mode", [0o755, 0o644], ids=["executable", "downloaded"])
 def test_the_fixtures_need_no_python_on_the_path(mode, host, unpacked, tmp_path):
-    """pytest itself needs a Python, so it runs outside the root, with the root's programs."""
+    """The test runner needs a Python, so it runs outside the root, with the root's programs."""
     file = host.root / "bin/anchor.pyz"
     file.chmod(mode)
     (tmp_path / "test_application.py").write_text(APPLICATION_TEST)
