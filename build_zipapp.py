@@ -319,10 +319,11 @@ def build_id(contents: "Files") -> str:
 
 def fill_context(context: Path, standalone: "Path | None") -> None:
     """Give ``docker build`` the standalone file, or else the source from which to build one."""
+    for name in (FILE.name, "source.tar"):
+        (context / name).unlink(missing_ok=True)
     if standalone:
         move_into_place(standalone, context / FILE.name)
         return
-    (context / FILE.name).unlink(missing_ok=True)
     with tarfile.open(context / "source.tar", "w") as source:
         for name in ("build_zipapp.py", ".build", "anchor"):
             source.add(ROOT / name, name, filter=lambda e: None if "__pycache__" in e.name else e)

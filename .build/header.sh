@@ -6,6 +6,9 @@
 # standalone.py fills in the values between @ signs.
 # shellcheck disable=SC2086,SC3067 # lists are split at spaces, and every shell of Linux has `test -O`
 
+# Python takes a truncated archive for a script, and quotes the next line as its syntax error.
+: \# This file is incomplete. Copy it again.
+
 # Prints the directory of an intact interpreter. The subshell keeps its variables from anchor.
 find_runtime() {
     PATH=/usr/bin:/bin:$PATH skipped='' boot=''

@@ -14,7 +14,6 @@ import json
 import re
 import struct
 from fnmatch import fnmatchcase
-from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -51,15 +50,6 @@ FIRST_MODULES = (
 # Python looks here below PYTHONHOME, even if that is itself a zip archive.
 FIRST_MODULES_PATH = f"lib/python{cpython.VERSION.replace('.', '')}.zip"
 
-# The packages contain paths below the directory in which they were built. These lead to the host's
-# files instead, and all others to a directory that cannot exist. That includes openssl.cnf: the
-# host's may have options and modules for another OpenSSL.
-HOST_PATHS = {
-    b"/ssl/certs": b"/etc/ssl/certs",
-    b"/share/terminfo": b"/etc/terminfo:/lib/terminfo:/usr/share/terminfo",
-    b"/share/zoneinfo": b"/usr/share/zoneinfo",
-}
-NOWHERE = b"/proc/none"
 # Appended to ssl.py. OpenSSL has one default file, but the distributions do not agree on its path.
 HOST_CERTIFICATES = b"""
 
@@ -161,28 +151,9 @@ def read_library(name: str, packages: dict[str, Path]) -> bytes:
 def read(package: Path, name: str) -> bytes:
     """Return a package's file without debugging information and the paths of its build."""
     content = (package / name).read_bytes()
-    is_binary = content.startswith(b"\x7fELF")
-    if is_binary:
+    if content.startswith(b"\x7fELF"):
         content = without_rpath(stripped(content))
-    for prefix in build_prefixes(package):
-
-        def relocate(match: re.Match[bytes], prefix: bytes = prefix) -> bytes:
-            text = match[0]
-            for path, host_path in HOST_PATHS.items():
-                text = text.replace(prefix + path, host_path)
-            text = text.replace(prefix, NOWHERE)
-            return text.ljust(len(match[0]), b"\0") if is_binary else text
-
-        content = re.sub(re.escape(prefix) + b"[^\0]*", relocate, content)
-    return content
-
-
-@cache
-def build_prefixes(package: Path) -> list[bytes]:
-    """Return the placeholders that conda would replace with the directory of the installation."""
-    files = json.loads((package / "info" / "paths.json").read_bytes())["paths"]
-    prefixes = {file["prefix_placeholder"] for file in files if file.get("prefix_placeholder")}
-    return [prefix.encode() for prefix in sorted(prefixes, reverse=True)]
+    return cpython.relocated(package, content)
 
 
 def segments(elf: bytes) -> list[tuple[int, int, int]]:
@@ -245,7 +216,8 @@ def compiled(sources: Files, work: Path) -> Files:
 
 def licences(packages: dict[str, Path]) -> Files:
     """Return the packages' licences, and a list of their versions."""
-    files, summary = {}, CHANGES
+    files: Files = {}
+    summary = CHANGES
     for name, package in packages.items():
         paths = [*package.glob("info/licenses/**/*"), *package.glob("share/licenses/**/*")]
         paths += LOCKS.glob(f"licenses/{name}/*")
