@@ -39,7 +39,7 @@ from typing import TYPE_CHECKING
 sys.path.insert(0, str(Path(__file__).resolve().parent / ".build"))
 
 import cpython
-from archives import archive_bytes, filled_in, read_archive, stored_offsets
+from archives import archive_bytes, filled_in, read_archive
 from environments import (
     LOCKS,
     ROOT,
@@ -172,17 +172,16 @@ def build(output: Path, arch: "str | None" = None, *, is_standalone: bool = Fals
         contents = pack(python, layers.pop(""), work)
         for layer, files in layers.items():
             contents.update({f"native/{layer}/{name}": files[name] for name in files})
-        header = f"#!{SHEBANG}\n".encode()
+        finished = work / "finished.pyz"
         if is_standalone:
             import standalone  # noqa: PLC0415 - an older Python cannot load it
 
             standalone.add_runtime(contents, machines[0], work)
-            built_for["runtime"] = standalone.runtime_name(contents)
-            header = standalone.header(contents, machines[0])
-        add_launcher(contents, built_for)
-        finished = work / "finished.pyz"
-        stored = *stored_offsets(contents), "__main__.py"  # which loads a standalone file's zlib
-        finished.write_bytes(archive_bytes(contents, header, stored))
+            add_launcher(contents, {**built_for, "runtime": standalone.runtime_name(contents)})
+            finished.write_bytes(standalone.file_bytes(contents, machines[0]))
+        else:
+            add_launcher(contents, built_for)
+            finished.write_bytes(archive_bytes(contents, f"#!{SHEBANG}\n".encode()))
         finished.chmod(0o755)
         move_into_place(finished, output)
         if output == FILE:

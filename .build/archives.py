@@ -29,7 +29,7 @@ def read_archive(path: Path) -> "Files":
         return {name: archive.read(name) for name in archive.namelist() if name[-1] != "/"}
 
 
-def archive_bytes(contents: "Files", header: bytes, stored: "tuple[str, ...]") -> bytes:
+def archive_bytes(contents: "Files", header: bytes, stored: "tuple[str, ...]" = ()) -> bytes:
     """Return ``header`` and a zip archive that starts with the uncompressed files ``stored``."""
     file = io.BytesIO()
     file.write(header)

@@ -6,12 +6,10 @@
 # standalone.py fills in the values between @ signs.
 # shellcheck disable=SC2086,SC3067 # lists are split at spaces, and every shell of Linux has `test -O`
 
-# Python takes a truncated archive for a script, and quotes the next line as its syntax error.
-: \# This file is incomplete. Copy it again.
-
 # Prints the directory of an intact interpreter. The subshell keeps its variables from anchor.
 find_runtime() {
     PATH=/usr/bin:/bin:$PATH skipped='' boot=''
+    [ -f "$0" ] || fail 'start the file by its path, such as ./anchor.pyz'
     [ ! -r /proc/sys/kernel/random/boot_id ] || read -r boot </proc/sys/kernel/random/boot_id
     case $SHIV_ROOT in
     '' | /*) try "$SHIV_ROOT" ;;
@@ -46,6 +44,7 @@ prepare() {
     [ -d "$root" ] || reason=$(mkdir -p -m 700 "$root" 2>&1) || return
     inspect
     [ -n "$owner" ] || check_host
+    [ "$file_bytes" -ge @FILE_BYTES@ ] || fail 'the file is incomplete; copy it again'
     reason='belongs to another user'
     [ -O "$root" ] || [ "$owner" = 0 ] || return
     reason='others can write to it'
@@ -59,12 +58,12 @@ prepare() {
     reason=$(unpack 2>&1)
 }
 
-# Sets $owner and $mode of the root, and a $stamp that changes with any file of the interpreter.
+# Sets $file_bytes, the root's $owner and $mode, and a $stamp that changes with the interpreter.
 inspect() {
     # shellcheck disable=SC2046 # each file gives 6 words
-    set -- $(TZ=UTC0 exec stat -L -c '%u %a %s %z' "$root" "$runtime"/* 2>/dev/null)
-    owner=$1 mode=$2
-    [ $# -lt 6 ] || shift 6
+    set -- $(TZ=UTC0 exec stat -L -c '%u %a %s %z' -- "$0" "$root" "$runtime"/* 2>/dev/null)
+    file_bytes=$3 owner=$7 mode=$8
+    [ $# -lt 12 ] || shift 12
     stamp="$boot $*"
 }
 

@@ -102,8 +102,8 @@ def runtime_name(contents: Files) -> str:
     return f"runtime_{hashlib.sha256(files).hexdigest()[:16]}"
 
 
-def header(contents: Files, machine: str) -> bytes:
-    """Return the shell script with which the archive of these contents starts."""
+def file_bytes(contents: Files, machine: str) -> bytes:
+    """Return the standalone file: ``header.sh``, and the archive of the contents."""
     # The launcher adds bytecode and a copy of the archive, of which each is less than half of this.
     unpacked_bytes = sum(map(len, contents.values()))
     values = {
@@ -115,7 +115,8 @@ def header(contents: Files, machine: str) -> bytes:
         "UNPACKED_FILES": str(2 * len(contents)),
     }
 
-    def script(own_bytes: int) -> bytes:
+    def script(own_bytes: int, total_bytes: int) -> bytes:
+        values["FILE_BYTES"] = f"{total_bytes:9}"
         values["FILES"] = " \\\n        ".join(
             f"{Path(name).name} {own_bytes + offset + 1:9} {len(contents[name])} "
             + hashlib.sha256(contents[name]).hexdigest()
@@ -124,7 +125,10 @@ def header(contents: Files, machine: str) -> bytes:
         template = (LOCKS / "header.sh").read_text()
         return re.sub("@([A-Z_]+)@", lambda match: values[match[1]], template).encode()
 
-    return script(len(script(0)))  # The positions have a fixed width.
+    size = len(script(0, 0))  # The numbers have a fixed width.
+    stored = *stored_offsets(contents), "__main__.py"  # which loads zlib
+    file = archive_bytes(contents, bytes(size), stored)
+    return script(size, len(file)) + file[size:]
 
 
 def standard_library(package: Path) -> Files:

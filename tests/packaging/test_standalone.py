@@ -132,7 +132,7 @@ def test_a_read_only_copy_is_used(shell, script, tmp_path):
 def test_a_truncated_file_asks_to_be_copied_again(script, tmp_path):
     os.truncate(file := shutil.copy(script, tmp_path), 30_000_000)
     result = run(file, SHIV_ROOT=tmp_path)
-    assert (result.returncode, "Copy it again" in result.stderr) == (1, True)
+    assert (result.returncode, "copy it again" in result.stderr) == (1, True)
 
 
 def test_a_host_without_glibc_gets_a_one_line_error(script, tmp_path):
