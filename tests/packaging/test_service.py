@@ -225,6 +225,21 @@ def test_the_backup_directory_is_created_where_root_has_no_privileges(
     assert "nothing to do" in run(machine, *squashed)
 
 
+def test_install_uses_the_groups_of_an_existing_account_and_of_the_unit(
+    machine: Machine, pyz: Path, request: pytest.FixtureRequest
+) -> None:
+    run(machine, "useradd", "--system", "--no-user-group", "anchor")
+    request.addfinalizer(lambda: machine.run("sh", "-c", "systemctl stop anchor; userdel anchor"))
+    run(machine, PYTHON, pyz, "install", "--id=node1")
+    run(machine, "install", "-d", "-m2770", "-gbin", "/srv/team", "/srv/team/backups")
+    # A file server ignores the capability with which the command reads local files.
+    install = ("setpriv", "--bounding-set=-dac_read_search", "anchor.pyz", "install")
+    with runtime_unit(machine, "anchor.service.d/a.conf", "[Service]\nSupplementaryGroups=bin"):
+        done = machine.run(*install, "--backup-to=/srv/team/backups")
+    assert done.returncode == 0, done.stderr
+    assert "cannot write" not in done.stderr
+
+
 @pytest.mark.extended
 def test_a_standalone_file_replaces_a_plain_one_and_needs_no_python(
     machine: Machine, pyz: Path, standalone: Path

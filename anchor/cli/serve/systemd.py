@@ -25,6 +25,7 @@ from anchor.system.interpreter import is_standalone
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+    from contextlib import AbstractContextManager
 
 
 # --------------------------------------------------------------------- host
@@ -111,9 +112,15 @@ def is_owner(path: Path) -> bool:
         return False
 
 
+def acting_as_service() -> AbstractContextManager[None]:
+    """Act as the service user, with the groups that ``systemctl edit`` has added."""
+    groups = f"{_property('Group')} {_property('SupplementaryGroups')}"
+    return accounts.acting_as(NAME, groups.split())
+
+
 def can_access(path: Path, mode: int) -> bool:
     """Return ``os.access`` for the service user."""
-    with accounts.acting_as(NAME):
+    with acting_as_service():
         return os.access(path, mode)
 
 
@@ -131,7 +138,9 @@ def unpack(program: Path) -> None:
     if CACHE.is_symlink():  # left by DynamicUser; systemd moves the directory at the next start
         return
     CACHE.mkdir(mode=0o700, exist_ok=True)
-    shutil.chown(CACHE, NAME, NAME)
+    group = pwd.getpwnam(NAME).pw_gid  # an existing account may have no group of its own
+    shutil.chown(CACHE, NAME, group)
+    PROGRAM.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".anchor-", dir=PROGRAM.parent) as directory:
         copy = shutil.copyfile(program, Path(directory, PROGRAM.name))  # the cache goes by name
         for path in (copy, copy.parent):
@@ -139,7 +148,7 @@ def unpack(program: Path) -> None:
         result = subprocess.run(  # noqa: S603 - ourselves
             [*interpreter(), str(copy), "--version"],
             user=NAME,
-            group=NAME,
+            group=group,
             extra_groups=(),
             cwd="/",
             env=_environment() | {"CACHE_DIRECTORY": str(CACHE)},

@@ -24,7 +24,7 @@ from anchor.cli.serve.systemd import (
 )
 from anchor.cli.terminal.errors import print_error
 from anchor.settings import LOCK_FILE, Settings
-from anchor.system import accounts, mounts
+from anchor.system import mounts
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -47,7 +47,7 @@ def check_contents(settings: Settings) -> None:
     from anchor.storage import directory, errors, inspection  # noqa: PLC0415 - loads RocksDB
 
     witness = preflight.witness_directory(settings)
-    with accounts.acting_as(NAME):
+    with systemd.acting_as_service():
         if witness is not None and not witness.is_dir():  # the service may not write to its parent
             raise StartError(
                 f"--witness {witness}: is not a directory; create it on the shared storage, and "
@@ -127,7 +127,7 @@ def _access_advice() -> str:
 
 def _create_for_service(directory: Path) -> bool:
     """Create a directory as the service's user, or else as root; return whether it is new."""
-    with suppress(PermissionError), accounts.acting_as(NAME):
+    with suppress(PermissionError), systemd.acting_as_service():
         is_new = not directory.exists()
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         return is_new
