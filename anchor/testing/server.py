@@ -67,8 +67,8 @@ def find_server(binary: str | os.PathLike[str] | None) -> Server:
         return Server([str(Path(found).absolute())], environment)
     raise ServerError(
         f"the anchor server is not installed (there is no module {missing[0]}, and no anchor.pyz "
-        "on PATH). Run `pip install .` in a checkout of anchor, or build the server with "
-        f"`python3 build_zipapp.py` and set {BINARY_VARIABLE} to the path of anchor.pyz."
+        "on PATH). In a checkout of anchor, run `python3 build_zipapp.py` and set "
+        f"{BINARY_VARIABLE} to the path of anchor.pyz, or run `pip install .`."
     )
 
 

@@ -1,17 +1,18 @@
 # An image that runs one anchor node: `docker run -p 8001:8001 anchor`. Build it with either of
 # these commands:
 #
-#   python3 build_zipapp.py && docker build -t anchor examples/docker
+#   python3 build_zipapp.py --standalone && docker build -t anchor examples/docker
 #   docker build -t anchor -f examples/docker/Dockerfile .
 #
-# Both build the standalone file inside Docker, which needs PyPI and conda-forge. After
-# `python3 build_zipapp.py --standalone`, the first uses that file, and fetches only the base image.
+# The first uses the built file and needs the network only for the base image. The second builds the
+# file inside Docker, from PyPI and conda-forge. So does the first if you omit --standalone.
 
 # This Python only runs the build. The image has that of the standalone file.
 ARG PYTHON=3.11
 FROM python:${PYTHON}-slim AS build
-# A package index to use instead of PyPI.
+# Mirrors to use instead of PyPI and conda-forge.
 ARG PIP_INDEX_URL
+ARG CONDA_FORGE_URL
 WORKDIR /context
 COPY . .
 RUN find . -name make_root.py -exec python3 {} +

@@ -9,12 +9,13 @@ import shutil
 import subprocess
 import sys
 import sysconfig
+import zipfile
 from pathlib import Path
 
 USER = 65532  # must match the Dockerfile
 ROOT = Path("/image")
 HINT = (
-    "run `python3 build_zipapp.py`, or let Docker build it: "
+    "run `python3 build_zipapp.py --standalone`, or let Docker build it: "
     "docker build -t anchor -f examples/docker/Dockerfile ."
 )
 
@@ -95,6 +96,10 @@ def unpack(file: Path) -> None:
     shutil.copytree(modules, prefix / "lib/anchor")
     (prefix / "lib/anchor/lib-dynload").mkdir()  # Python warns if this is missing
     (prefix / f"lib/python{version}").symlink_to("anchor")
+    with zipfile.ZipFile(file) as archive:
+        for name in archive.namelist():
+            if name.startswith("licenses/"):
+                archive.extract(name, prefix / "share")
 
 
 def copy_host_files() -> None:

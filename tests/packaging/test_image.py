@@ -49,6 +49,7 @@ def test_the_default_command_starts_a_working_node(standalone: Path) -> None:
     """The container is offline and unprivileged, and can write only to its volume."""
     image = image_of(standalone)
     assert size_bytes(image) < 140_000_000
+    assert list(image.root.glob("usr/local/share/licenses/openssl/*"))
     with RunningContainer(image, *OFFLINE) as container:
 
         def output_of(*command: str) -> str:
@@ -87,7 +88,7 @@ def test_a_missing_pyz_fails_the_build_with_a_hint(tmp_path: Path) -> None:
     """This happens in a fresh checkout when ``examples/docker`` is the build context."""
     for name in ("Dockerfile", "Dockerfile.dockerignore", "make_root.py"):
         shutil.copy(CONTEXT / name, tmp_path)
-    with pytest.raises(StepError, match=r"run `python3 build_zipapp.py`, or let Docker build it: "):
+    with pytest.raises(StepError, match=r"zipapp.py --standalone`, or let Docker build it: "):
         make(tmp_path, tmp_path / "root")
 
 

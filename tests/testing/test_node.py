@@ -165,7 +165,7 @@ def test_the_callers_settings_do_not_reach_the_server(tmp_path, monkeypatch):
 def test_a_missing_server_says_how_to_get_one(tmp_path):
     program = "from anchor.testing import Node; Node()"
     output = output_of(python(tmp_path, "-S", "-c", program, PATH=str(tmp_path)), 1)
-    assert re.search(r"ServerError: .* not installed .*pip install .*ANCHOR_BINARY", output)
+    assert re.search(r"ServerError: .* not installed .*ANCHOR_BINARY .*pip install", output)
 
 
 @pytest.mark.parametrize(
