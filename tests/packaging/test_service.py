@@ -210,7 +210,10 @@ def test_backups_need_their_mount_but_the_start_does_not(
     eventually(
         "doctor fails", lambda: "sudo mount -a" in machine.run("anchor.pyz", "doctor").stdout
     )
-    assert run(machine, "ls", "-A", "/mnt/my-nas/backups") == ""
+    run(machine, "rmdir", "/mnt/my-nas/backups")  # It is still empty.
+    again = machine.run(*install)
+    assert (again.returncode, reason in again.stderr) == (0, True)
+    assert run(machine, "ls", "-A", "/mnt/my-nas") == ""
 
 
 def test_the_backup_directory_is_created_where_root_has_no_privileges(
@@ -264,7 +267,6 @@ def test_a_standalone_file_replaces_a_plain_one_and_needs_no_python(
     assert cache() == plain_cache
 
 
-@pytest.mark.extended
 def test_install_gives_the_service_no_file_that_its_data_links_to(
     machine: Machine, pyz: Path
 ) -> None:
@@ -276,7 +278,6 @@ def test_install_gives_the_service_no_file_that_its_data_links_to(
     assert run(machine, "stat", "--format=%U", "/srv/private") == "root\n"
 
 
-@pytest.mark.extended
 def test_credentials_for_s3_are_protected_and_reach_the_sandboxed_node(
     machine: Machine, pyz: Path
 ) -> None:

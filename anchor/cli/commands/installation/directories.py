@@ -31,7 +31,10 @@ if TYPE_CHECKING:
 
 
 def check_path(flag: str, path: Path) -> None:
-    """Raise StartError if the path is hidden from the service, or its storage is not mounted."""
+    """Raise StartError if the path is hidden from the service, or its storage is not mounted.
+
+    An outage of the installed backups' storage must not prevent an upgrade or a new certificate.
+    """
     if systemd.is_hidden(path.resolve()):
         raise StartError(
             f"{flag} {path}: the service cannot access this path; use one under {STATE}"
@@ -39,7 +42,15 @@ def check_path(flag: str, path: Path) -> None:
     try:
         mounts.check_mounted(path)
     except OSError as error:
-        raise StartError(f"{flag} {path}: {error.strerror}") from None
+        if flag != "--backup-to" or path != _installed_backup_directory():
+            raise StartError(f"{flag} {path}: {error.strerror}") from None
+
+
+def _installed_backup_directory() -> Path | None:
+    try:
+        return Path(str(systemd.parse_settings(SETTINGS_FILE.read_text())["backup-to"]))
+    except (OSError, ValueError, KeyError):
+        return None
 
 
 def check_contents(settings: Settings) -> None:
@@ -102,6 +113,11 @@ def prepare(settings: Settings) -> Iterator[str]:
 
 def _prepare_backup_directory(directory: Path) -> Iterator[str]:
     """Create the directory for the service. An existing one may be shared, and keeps its owner."""
+    try:
+        mounts.check_mounted(directory)
+    except OSError as error:
+        print_error(f"warning: --backup-to {directory}: {error.strerror}")
+        return
     try:
         is_new = _create_for_service(directory)
     except PermissionError:
