@@ -28,6 +28,7 @@ from anchor.formats.documents import is_json, write_json, write_toml, write_yaml
 from anchor.formats.env_file import write_docker_env, write_env
 from anchor.formats.keys import RenderError
 from anchor.formats.properties import write_properties
+from anchor.formats.typed_values import as_text, without_placeholders
 
 if TYPE_CHECKING:
     from anchor.formats.keys import Keys
@@ -67,6 +68,8 @@ def content_of(
     kind: str, keys: Keys, *, typed: bool = False, keep_case: bool = False
 ) -> bytes | dict[str, bytes]:
     """Return a file's content, or for ``dir`` the files by relative path. Raises RenderError."""
+    if typed:
+        keys = without_placeholders(keys) if kind in TYPED_FORMATS else as_text(keys)
     if kind in _FORMATS_WITH_FOLDERS:
         with suppress(RenderError):
             return _write(kind, keys, typed=typed, keep_case=keep_case)

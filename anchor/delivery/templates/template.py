@@ -42,11 +42,13 @@ from anchor.delivery.templates.metadata import (
 )
 from anchor.delivery.templates.services import Services
 from anchor.formats.documents import yaml_text
+from anchor.formats.typed_values import as_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from anchor.delivery.source import Input
+    from anchor.formats.keys import Keys
 
 # ruff: noqa: ANN401 - a template can pass any value
 
@@ -73,6 +75,7 @@ class Template:
         on_skipped: Callable[[dict[bytes, str]], object],
         *,
         allows_empty: bool = False,
+        typed: bool = False,
         warn: Callable[[str], object] = lambda _: None,
     ) -> None:
         self._warn = warn
@@ -80,6 +83,7 @@ class Template:
         self._on_skipped = on_skipped
         self.path = Path(path)
         self._allows_empty = allows_empty
+        self._typed = typed
         self._skipped: dict[bytes, str] = {}  # in the last rendering of current keys
 
     def render(self, keys: Input) -> bytes:
@@ -87,7 +91,8 @@ class Template:
 
         ``on_skipped`` gets a malformed instance and its fault once, until that has been corrected.
         """
-        texts, services, literals = _Keys(keys), Services(keys), Literals()
+        texts = _Keys(as_text(keys) if self._typed else keys)
+        services, literals = Services(keys), Literals()
         try:
             output = self._render(texts, services, literals)
         finally:
@@ -138,7 +143,7 @@ class Template:
 class _Keys(Mapping[str, str]):
     """Decodes on access, so that a binary key fails only the templates that use it."""
 
-    def __init__(self, keys: Input) -> None:
+    def __init__(self, keys: Keys) -> None:
         self._input = keys
         self.is_used = False
 
