@@ -79,8 +79,10 @@ class Cache:
         warn: Callable[[str], object],
         *,
         keep_case: bool = False,
+        typed: bool = False,
     ) -> None:
-        self.path, self._warn, self._keep_case = path, warn, keep_case
+        self.path, self._warn = path, warn
+        self._switches = {"keep_case": keep_case, "typed": typed}
         self._prefixes = [*map(os.fsdecode, prefixes)]
         self.variables: Mapping[str, bytes] | None = None
         """Those in the file, if the command may have them."""
@@ -97,7 +99,7 @@ class Cache:
         if variables == self.variables:
             return
         texts = {name: value.decode(errors="surrogateescape") for name, value in variables.items()}
-        fields = {"prefixes": self._prefixes, "keep_case": self._keep_case, "variables": texts}
+        fields = {"prefixes": self._prefixes, **self._switches, "variables": texts}
         try:
             with explained(self.path):
                 self._write(json.dumps(fields))
@@ -115,8 +117,10 @@ class Cache:
             fields = json.loads(self.path.read_bytes())
             if fields["prefixes"] != self._prefixes:
                 raise DeliveryError("it is for other prefixes; give each exec its own file")
-            if fields.get("keep_case", False) != self._keep_case:
-                raise DeliveryError("--keep-case was added or removed since it was written")
+            for name, is_set in self._switches.items():
+                if fields.get(name, False) != is_set:
+                    flag = f"--{name.replace('_', '-')}"
+                    raise DeliveryError(f"{flag} was added or removed since it was written")
             texts = fields["variables"].items()
             keys = {name.encode(): text.encode(errors="surrogateescape") for name, text in texts}
         except (ValueError, LookupError, TypeError, AttributeError):

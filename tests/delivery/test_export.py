@@ -101,7 +101,7 @@ def test_an_obstacle_in_a_directory_stops_the_whole_export(anchor, tmp_path, obs
     ("line", "advice"),
     [
         ("--prefix app --format json", "write --prefix app/"),
-        ("--typed --format env", "requires --format json"),
+        ("--typed", "requires --format"),
         ("--format dir", "name a directory"),
         ("--format json app/", "export --prefix app/"),
     ],

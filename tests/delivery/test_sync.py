@@ -89,7 +89,7 @@ def test_once_writes_the_format_of_the_name_and_repeats_nothing(once, client, tm
     [
         ((), 2, "--to: is required"),
         (("--to=a.conf",), 2, "add --format or --template"),
-        (("--to=a.env", "--typed"), 2, "applies to json, yaml, toml"),
+        (("--to=a", "--format=raw", "--typed"), 2, "writes the exact value"),
         (("--to=a.ini", "--format=ini"), 2, "sync KEY --format raw"),
         (("--to=a", "--template=t", "--format=env"), 2, "cannot be combined"),
         (("--to=t", "--template=./t"), 2, "would overwrite the template"),

@@ -66,7 +66,7 @@ from anchor.delivery.target import DeliveryError
 from anchor.formats.json_exports import read_export
 from anchor.formats.readers import FORMATS, ImportSource, read_directory, read_source, read_typed
 from anchor.formats.text import ImportFormatError
-from anchor.formats.writers import TYPED_FORMATS, typed_hint
+from anchor.formats.writers import typed_hint
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -456,8 +456,8 @@ def _check_export(line: CommandLine) -> Iterator[str]:
     kind, prefix = given.get("format"), given.get("prefix")
     if kind:
         yield from check_prefixes("--prefix", prefix or "")
-    if "--typed" in line.flags.switches and kind not in TYPED_FORMATS:
-        yield "--typed: requires --format json, yaml or toml"
+    if "--typed" in line.flags.switches and not kind:
+        yield "--typed: requires --format, such as --format yaml"
     yield from check_keep_case(line, kind)
     if kind == "dir" and (not line.operands or line.operands[0] in {STDIO, ""}):
         yield "--format dir: cannot write to standard output; name a directory"

@@ -16,6 +16,7 @@ from anchor.cli.commands.configure.options import (
     DEBOUNCE_OPTION,
     KEEP_CASE_SWITCH,
     ROLLOUT_OPTIONS,
+    TYPED_SWITCH,
     check_operands,
     check_rollout,
     rollout_of,
@@ -41,6 +42,7 @@ from anchor.delivery.process_target import (
 from anchor.delivery.source import read_input, warn_of_empty
 from anchor.delivery.target import DeliveryError
 from anchor.delivery.variables import variables_of
+from anchor.formats.typed_values import as_text
 from anchor.runner.checks import parse_check
 from anchor.runner.command import CommandError, shell_exit_code
 from anchor.runner.signals import drop_signals
@@ -52,6 +54,7 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
     from anchor.delivery.source import Input
+    from anchor.formats.keys import Keys
 
 
 MIN_UPTIME_SECONDS = 10.0
@@ -66,8 +69,11 @@ def run(client: Client, plan: RunSubcommand) -> int:
             command.require_program()
         cache = None
         if path := plan.options.get("cache"):
-            render, keep_case = partial(_variables, plan), KEEP_CASE_SWITCH.flag in plan.switches
-            cache = Cache(path, prefixes, render, reporter.warning, keep_case=keep_case)
+            cache = Cache(
+                path, prefixes, partial(_text_variables, plan), reporter.warning,
+                keep_case=KEEP_CASE_SWITCH.flag in plan.switches,
+                typed=TYPED_SWITCH.flag in plan.switches,
+            )  # fmt: skip
         if "--restart" in plan.switches:
             return _supervise(client, plan, prefixes, cache, reporter)
         drop_signals()
@@ -119,6 +125,11 @@ def _read_once(
 
 def _variables(plan: RunSubcommand, keys: Input) -> dict[str, bytes]:
     """Return the variables, if the command can start with them. Raises DeliveryError."""
+    return _text_variables(plan, as_text(keys) if TYPED_SWITCH.flag in plan.switches else keys)
+
+
+def _text_variables(plan: RunSubcommand, keys: Keys) -> dict[str, bytes]:
+    """Like ``_variables``, for values that are already decoded, as those in the cache are."""
     if not keys.keys and "--allow-empty" not in plan.switches:
         raise DeliveryError("there are no keys; --allow-empty runs the command without any")
     keep_case = KEEP_CASE_SWITCH.flag in plan.switches
@@ -187,6 +198,7 @@ _OPTIONS = (
            "new variables, exit with 0, within 20s after --min-uptime"),
 )  # fmt: skip
 _SWITCHES = (
+    TYPED_SWITCH,
     KEEP_CASE_SWITCH,
     switch("restart", "restart the command when a variable changes"),
     switch("allow-empty", "run the command even if the prefixes have no keys"),

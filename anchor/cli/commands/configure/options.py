@@ -43,7 +43,9 @@ FORMAT_OPTION = Option(
     f"one of {', '.join(FORMATS)}, with names relative to the prefix",
 )  # fmt: skip
 TYPED_SWITCH = switch(
-    "typed", "in json, yaml and toml, write values that are valid JSON, such as 5 or true, unquoted"
+    "typed",
+    "read values as JSON where they are valid, as import --typed stores them: json, yaml and toml "
+    "keep the types, and all other output gets strings without quotes and null as empty text",
 )
 KEEP_CASE_SWITCH = switch(
     "keep-case", "do not convert the names of variables to upper case, as for http_proxy"

@@ -35,7 +35,7 @@ from anchor.delivery.files import Destination, explained, render
 from anchor.delivery.journal import Journal
 from anchor.delivery.source import read_input, warn_of_empty, warn_of_floor
 from anchor.delivery.target import DeliveryError, NoKeysError
-from anchor.formats.writers import FORMATS, TYPED_FORMATS, format_of, typed_hint
+from anchor.formats.writers import FORMATS, format_of, typed_hint
 from anchor.runner.command import exit_by_signal
 from anchor.runner.supervisor import HOOK, Supervisor
 
@@ -130,6 +130,7 @@ def _renderer(plan: RunSubcommand, reporter: StderrReporter) -> Callable[[Input]
             plan.options["template"],
             warn_of_skipped,
             allows_empty=allows_empty,
+            typed=TYPED_SWITCH.flag in plan.switches,
             warn=reporter.warning,
         ).render
     kind, typed = plan.options["format"], TYPED_SWITCH.flag in plan.switches
@@ -168,13 +169,12 @@ def _shell_command(text: str) -> str:
 
 def _check_usage(line: CommandLine) -> Iterator[str]:
     options = {name: option.value for name, option in line.flags.options.items()}
-    is_typed = TYPED_SWITCH.flag in line.flags.switches
     kind = options.get("format")
     if "to" not in options:
         yield "--to: is required; name the file or directory to write"
     elif "template" in options:
-        if "format" in options or is_typed:
-            yield "--template: cannot be combined with --format or --typed"
+        if "format" in options:
+            yield "--template: cannot be combined with --format"
         if len({os.path.realpath(str(options[name])) for name in ("template", "to")}) == 1:
             yield "--to: would overwrite the template; name another file"
     elif isinstance(name := options["to"], str):
@@ -184,8 +184,6 @@ def _check_usage(line: CommandLine) -> Iterator[str]:
                 f"--to: the name {printable(name, 80)} implies no format; add --format or "
                 "--template, such as --format raw if one key holds the whole file"
             )
-        elif kind and is_typed and kind not in TYPED_FORMATS:
-            yield f"--typed: applies to {', '.join(TYPED_FORMATS)}, not to {kind}"
     if "rollout" in options and "--once" in line.flags.switches:
         yield "--once: cannot be combined with --rollout, whose hosts must keep running"
     yield from _check_raw(line) if kind == RAW else check_operands(line, _RAW_ADVICE)
@@ -201,6 +199,8 @@ def _check_raw(line: CommandLine) -> Iterator[str]:
         yield "--format raw: takes a key, not a prefix; --format dir writes a file for each key"
     if "--allow-empty" in line.flags.switches or "min-healthy" in line.flags.options:
         yield "--format raw: cannot be combined with --allow-empty or --min-healthy"
+    if TYPED_SWITCH.flag in line.flags.switches:
+        yield "--typed: does not apply to --format raw, which writes the exact value"
 
 
 def _check_preview(line: CommandLine, kind: object) -> Iterator[str]:
