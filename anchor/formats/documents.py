@@ -15,7 +15,8 @@ from anchor.conventions.text import printable
 from anchor.formats.keys import USE_RAW
 from anchor.formats.profiles import CONDITION, Document, choose, override
 from anchor.formats.text import ImportFormatError
-from anchor.formats.toml import parse_toml
+from anchor.syntax.toml import parse_toml
+from anchor.syntax.yaml_errors import explain
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -59,7 +60,7 @@ def convert_document(
 
 
 def parse_documents(kind: str, text: str, documents: str, *, typed: bool = False) -> list[Tree]:
-    """Return the chosen documents, or exactly one if ``typed``. For ``convert_trees``."""
+    """Return the chosen documents. For ``convert_trees``."""
     if kind == "yaml":
         return _parse_yaml(text, documents, typed=typed)
     return [_parse_json(text) if kind == "json" else parse_toml(text, TomlBare, MAX_DEPTH)]
@@ -69,11 +70,9 @@ def convert_trees(kind: str, parse: Callable[[], list[Tree]], *, flatten: bool) 
     """Like ``convert_document``, for a parser that returns documents or raises ValueError."""
     try:
         trees = parse()
-        sizes: dict[tuple[int, bool], tuple[int, int]] = {}
-        if sum(_measure(tree, sizes)[1] for tree in trees) > MAX_EXPANDED_CHARACTERS:
-            raise ValueError(_TOO_LARGE)  # noqa: TRY301 - gets the same prefix
+        check_size(trees)
         flat = [_Flattener(flatten=flatten).keys_of(tree) for tree in trees]
-        keys = flat[0] if len(flat) == 1 else override(flat, "/")
+        keys = flat[0] if len(flat) == 1 else override(flat, lambda key: key.replace("/", "."))
     except RecursionError:
         raise ImportFormatError(_TOO_DEEP) from None
     except ValueError as error:
@@ -81,6 +80,13 @@ def convert_trees(kind: str, parse: Callable[[], list[Tree]], *, flatten: bool) 
         raise ImportFormatError(f"this {kind.upper()} file cannot be imported: {reason}") from None
     for key, value in keys.items():
         yield json.dumps({"key": key, "value": value}).encode() + b"\n"
+
+
+def check_size(trees: list[Tree]) -> None:
+    """Raise ValueError if the keys of the trees would be too large."""
+    sizes: dict[tuple[int, bool], tuple[int, int]] = {}
+    if sum(_measure(tree, sizes)[1] for tree in trees) > MAX_EXPANDED_CHARACTERS:
+        raise ValueError(_TOO_LARGE)
 
 
 def _measure(
@@ -238,19 +244,14 @@ def _parse_yaml(text: str, wanted: str, *, typed: bool) -> list[Tree]:
         reader = _YamlReader(events, typed=typed)
         trees = reader.read_until("StreamEnd", 0)
     except yaml.MarkedYAMLError as error:
-        line = error.problem_mark.line + 1 if error.problem_mark else 1
-        raise ValueError(f"line {line}: {error.problem} {error.context or ''}") from None
+        line, _, cause = explain(error, text)
+        raise ValueError(f"line {line}: {cause}") from None
     except yaml.YAMLError as error:
         raise ValueError(error) from None
     found = [(line, tree) for line, tree in zip(reader.lines, trees, strict=True) if tree != ""]
     if typed and not found:
         raise ValueError(f"it is empty or has only comments; {USE_RAW}")
     found = found or [(1, {})]
-    if typed and len(found) > 1 and not wanted.isdigit():
-        raise ValueError(
-            f"it has {len(found)} documents, and --typed keeps one; choose it, as in "
-            f"--documents 1; {USE_RAW}"
-        )
     documents = [Document(line, list(_profiles(tree, ""))) for line, tree in found]
     return [found[index][1] for index in choose(documents, wanted)]
 

@@ -9,12 +9,13 @@ from anchor.conventions.text import counted, printable
 from anchor.formats.text import ImportFormatError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
 CONDITION = re.compile(r"spring\.(config\.activate\.[\w-]+|profiles)(\[\d+\])?")
 """The names with which a document says when it applies."""
 
 _MAX_LISTED = 30
+_Key = TypeVar("_Key")
 _Value = TypeVar("_Value")
 
 
@@ -54,19 +55,22 @@ def choose(documents: Sequence[Document], wanted: str) -> list[int]:
     )
 
 
-def override(documents: Iterable[Mapping[str, _Value]], separator: str = ".") -> dict[str, _Value]:
+def override(
+    documents: Iterable[Mapping[_Key, _Value]], dotted: Callable[[_Key], str] = str
+) -> dict[_Key, _Value]:
     """Combine the keys of documents. A later list replaces all of ``name[0]``, ``name[1]``, ...
 
-    Nested names that ``separator`` joins are the same setting as the name with dots.
+    Keys for which ``dotted`` returns the same name are one setting, which keeps its first spelling.
     """
-    settings: dict[str, dict[str, _Value]] = {}
+    settings: dict[str, dict[_Key, _Value]] = {}
     for keys in documents:
-        later: dict[str, dict[str, _Value]] = {}
+        later: dict[str, dict[_Key, _Value]] = {}
         for key, value in keys.items():
-            setting = re.split(r"\[\d+\]", key, maxsplit=1)[0].replace(separator, ".")
+            setting = re.split(r"\[\d+\]", dotted(key), maxsplit=1)[0]
             later.setdefault(setting, {})[key] = value
         for setting, group in later.items():
             earlier = settings.get(setting, {})
-            is_scalar = len(earlier) == len(group) == 1 and "[" not in "".join([*earlier, *group])
+            has_index = any("[" in dotted(key) for key in (*earlier, *group))
+            is_scalar = len(earlier) == len(group) == 1 and not has_index
             settings[setting] = dict.fromkeys(earlier, *group.values()) if is_scalar else group
     return {key: value for group in settings.values() for key, value in group.items()}

@@ -9,19 +9,21 @@ escapes in keys. What JSON cannot hold is an error.
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.conventions.text import printable
 from anchor.formats.documents import (
     Bare,
     as_literal,
     check_depth,
+    check_size,
     convert_trees,
     is_json,
     parse_documents,
     quote,
 )
 from anchor.formats.keys import USE_RAW
+from anchor.formats.profiles import CONDITION, override
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -58,10 +60,48 @@ def convert_typed(kind: str, text: str, documents: str) -> Iterator[bytes]:
     """Yield one JSON line for each key. Raises ImportFormatError."""
 
     def parse() -> list[Tree]:
-        (tree,) = parse_documents(kind, text, documents, typed=True)
+        trees = [*map(_top_level, parse_documents(kind, text, documents, typed=True))]
+        tree = trees[0] if len(trees) == 1 else _combine(trees)
         return [_Encoder(is_yaml=kind == "yaml").document(tree)]
 
     return convert_trees(kind, parse, flatten=True)
+
+
+def _top_level(tree: Tree) -> dict[str, Tree]:
+    if not isinstance(tree, dict):
+        raise ValueError(f"it is a list or a single value, which has no names; {USE_RAW}")  # noqa: TRY004 - bad input
+    return tree
+
+
+def _combine(trees: list[dict[str, Tree]]) -> dict[str, Tree]:
+    """Return one document with the settings that Spring reads from all. Raises ValueError."""
+    check_size([*trees])
+    settings = override((dict(_settings(tree, ())) for tree in trees), ".".join)
+    combined: dict[str, Any] = {}
+    for path in sorted(settings, key=len, reverse=True):  # children before their parents
+        members, value = combined, settings[path]
+        for name in path[:-1]:
+            members = members.setdefault(name, {})
+        if path[-1] not in members:
+            members[path[-1]] = value
+        elif not _is_empty(value):
+            raise _error(path, "is a mapping in one document and a value in another; change one")
+    return combined
+
+
+def _settings(tree: dict[str, Tree], parent: _Path) -> Iterator[tuple[_Path, Tree]]:
+    """Yield the leaves, except the document's condition, which would apply to all the others."""
+    for name, member in tree.items():
+        path = (*parent, name)
+        check_depth(len(path))
+        if isinstance(member, dict) and member:
+            yield from _settings(member, path)
+        elif not CONDITION.fullmatch(".".join(path)):
+            yield path, member
+
+
+def _is_empty(tree: Tree) -> bool:
+    return as_literal(tree) == "null" if isinstance(tree, Bare) else tree in ({}, [])
 
 
 class _Encoder:
@@ -70,9 +110,7 @@ class _Encoder:
     def __init__(self, *, is_yaml: bool) -> None:
         self._is_yaml = is_yaml
 
-    def document(self, tree: Tree) -> Tree:
-        if not isinstance(tree, dict):
-            raise ValueError(f"it is a list or a single value, which has no names; {USE_RAW}")  # noqa: TRY004 - bad input
+    def document(self, tree: dict[str, Tree]) -> Tree:
         for name in tree:
             if not _is_key_part(name):
                 raise _error((name,), "is a top-level name that cannot be one level of a key")

@@ -10,6 +10,7 @@ from anchor.cli.parse import parse_command_line
 from anchor.client import Client
 from tests.cli.processes import run
 from tests.cluster.processes import running_cluster
+from tests.ports import free_ports
 
 pytestmark = pytest.mark.system
 
@@ -43,6 +44,24 @@ def test_a_typed_import_over_older_keys_returns_with_a_changed_value(anchor, tmp
     anchor("put doc/port 81")
     result = anchor(f"{save} --typed")
     assert (json.loads(result.stdout), result.stderr) == (document | {"port": 81}, b"")
+
+
+def test_typed_strings_are_decoded_once_for_a_template_a_command_and_its_cache(endpoint, tmp_path):
+    def typed(subcommand, *words):
+        return run(subcommand, "--endpoints", endpoint, "--typed", *words, cwd=tmp_path).stdout
+
+    expected, command = b'123456\n"a"\n', ("pin/", "--cache=cache", "--", "printenv", "A", "B")
+    (tmp_path / "t").write_text("{{ keys.a }}\n{{ keys.b }}\n")
+    with Client(endpoint) as client:
+        client.put("pin/a", json.dumps("123456"))
+        client.put("pin/b", json.dumps('"a"'))
+    assert typed("sync", "pin/", "--template=t", "--to=-", "--once") == expected
+    assert typed("exec", *command) == expected
+    offline = f"--endpoints=127.0.0.1:{free_ports(1)[0]}"
+    assert run("exec", offline, "--typed", *command, cwd=tmp_path).stdout == expected
+    untyped = run("exec", "--endpoints", endpoint, *command, cwd=tmp_path)
+    assert b"--typed was added or removed" in untyped.stderr
+    assert untyped.stdout.startswith(b'"123456"\n')
 
 
 def test_standard_output_gets_the_keys_of_one_revision_that_do_not_expire(anchor, endpoint):

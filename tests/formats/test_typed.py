@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.formats.json_exports import read_export
+from anchor.formats.keys import Keys, RenderError
 from anchor.formats.readers import read_typed
 from anchor.formats.text import ImportFormatError
 from anchor.formats.writers import content_of
@@ -124,7 +125,6 @@ def test_a_yaml_scalar_without_one_meaning_in_json_needs_quotes(scalar):
         ("yaml", "# a: 1", "only comments"),
         ("yaml", "a: !Ref b", "line 1: .* !Ref"),
         ("yaml", "a: !!float 1", "tag .*float"),
-        ("yaml", "a: 1\n---\nb: 2", "2 documents"),
         ("json", '[{"key": "a", "value": "b"}]', "is a list"),
         ("json", '{"a/b": 1}', "'a/b' is a top-level name"),
         ("json", '{"a": NaN}', "'a' is NaN"),
@@ -139,3 +139,85 @@ def test_what_cannot_be_kept_is_named(kind, text, cause):
 
 def test_one_of_several_documents_can_be_chosen():
     assert stored("yaml", "a: 1\n---\nb: 2", documents="2").keys == {b"b": b"2"}
+
+
+def as_document(keys):
+    return json.loads(content_of("json", keys, typed=True))
+
+
+@pytest.mark.parametrize(
+    ("documents", "expected"),
+    [
+        (["a: {b: 1, c: [1, 2]}", "a: {c: [3], d: '4'}"], {"a": {"b": 1, "c": [3], "d": "4"}}),
+        (["a: {b: 1}", "a.b: 2", "{}"], {"a": {"b": 2}}),
+        (["a[0]: 1\na[1]: 2", "a: [3]"], {"a": [3]}),
+        (["a: {b: 1}", "a: {'[/c]': 2}"], {"a": {"b": 1, "[/c]": 2}}),
+        (["a: {}", "a: {b: 1}", "a:"], {"a": {"b": 1}}),
+        (["a: &x {b: 1}\nc: *x", "a: {b: 2}"], {"a": {"b": 2}, "c": {"b": 1}}),
+        (["a: 1", "spring.config: {activate: {on-profile: prod}}"], {"a": 1}),
+        (
+            ["spring: {profiles: {active: dev}}", "spring: {profiles: dev}"],
+            {"spring": {"profiles": {"active": "dev"}}},
+        ),
+    ],
+)
+def test_several_documents_become_one(documents, expected):
+    assert as_document(stored("yaml", "\n---\n".join(documents), documents="all")) == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "documents", "cause"),
+    [
+        ("a: 1\n---\nspring.profiles: prod", "", r"2 \(line 3, profile prod\)"),
+        ("a: 1\n---\na: {b: 1}", "1,2", "'a' is a mapping in one document"),
+        ("a: {b: 1}\n---\na: [1]", "1,2", "'a' is a mapping in one document"),
+        ("a: 1\n---\n- b", "all", "is a list"),
+        ("a: 1\n---\nb: {no: 1}", "all", "'b/no' has a name"),
+    ],
+)
+def test_documents_that_cannot_become_one_are_refused(text, documents, cause):
+    with pytest.raises(ImportFormatError, match=cause):
+        stored("yaml", text, documents=documents)
+
+
+@given(TEXT)
+def test_any_string_returns_as_its_text(text):
+    keys = stored("json", json.dumps({"a": text}))
+    assert content_of("dir", keys, typed=True) == {"a": text.encode()}
+
+
+@pytest.mark.parametrize("kind", ["env", "docker-env", "properties", "dir"])
+def test_a_format_without_types_gets_text(kind):
+    keys = stored("yaml", "{a: '123456', b: ~, c: ['1'], d: 1.10, e: 'null'}")
+    texts = {b"a": b"123456", b"b": b"", b"c": b'["1"]', b"d": b"1.10", b"e": b"null"}
+    assert content_of(kind, keys, typed=True) == content_of(kind, Keys({b"": texts}))
+    assert content_of(kind, keys, typed=True) != content_of(kind, keys)
+
+
+@pytest.mark.parametrize("value", [b'"a" b', b'"\xff"', rb'"\ud800"', b"nullable"])
+def test_a_value_that_is_not_json_stays_as_it_is(value):
+    assert content_of("dir", Keys({b"": {b"a": value}}), typed=True) == {"a": value}
+
+
+def layered(*layers):
+    return Keys({b"%d/" % index: layer for index, layer in enumerate(layers)})
+
+
+@pytest.mark.parametrize("kind", [*PARSE, "env", "properties", "dir"])
+@pytest.mark.parametrize("empty", [b"{}", b"[]", b"null", b"{ }\n"])
+def test_an_empty_value_gives_way_to_its_children(kind, empty):
+    parents, children = {b"a": empty, b"a/b": empty}, {b"a-": b"1", b"a/b/c": b"2"}
+    expected = content_of(kind, layered(children), typed=True)
+    assert content_of(kind, layered(parents | children), typed=True) == expected
+    assert content_of(kind, layered({b"a": b"1"}, parents, children), typed=True) == expected
+
+
+def test_an_empty_mapping_in_a_later_prefix_removes_nothing():
+    keys = layered({b"a/b": b"1", b"cd": b"2"}, {b"a": b"{}", b"c": b"{}"})
+    assert as_document(keys) == {"a": {"b": 1}, "c": {}, "cd": 2}
+
+
+@pytest.mark.parametrize("value", [b"null", b"[]", b"0", b'"{}"', b'{"c": 1}'])
+def test_any_other_value_in_a_later_prefix_conflicts_with_children(value):
+    with pytest.raises(RenderError, match="'1/a' has a value, so '0/a/b'"):
+        as_document(layered({b"a": b"{}", b"a/b": b"1"}, {b"a": value}))
