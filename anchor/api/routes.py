@@ -66,6 +66,7 @@ from anchor.api.kv.locks import get_holders, list_locks, wait_for_lock
 from anchor.api.kv.queries import KeyHandler, KeyQueries
 from anchor.api.kv.service_states import list_states
 from anchor.api.kv.services import list_services
+from anchor.api.kv.syntax import SyntaxHandler
 from anchor.api.kv.transactions import apply_transaction
 from anchor.api.kv.watch import WatchHandler
 from anchor.api.net.accounting import Tracking
@@ -123,6 +124,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("POST", "/kv", _USER, partial(import_keys, store, importer), _KEYS),
         Route("DELETE", "/kv", _USER, partial(delete_keys, store, limits), _KEYS),
         Route("POST", "/txn", _USER, partial(apply_transaction, store, limits), _PROMPT),
+        Route("POST", "/syntax", _USER, SyntaxHandler(limits).check),
         Route("GET", "/services", _USER, partial(list_services, store, limits), _PROMPT),
         Route("GET", "/services/states", _USER, partial(list_states, store, limits), _PROMPT),
         # History

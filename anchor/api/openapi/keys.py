@@ -1,4 +1,4 @@
-"""Describes ``/kv/{key}`` and ``/kv``."""
+"""Describes ``/kv/{key}``, ``/kv`` and ``/syntax``."""
 
 from __future__ import annotations
 
@@ -182,6 +182,41 @@ _DELETE_PREFIX = operation(
     ),
 )
 
+_EDIT = strict(
+    {
+        "key": text("Its suffix names the format: `.json`, `.yaml`, `.yml` or `.toml`."),
+        "value": text("The new value, of at most 256 KiB."),
+        "previous?": text("The value that it replaces, of at most 256 KiB."),
+    }
+)
+_PARSE_ERROR = record(
+    {
+        "format": common.choice("", "JSON", "YAML", "TOML"),
+        "line": count("From 1."),
+        "column": count("From 1, in characters."),
+        "message": text(),
+    }
+)
+_REVIEW = record(
+    {
+        "error": nullable(_PARSE_ERROR),
+        "warning": nullable(text("Why an editor should ask before it saves the value.")),
+    }
+)
+_CHECK_SYNTAX = operation(
+    "checkSyntax",
+    "Check the syntax of an edited value. No key is read or written.",
+    {
+        200: response(
+            "The result, also for an invalid value.",
+            content(_REVIEW, {"error": None, "warning": "the value is no longer a number"}),
+        ),
+        **common.BODY_ERRORS,
+        503: problem("`overloaded`: too many checks are waiting."),
+    },
+    request_body=body(content(_EDIT, {"key": "app/pool", "value": "54x", "previous": "54"})),
+)
+
 PATHS = {
     "/kv/{key}": {
         "get": operation(
@@ -215,6 +250,7 @@ PATHS = {
         ),
     },
     "/kv": {"get": _LIST, "post": _IMPORT, "delete": _DELETE_PREFIX},
+    "/syntax": {"post": _CHECK_SYNTAX},
 }
 
 _LISTED = {**KEY, **METADATA, "size_bytes": count("The size of the value.")}

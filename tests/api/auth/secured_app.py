@@ -114,6 +114,7 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("POST", "/kv", '{"key":"app/k","value":"x"}\n', NDJSON_HEADERS, {*SENDERS}),
     ("DELETE", "/kv?prefix=app/none", "", {}, {*SENDERS}),
     ("GET", "/services", "", {}, {*KNOWN}),
+    ("POST", "/syntax", '{"key":"a.json","value":"1"}', {}, {*KNOWN}),
     ("GET", "/services/states", "", {}, {*KNOWN}),
     ("GET", "/locks?prefix=app/", "", {}, {*READERS}),
     ("GET", "/locks/holders?name=app/l", "", {}, {*READERS}),

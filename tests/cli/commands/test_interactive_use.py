@@ -91,7 +91,7 @@ def kept_text(errors):
         (b"old\n", 'echo new >"$1"', b"new\n"),
         (b"old", 'printf "\\n\\n" >>"$1"', b"old\n"),
         (b"\xff\0a", 'sed -i s/a/b/ "$1"', b"\xff\0b"),
-        (None, 'echo new >"$1"', b"new"),
+        (None, 'echo [] >"$1"', b"[]"),
         (b"old", 'kill -INT $PPID; echo new >"$1"', b"new"),
     ],
 )
@@ -102,6 +102,13 @@ def test_edit_saves_the_value_and_removes_the_file(anchor, client, scratch, befo
     assert anchor("edit", key, script=script) == (0, "")
     assert client.get(key) == after
     assert set(scratch.iterdir()) == files
+
+
+def test_edit_without_a_terminal_warns_of_a_broken_file_and_saves_it(anchor, client):
+    client.put("a.yml", "a: 1")
+    code, errors = anchor("edit", "a.yml", script='echo ": 2" >>"$1"')
+    assert "warning: the value is no longer valid YAML: line 1, column 5" in errors
+    assert (code, client.get("a.yml")) == (0, b"a: 1: 2")
 
 
 @pytest.mark.parametrize(

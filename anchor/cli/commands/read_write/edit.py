@@ -39,6 +39,7 @@ from anchor.client.core.responses import json_object
 from anchor.client.entries import entry_of, path_of
 from anchor.conventions.effects import Effect
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
+from anchor.syntax.checker import review_edit
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
@@ -83,7 +84,7 @@ def edit(client: Client, plan: RunSubcommand) -> int:
             return OK
         if not edited:
             raise _NotSavedError("the file is empty (to store an empty value, use put KEY '')")  # noqa: TRY301 - reported like the others
-        _confirm_broken_json(before, edited)
+        _confirm(plan.operands[0], before, edited)
         _save(client, key, original, edited, plan.options.get("message"))
         is_saved = True
     except _NotSavedError as error:
@@ -151,22 +152,12 @@ def _edited_value(file: Path, before: bytes) -> bytes:
     return edited
 
 
-def _confirm_broken_json(before: bytes, edited: bytes) -> None:
-    """Ask before a JSON object or array is replaced by invalid JSON. A script gets a warning."""
-    if before.lstrip()[:1] not in {b"{", b"["} or _json_error(before):
-        return
-    if (error := _json_error(edited)) is not None:
-        print_error(f"warning: the value is no longer valid JSON: {error}")
+def _confirm(key: str, before: bytes, edited: bytes) -> None:
+    """Ask before a value that looks like a mistake is saved. A script gets a warning."""
+    if warning := review_edit(key, before, edited).warning:
+        print_error(f"warning: {warning}")
         if may_ask() and not ask("Save it anyway?"):
             raise _NotSavedError("not confirmed")
-
-
-def _json_error(value: bytes) -> str | None:
-    try:
-        json.loads(value, parse_int=str)
-    except (ValueError, RecursionError) as error:
-        return str(error)
-    return None
 
 
 def _has_changes(file: Path, before: bytes) -> bool:
@@ -236,7 +227,8 @@ SUBCOMMANDS = {
         "Creates the key if it does not exist, and keeps its TTL or lease. If another client "
         "changes the value meanwhile, nothing is saved and the exit code is 4. Text that cannot be "
         "saved is kept in a file, which the error names. Unless the value ended with a newline, "
-        "one final newline is removed, because most editors add it.",
+        "one final newline is removed, because most editors add it. If the edit breaks JSON, "
+        "YAML, TOML, a number or a boolean, edit asks first, or warns if there is no terminal.",
         options=(MESSAGE_OPTION,), check=check_key, what_to_check="the key",
     ),
 }  # fmt: skip

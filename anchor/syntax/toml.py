@@ -23,6 +23,15 @@ _TOKEN = re.compile(
 )
 _ESCAPE = re.compile(r"\\(?:(e|x[0-9A-Fa-f]{2})|.)")
 _TABLE_END = re.compile(r"\s*+(?:#.*+\s*+)*\}")
+_POSITION = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)$")
+
+
+class TomlError(ValueError):
+    """A syntax error. ``offset`` counts the characters before it, with CRLF as one."""
+
+    def __init__(self, reason: str, place: str, offset: int) -> None:
+        super().__init__(f"{reason} (at {place})")
+        self.reason, self.offset = reason, offset
 
 
 def parse_toml(  # noqa: C901 - one branch for each kind of token
@@ -33,7 +42,8 @@ def parse_toml(  # noqa: C901 - one branch for each kind of token
     output: list[str] = []
     brackets = [""]  # and those of the open arrays and inline tables
     previous, newlines, dots = "", 0, 0
-    for match in _TOKEN.finditer(text.replace("\r\n", "\n")):
+    text = text.replace("\r\n", "\n")
+    for match in _TOKEN.finditer(text):
         part, first = match[0], match[0][0]
         is_value = previous == "=" or brackets[-1] == "["
         if first in "#\n" and brackets[-1] == "{" and not is_value:
@@ -61,9 +71,24 @@ def parse_toml(  # noqa: C901 - one branch for each kind of token
     try:
         return tomllib.loads("".join(output), parse_float=scalars.get)
     except tomllib.TOMLDecodeError as error:
-        last = text.rstrip().count("\n") + 1  # The columns are those of the rewritten text.
-        message = re.sub(r", column \d+", "", str(error))
-        raise ValueError(message.replace("end of document", f"the end of line {last}")) from None
+        raise _locate(str(error), text, output) from None
+
+
+def _locate(message: str, text: str, output: list[str]) -> TomlError:
+    """Find in ``text`` the error that ``tomllib`` reported for its rewritten tokens."""
+    reason, line, column, _ = _POSITION.split(message)
+    if line is None:
+        last = text.rstrip().count("\n") + 1
+        return TomlError(reason, f"the end of line {last}", len(text.rstrip()))
+    lines_before = "".join(output).split("\n")[: int(line) - 1]
+    remaining = sum(len(each) + 1 for each in lines_before) + int(column) - 1
+    offset = 0
+    for token, part in zip(_TOKEN.finditer(text), output, strict=True):
+        offset = min(token.start() + remaining, token.end() - 1)
+        remaining -= len(part)
+        if remaining < 0:
+            break
+    return TomlError(reason, f"line {line}", offset)
 
 
 def _as_unicode_escape(match: re.Match[str]) -> str:
