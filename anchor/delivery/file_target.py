@@ -11,11 +11,13 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.client import ClientError
+from anchor.conventions.text import printable
 from anchor.delivery.files import explained
 from anchor.delivery.reconciler import Reconciler
 from anchor.delivery.target import CheckError, DeliveryError, NoKeysError, StoppedError
 from anchor.runner.command import CommandError, describe_exit
 from anchor.runner.supervisor import Stopped, Supervisor
+from anchor.syntax.checker import find_error, is_empty, syntax_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -46,6 +48,10 @@ class FileTarget:
     allows_empty: bool
     supervisor: Supervisor
     reporter: Reporter
+    validates: bool = False
+    """Whether an empty or malformed file is rejected. Otherwise it gets a warning."""
+    syntax: str | None = None
+    """The format of a single file. In a directory, each file's suffix gives it."""
 
     def __post_init__(self) -> None:
         self._path = self.journal.destination.path
@@ -101,7 +107,7 @@ class FileTarget:
         except StoppedError:
             raise
         except CheckError:
-            self._has_check_failed = True
+            self._has_check_failed = bool(self.check)
             raise
         except DeliveryError as error:
             self._has_write_failed = True
@@ -114,6 +120,7 @@ class FileTarget:
 
     def _install(self, content: Content) -> None:
         """Check and write the content. It does not stay installed if either fails."""
+        self._validate(content)
         subject = f"the new content of {self._path} was rejected: the check"
         checks_in_place = bool(self.check) and "{}" not in self.check
         if "{}" in self.check:
@@ -127,6 +134,22 @@ class FileTarget:
         except (OSError, DeliveryError):
             self.journal.restore()
             raise
+
+    def _validate(self, content: Content) -> None:
+        """Raise CheckError, or only warn, if a file that changes is empty or does not parse."""
+        destination = self.journal.destination
+        files = destination.files_of(content)
+        for name, previous in destination.differences(files).items():
+            syntax = syntax_of(name) if destination.is_directory else self.syntax
+            if destination.is_directory and not (previous or syntax):
+                continue  # A new file may be a marker that is meant to be empty, such as .keep.
+            if not (defect := _defect(syntax, files[name].data)):
+                continue
+            subject = f"the new content of {printable(str(self._path / name), 400)}"
+            if self.validates:
+                raise CheckError(f"{subject} was rejected: it {defect}")
+            if not (previous and _defect(syntax, previous.data)):
+                self.reporter.warning(f"{subject} {defect}; --validate would reject it")
 
     def _run_check(self, subject: str, content: Content) -> None:
         """Check a copy of the content, or the installed file if the check takes no path."""
@@ -179,6 +202,13 @@ class FileReconciler(Reconciler):
                 except ReloadError as failure:
                     raise DeliveryError(f"{error}; for the current content, {failure}") from None
             raise
+
+
+def _defect(syntax: str | None, data: bytes) -> str | None:
+    if is_empty(data):
+        return "is empty"
+    error = find_error(syntax, data)
+    return f"is not valid {syntax}: {error}" if error else None
 
 
 def _digest(content: Content) -> str:

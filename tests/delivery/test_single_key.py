@@ -70,6 +70,22 @@ def test_the_file_has_the_exact_bytes_and_outlasts_the_key(site, tmp_path):
     assert (tmp_path / "a").read_bytes() == b""
 
 
+def test_validation_stops_a_rollout_and_a_new_host_gets_the_last_good_file(site, tmp_path):
+    words = "--validate", "--rollout=rollouts/a"
+    site.admin.put(KEY, "a: 1")
+    for name in "ab":
+        site.sync(f"--to={name}.yml", *words)
+    assert site.await_rollout()["state"] == "current"
+    site.admin.put(KEY, "a: [")
+    assert site.await_rollout()["state"] == "failed"
+    site.sync("--to=c.yml", *words).wait_for("is at revision")
+    assert site.sync("--to=d.yml", "--validate", "--once").process.wait() == 1
+    assert [file.read_text() for file in tmp_path.glob("*.yml")] == ["a: 1"] * 3
+    site.admin.put(KEY, "a: 2")
+    assert site.await_rollout()["state"] == "current"
+    assert [file.read_text() for file in tmp_path.glob("*.yml")] == ["a: 2"] * 3
+
+
 def test_a_change_is_reported_without_polling(site):
     changed, prefixes = threading.Event(), [KEY.encode() + SINGLE_KEY_SUFFIX]
     with closing(Source(site.admin, prefixes, changed.set, pytest.fail)) as source:

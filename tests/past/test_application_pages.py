@@ -23,15 +23,15 @@ def wait_for(text, output):
 
 def test_delivery(page, shell, admin):
     shell.log_in("deployer")
-    shell.write("shop.conf", "workers 1\n")
+    shell.write("shop.toml", "workers = 1\n")
     shell.variables["EDITOR"] = "sed -i s/1/2/"
     page.run("put files/")
     with page.running("sync files/", NO_SYSTEMD):
         page.run("edit")
-        wait_for("workers 2", lambda: shell.read("shop.conf"))
+        wait_for("workers = 2", lambda: shell.read("shop.toml"))
         revision = page.run("log files/").splitlines()[-1].split()[0]
         shell.confirm(page.take("undo", {"42": revision}))
-        wait_for("workers 1", lambda: shell.read("shop.conf"))
+        wait_for("workers = 1", lambda: shell.read("shop.toml"))
     page.replay("Choosing a format")
 
     shell.log_in("shop")
@@ -105,6 +105,10 @@ def test_discovery(proxies, page, shell):
         assert group["targets"] == ["10.0.0.7:8080"]
         check_proxies(proxies, page, shell)
 
+    shell.log_in_with("host", "shop/", "rollouts/", "services/", "instance-states/services/")
+    shell.run("./anchor.pyz put shop/pool 50")
+    with page.running("exec shop/") as output:
+        wait_for("registered 10.0.0.7:8080", output)
     shell.log_in_with("cache", "services/cache/", "instance-states/services/cache/")
     with shell.running(f"python3 {SERVER} 10.0.0.9:6379"), page.running("register cache") as output:
         wait_for("registered 10.0.0.9:6379", output)

@@ -128,5 +128,7 @@ def rollout_of(client: Client, plan: RunSubcommand) -> Rollout | None:
     kind = plan.subcommand + os.path.basename(plan.options.get("template", ""))  # noqa: PTH119 - may be text
     limit, share = plan.options.get("parallel", 1), plan.options.get("min-healthy")
     fleet = Fleet(client, root, host, limit, prefixes, kind=kind, min_healthy=share)
-    setup = hashlib.sha256(ascii((plan.command, plan.options.get("check"))).encode()).hexdigest()
+    validation = ["--validate"] if "--validate" in plan.switches else []
+    steps = plan.command, plan.options.get("check"), *validation
+    setup = hashlib.sha256(ascii(steps).encode()).hexdigest()
     return Rollout(fleet, setup, starts_without_turn=is_exec)

@@ -38,6 +38,7 @@ from anchor.delivery.target import DeliveryError, NoKeysError
 from anchor.formats.writers import FORMATS, format_of, typed_hint
 from anchor.runner.command import exit_by_signal
 from anchor.runner.supervisor import HOOK, Supervisor
+from anchor.syntax.checker import syntax_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -76,6 +77,7 @@ def sync(client: Client, plan: RunSubcommand) -> int:
             command=command_of(plan), supervisor=supervisor, reporter=reporter,
             timeout_seconds=plan.seconds("command-timeout") or COMMAND_SECONDS,
             allows_empty=_renders_without_keys(plan),
+            validates="--validate" in plan.switches, syntax=_syntax(plan),
         )  # fmt: skip
         rollout = rollout_of(client, plan)
         with journal.opened():
@@ -111,6 +113,13 @@ def _preview(keys: Input, plan: RunSubcommand, reporter: StderrReporter) -> None
 def _renders_without_keys(plan: RunSubcommand) -> bool:
     """Return whether the renderer gets empty input, for which ``_raw_value`` has its own error."""
     return "--allow-empty" in plan.switches or plan.options.get("format") == RAW
+
+
+def _syntax(plan: RunSubcommand) -> str | None:
+    """Return the format to check a file for. The formats that anchor writes need no check."""
+    if plan.options.get("format") == RAW:
+        return syntax_of(plan.operands[0]) or syntax_of(plan.options["to"])
+    return syntax_of(plan.options["to"]) if "template" in plan.options else None
 
 
 def _raw_value(keys: Input) -> bytes:
@@ -206,6 +215,8 @@ def _check_raw(line: CommandLine) -> Iterator[str]:
 def _check_preview(line: CommandLine, kind: object) -> Iterator[str]:
     if "--once" not in line.flags.switches:
         yield "--to -: prints a preview, which requires --once; write ./- for a file of that name"
+    if "--validate" in line.flags.switches:
+        yield "--validate: checks a file, and --to - writes none; name a file"
     if kind == "dir":
         yield "--format dir: cannot write to standard output; name a directory"
 
@@ -221,7 +232,7 @@ SUBCOMMANDS = {
         "check is retried with backoff. So is COMMAND, also after a restart of sync, which keeps "
         "that record in a hidden file beside PATH. "
         "With --once, the exit code is 3 if there are no keys, and "
-        "1 if the template, the check, the write or COMMAND fails.",
+        "1 if the template, --validate, the check, the write or COMMAND fails.",
         options=(
             Option("to", "PATH", _path, OWN,
                    "the file or directory to write; its name gives the default format; with "
@@ -247,6 +258,8 @@ SUBCOMMANDS = {
         switches=(
             TYPED_SWITCH,
             KEEP_CASE_SWITCH,
+            switch("validate", "keep the last good content if a file would be empty, or is JSON, "
+                   "YAML or TOML by its suffix and does not parse"),
             switch("once", "write once and exit"),
             switch("allow-empty", "write even if there are no keys"),
         ),

@@ -1,0 +1,54 @@
+"""What ``sync`` does with empty and malformed files, with and without ``--validate``."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from anchor.delivery.file_target import FileTarget
+from anchor.delivery.files import Destination
+from anchor.delivery.journal import Journal
+from anchor.delivery.source import Input
+from anchor.delivery.target import CheckError
+from anchor.runner.command import Command
+
+
+def deliver(path, content, *, validates=True):
+    """Write a YAML file or a directory, and return the warnings."""
+    warnings = []
+    target = FileTarget(
+        journal=Journal(Destination(path, None, is_directory=isinstance(content, dict))),
+        render=lambda _: content, check="", command=Command((), {}), timeout_seconds=60,
+        allows_empty=True, supervisor=None, reporter=Mock(warning=warnings.append),
+        validates=validates, syntax="YAML",
+    )  # fmt: skip
+    with target.journal.opened():
+        target.change_for(Input(1, {}))()
+    return warnings
+
+
+@pytest.mark.parametrize(
+    ("bad", "cause"), [(b"", "is empty"), (b"\r\n", "is empty"), (b"a: b: c", "line 1, column 5")]
+)
+def test_a_bad_file_is_rejected_or_written_with_one_warning(tmp_path, bad, cause):
+    file = tmp_path / "a"
+    with pytest.raises(CheckError, match=cause):
+        deliver(file, bad)
+    assert not file.exists()
+    assert deliver(file, b"a: 1") == []
+    with pytest.raises(CheckError, match=cause):
+        deliver(file, bad)
+    assert file.read_bytes() == b"a: 1"
+    [warning] = deliver(file, bad, validates=False)
+    assert (cause in warning, file.read_bytes()) == (True, bad)
+    assert deliver(file, bad + b"\n", validates=False) == []
+
+
+@pytest.mark.parametrize(("name", "bad"), [("b.JSON", b"{"), ("c.conf", b""), ("d/new.toml", b"")])
+def test_one_bad_file_holds_back_a_directory(tmp_path, name, bad):
+    path, good = tmp_path / "out", {".keep": b"", "a": b"1", "b.JSON": b"{}", "c.conf": b"{"}
+    assert deliver(path, good) == []
+    with pytest.raises(CheckError, match=f"{name} was rejected"):
+        deliver(path, good | {"a": b"2", name: bad})
+    assert {file.name: file.read_bytes() for file in path.iterdir()} == good
+    deliver(path, {"a": b"2"})
+    assert [file.name for file in path.iterdir()] == ["a"]
