@@ -1,7 +1,7 @@
 """Feed pydantic-settings from the keys below a prefix, and validate each change.
 
     pip install pydantic-settings
-    python examples/live_settings.py localhost:8001,localhost:8002 app/
+    python examples/live_settings.py localhost:8001,localhost:8002 app/ [CACHE_FILE]
 
 Meanwhile, from another terminal:
 
@@ -11,6 +11,7 @@ Meanwhile, from another terminal:
 
 Environment variables such as APP_WORKERS override the keys, and the keys override the defaults.
 After an invalid change, and while the cluster is unreachable, the last valid settings stay.
+The program also starts with them: from the history, from a surviving node, or from the cache.
 """
 
 import contextvars
@@ -30,7 +31,7 @@ from pydantic_settings import (
     SettingsConfigDict,
 )
 
-from anchor.client import Client, ClientError
+from anchor.client import Client, ClientError, InvalidConfig
 
 _keys: contextvars.ContextVar[Mapping[str, bytes]] = contextvars.ContextVar("keys")
 
@@ -86,45 +87,48 @@ def settings_from(keys: Mapping[str, bytes]) -> Settings:
 
 
 class LiveSettings:
-    """Keeps the newest valid settings in ``current``. Raises ValueError if the first are not."""
+    """Keeps the newest valid settings in ``current``. Raises ClientError if it finds none."""
 
-    def __init__(self, client: Client, prefix: str) -> None:
+    def __init__(self, client: Client, prefix: str, cache: str | None = None) -> None:
         self._lock = threading.Lock()
         with self._lock:  # makes an early change wait for the first settings
-            self.config = client.config(prefix, on_change=self._reload, on_error=report_outage)
-            try:
-                self._load()
-            except ValueError:
-                self.config.close()
-                raise
+            self.config = client.config(
+                prefix,
+                validate=settings_from,
+                cache=cache,
+                consistency="stale",
+                on_change=self._reload,
+                on_error=report,
+            )
+            self._load()
 
     def _reload(self, _update: object) -> None:
         with self._lock:
-            try:
-                self._load()
-            except ValueError as error:
-                print(f"ignoring invalid settings: {error}", flush=True)
+            self._load()
 
     def _load(self) -> None:
         self.current = settings_from(self.config.snapshot())
         print(self.current.model_dump_json(), flush=True)
 
 
-def report_outage(error: ClientError) -> None:
-    """Report why updates are interrupted."""
-    print(f"keeping the current settings: {error}", file=sys.stderr, flush=True)
+def report(error: ClientError) -> None:
+    """Report why the settings are not the newest."""
+    if isinstance(error, InvalidConfig):
+        print(f"ignoring invalid settings: {error.__cause__}", flush=True)
+    else:
+        print(f"keeping the current settings: {error}", file=sys.stderr, flush=True)
 
 
-def main(endpoints: str, prefix: str) -> None:
+def main(endpoints: str, prefix: str, cache: str | None = None) -> None:
     """Print the settings whenever they change, until interrupted."""
     with Client(endpoints) as client:
-        settings = LiveSettings(client, prefix)
+        settings = LiveSettings(client, prefix, cache)
         with settings.config:
             signal.pause()  # an application would read settings.current for each request
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 3:
+    if len(sys.argv) not in {3, 4}:
         sys.exit(__doc__)
     try:
         main(*sys.argv[1:])

@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from anchor.client.config.blocking import Config
+from anchor.client.config.guard import Guard
 from anchor.client.connections import ConnectionPool
 from anchor.client.core.callbacks import reject_async, synchronous
 from anchor.client.core.credentials import find_credentials
@@ -31,7 +32,7 @@ from anchor.conventions.instances import PREFIX
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable, Mapping
 
-    from anchor.client.config.snapshot import ConfigUpdate, K
+    from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate, K
     from anchor.client.core.credentials import StrPath
     from anchor.client.errors import ClientError
     from anchor.conventions.instances import Instance
@@ -148,20 +149,29 @@ class Client(Closing):
     def patience(self, seconds: float) -> None:
         self._operations.patience = seconds
 
-    def config(
+    def config(  # noqa: PLR0913 - the options and two callbacks
         self,
         prefix: K,
         *,
         on_change: Callable[[ConfigUpdate[K]], object] | None = None,
         on_error: Callable[[ClientError], object] | None = None,
+        validate: Callable[[ConfigSnapshot[K]], object] | None = None,
+        cache: StrPath | None = None,
+        consistency: str | None = None,
     ) -> Config[K]:
         """Load the keys below a prefix into a read-only mapping that keeps itself current.
 
         Its keys lack the prefix, and its values are bytes. ``on_change`` is called after later
         changes, and ``on_error`` when updates are interrupted, both from a background thread.
         Raises ClientError if the keys cannot be loaded.
+
+        A snapshot for which ``validate`` raises never becomes visible. The file ``cache`` keeps the
+        last good one for a start during an outage. With ``consistency="stale"``, the first keys
+        come from a single node if the cluster has no quorum.
         """
-        return Config(self._operations, self._credentials, prefix, on_change, on_error)
+        reject_async(validate)
+        guard = Guard(prefix, validate, cache, consistency)
+        return Config(self._operations, self._credentials, guard, on_change, on_error)
 
     def register(  # noqa: PLR0913 - the registration's options
         self,
@@ -186,7 +196,7 @@ class Client(Closing):
         registration = Registration(service, address, meta, ttl, prefix, healthy, on_error)
         return registration._start(self._operations, self._credentials)  # noqa: SLF001 - not for applications
 
-    def service(
+    def service(  # noqa: PLR0913 - the options and two callbacks
         self,
         name: str,
         *,
@@ -194,6 +204,7 @@ class Client(Closing):
         min_healthy: float | str | None = None,
         on_change: Callable[[tuple[Instance, ...]], object] | None = None,
         on_error: Callable[[ClientError], object] | None = None,
+        consistency: str | None = None,
     ) -> Service:
         """Load a service's instances into a view that keeps itself current, as ``config`` does.
 
@@ -204,7 +215,8 @@ class Client(Closing):
         failed or were lost most recently stay listed, up to that share.
         """
         reject_async(on_change)
-        arguments = self.config, name, prefix, synchronous(on_change), on_error
+        open_config = partial(self.config, consistency=consistency)
+        arguments = open_config, name, prefix, synchronous(on_change), on_error
         if min_healthy is None:
             return Service(*arguments)
         return FloorService(self._operations, min_healthy, *arguments)

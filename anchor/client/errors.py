@@ -98,6 +98,16 @@ class ConfigTimeout(ClientError, TimeoutError):  # noqa: N818 - reads better in 
     """The ``wait_for`` of a configuration, or ``wait_registered``, ran out of time."""
 
 
+class InvalidConfig(ClientError):  # noqa: N818 - reads better in an except
+    """The ``validate`` of a configuration raised ``__cause__`` for the keys at ``revision``."""
+
+    def __init__(self, revision: int, cause: BaseException) -> None:
+        reason = f"{type(cause).__name__}: {cause}"
+        super().__init__(f"the keys at revision {revision} are invalid: {reason}")
+        self.revision = revision
+        self.__cause__ = cause
+
+
 class PreconditionFailed(ClientError):  # noqa: N818 - reads better in an except
     """A conditional write did not match the key, and nothing was changed.
 

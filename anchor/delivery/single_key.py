@@ -28,7 +28,7 @@ def single_key_of(prefix: bytes) -> bytes | None:
 def read_key(client: Client, key: bytes, revision: int | None) -> tuple[list[Entry], int]:
     """Return the key's entry, if it exists, and the revision of the read. Raises ClientError."""
     if revision is None:
-        revision = int(client.administer("GET", "/revision")["revision"])
+        revision = client.revision_at("now")
     entry = client.entry(key, revision=revision)
     return [entry] if entry else [], revision
 

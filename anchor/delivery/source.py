@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import os
 import time
 from dataclasses import dataclass, field
@@ -85,6 +86,13 @@ def warn_of_floor(keys: Input, previous: Input | None, warn: Callable[[str], obj
             before = previous and previous.prefixes[prefix]
             for message in listing.news_since(before if isinstance(before, Listing) else None):
                 warn(message)
+
+
+def with_consistency(client: Client, consistency: str) -> Client:
+    """Return a view of a client, whose reads have this consistency. It needs no ``close``."""
+    view = copy.copy(client)
+    view._operations = client._operations.with_consistency(consistency)  # noqa: SLF001 - not for applications
+    return view
 
 
 def read_log(

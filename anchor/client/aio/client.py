@@ -12,6 +12,7 @@ from anchor.client.aio.iterators import History, Items, Ticks, Watch
 from anchor.client.aio.lock import Election, Lock
 from anchor.client.aio.tasks import shielded
 from anchor.client.config.aio import Config
+from anchor.client.config.guard import Guard
 from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.operations import TIMEOUT_SECONDS
@@ -26,7 +27,7 @@ from anchor.conventions.instances import PREFIX
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Mapping
 
-    from anchor.client.config.snapshot import ConfigUpdate, K
+    from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate, K
     from anchor.client.connections import Request, Response
     from anchor.client.core.credentials import StrPath
     from anchor.client.core.operations import Send
@@ -86,15 +87,18 @@ class Client(
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    def config(
+    def config(  # noqa: PLR0913 - the options and two callbacks
         self,
         prefix: K,
         *,
         on_change: Callable[[ConfigUpdate[K]], object] | None = None,
         on_error: Callable[[ClientError], object] | None = None,
+        validate: Callable[[ConfigSnapshot[K]], object] | None = None,
+        cache: StrPath | None = None,
+        consistency: str | None = None,
     ) -> Config[K]:
         """Return a mapping for ``async with`` or ``await``; see ``anchor.client.Client.config``."""
-        return Config(self, prefix, on_change, on_error)
+        return Config(self, Guard(prefix, validate, cache, consistency), on_change, on_error)
 
     def register(  # noqa: PLR0913 - the registration's options
         self,
@@ -111,7 +115,7 @@ class Client(
         registration = Registration(service, address, meta, ttl, prefix, healthy, on_error)
         return registration._bind(self)  # noqa: SLF001 - not for applications
 
-    def service(
+    def service(  # noqa: PLR0913 - the options and two callbacks
         self,
         name: str,
         *,
@@ -119,9 +123,11 @@ class Client(
         min_healthy: float | str | None = None,
         on_change: Callable[[tuple[Instance, ...]], object] | None = None,
         on_error: Callable[[ClientError], object] | None = None,
+        consistency: str | None = None,
     ) -> Service:
         """Return a view for ``async with`` or ``await``; see ``anchor.client.Client.service``."""
-        arguments = self.config, name, prefix, on_change, on_error
+        open_config = partial(self.config, consistency=consistency)
+        arguments = open_config, name, prefix, on_change, on_error
         if min_healthy is None:
             return Service(*arguments)
         return FloorService(self, min_healthy, *arguments)

@@ -17,6 +17,7 @@ from anchor.client.core.fork_safety import detect_fork, reset_after_fork
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
+    from anchor.client.config.guard import Guard
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
     from anchor.client.core.operations import Operations
     from anchor.client.errors import ClientError
@@ -64,6 +65,9 @@ class TaskRuntime:
     async def pause(self) -> None:
         await asyncio.sleep(0)
 
+    async def run_blocking(self, work: Callable[[], T]) -> T:
+        return await asyncio.to_thread(work)
+
     async def call(self, callback: Callable[[T], object], argument: T) -> BaseException | None:
         failure = None
         try:
@@ -86,24 +90,24 @@ class Config(ConfigView[K], AsyncClosing):
     def __init__(
         self,
         operations: Operations[Any],
-        prefix: K,
+        guard: Guard[K],
         on_change: Callable[[ConfigUpdate[K]], object] | None,
         on_error: Callable[[ClientError], object] | None,
     ) -> None:
         super().__init__(operations)
         self._callbacks: Callbacks[K] = Callbacks(on_change, on_error)
         self._runtime = TaskRuntime()
-        self._mirror: Mirror[K] = Mirror(prefix, self._runtime)
+        self._mirror: Mirror[K] = Mirror(guard.prefix, self._runtime, has_checks=guard.has_checks)
+        self._guard: Guard[K] = guard
         self._loading = asyncio.Lock()
 
     async def __aenter__(self) -> Self:
         mirror = self._mirror
         async with self._loading:
-            if not mirror.snapshot.revision:
-                follower = Follower(self._operations, mirror)
-                await follower.load()
+            if not mirror.visible.revision:
+                await self._guard.load(self._operations, mirror)
                 if not mirror.is_closed:
-                    self._start(follower)
+                    self._start()
         return self
 
     async def wait_for(
@@ -121,16 +125,19 @@ class Config(ConfigView[K], AsyncClosing):
         self._runtime.notify()
         await self._runtime.stop()
 
-    def _start(self, follower: Follower) -> None:
-        mirror = self._mirror
-        self._callbacks.start_at(mirror.snapshot)
+    def _start(self) -> None:
+        mirror, operations = self._mirror, self._guard.reader(self._operations)
+        follower = Follower(operations, mirror)
+        self._callbacks.start_at(mirror.visible)
         self._runtime.start("config-follower", follower.run())
-        self._runtime.start("config-prober", Prober(self._operations, mirror, follower).run())
+        self._runtime.start("config-prober", Prober(operations, mirror, follower).run())
         self._runtime.start("config-callbacks", self._callbacks.run(mirror))
+        if self._guard.has_checks:
+            self._runtime.start("config-guard", self._guard.run(mirror))
 
     def _current_mirror(self) -> Mirror[K]:
         detect_fork()
-        if not self._mirror.snapshot.revision:
+        if not self._mirror.visible.revision:
             raise RuntimeError("the configuration is not loaded; use `async with` or `await` first")
         if self._runtime.is_forked:
             raise RuntimeError(

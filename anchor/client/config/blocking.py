@@ -32,6 +32,7 @@ from anchor.client.sync_io import Closing, TimedSocket, connect_async, run_sync
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator
 
+    from anchor.client.config.guard import Guard
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
     from anchor.client.core.credentials import Credentials
     from anchor.client.core.operations import Operations
@@ -53,7 +54,7 @@ class Config(ConfigView[K], Closing):
         self,
         operations: Operations[Any],
         credentials: Credentials | None,
-        prefix: K,
+        guard: Guard[K],
         on_change: Callable[[ConfigUpdate[K]], object] | None,
         on_error: Callable[[ClientError], object] | None,
     ) -> None:
@@ -62,9 +63,10 @@ class Config(ConfigView[K], Closing):
         reject_async(on_change, on_error)
         self._callbacks: Callbacks[K] = Callbacks(synchronous(on_change), synchronous(on_error))
         self._runtime = ThreadRuntime(credentials)
-        self._mirror: Mirror[K] = Mirror(prefix, self._runtime)
-        run_sync(Follower(operations, self._mirror).load())
-        self._callbacks.start_at(self._mirror.snapshot)
+        self._mirror: Mirror[K] = Mirror(guard.prefix, self._runtime, has_checks=guard.has_checks)
+        self._guard: Guard[K] = guard
+        run_sync(guard.load(operations, self._mirror))
+        self._callbacks.start_at(self._mirror.visible)
         self._is_started = False
         self._is_deferred = is_uwsgi_parent()  # until a worker has caught up
         _open[id(self)] = self
@@ -78,7 +80,7 @@ class Config(ConfigView[K], Closing):
 
         Without a revision, wait for every write that was acknowledged before this call. Raises
         ConfigTimeout after ``timeout`` seconds (by default the client's), or ``error`` if that is
-        permanent.
+        permanent, or InvalidConfig if ``validate`` has rejected the keys.
         """
         self._ensure_started()
         try:
@@ -119,10 +121,13 @@ class Config(ConfigView[K], Closing):
 
     def _start(self, runtime: ThreadRuntime, mirror: Mirror[K]) -> None:
         operations = self._operations.reading_through(runtime.connections, runtime.sleep)
+        operations = self._guard.reader(operations)
         follower = Follower(operations, mirror)
         runtime.start("config-follower", follower.run)
         runtime.start("config-prober", Prober(operations, mirror, follower).run)
         runtime.start("config-callbacks", partial(self._callbacks.run, mirror))
+        if self._guard.has_checks:
+            runtime.start("config-guard", partial(self._guard.run, mirror))
 
     def _continue_in_child(self) -> None:
         self._is_started = True
@@ -275,6 +280,9 @@ class ThreadRuntime:
     async def pause(self) -> None:
         time.sleep(_PAUSE_SECONDS)  # noqa: ASYNC251 - there is no event loop
         self._check()
+
+    async def run_blocking(self, work: Callable[[], T]) -> T:
+        return work()
 
     async def call(self, callback: Callable[[T], object], argument: T) -> BaseException | None:
         self._check()

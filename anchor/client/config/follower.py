@@ -32,11 +32,23 @@ RELOAD_SECONDS = 0.2
 """The longest pause before a reload, which spreads the reloads of many clients."""
 
 
+async def read_tree(
+    operations: Operations[Any], prefix: bytes, revision: int | None = None
+) -> tuple[Tree, int]:
+    """Return the keys of a prefix, and the revision of the read. Raises ClientError."""
+    reader = operations.item_reader(prefix, revision)
+    await reader.start()
+    builder = TreeBuilder(EMPTY)
+    while (entry := await reader.next()) is not None:  # it yields between pages
+        builder.put(entry.key[len(prefix) :], (entry.value, entry.mod_revision))
+    return builder.tree, reader.revision
+
+
 class Follower:
     """Keeps a mirror's snapshot in step with the cluster."""
 
     def __init__(self, operations: Operations[Any], mirror: Mirror[Any]) -> None:
-        self.must_reload = False
+        self.must_reload = mirror.is_unconfirmed
         self._operations = operations
         self._mirror = mirror
         self._watch: ResumingWatch | None = None
@@ -45,16 +57,13 @@ class Follower:
         """Read all keys at the current revision and publish them. Raises ClientError."""
         mirror = self._mirror
         started_at, known_revision = clock(), mirror.snapshot.revision
-        reader = self._operations.item_reader(mirror.raw_prefix)
-        await reader.start()
-        builder = TreeBuilder(EMPTY)
-        while (entry := await reader.next()) is not None:  # it yields between pages
-            builder.put(entry.key[len(mirror.raw_prefix) :], (entry.value, entry.mod_revision))
-        if reader.revision <= known_revision:
-            mirror.rewind(reader.revision, builder.tree)
+        tree, revision = await read_tree(self._operations, mirror.raw_prefix)
+        if revision <= known_revision:
+            mirror.rewind(revision, tree)
         else:
-            mirror.advance(reader.revision, builder.tree)
-        mirror.record_read(reader.revision, started_at)
+            mirror.advance(revision, tree)
+        mirror.is_unconfirmed = False
+        mirror.record_read(revision, started_at)
 
     def reload(self) -> None:
         """Make ``run`` drop its watch and load the keys again."""
@@ -138,7 +147,9 @@ class Prober:
 
     async def run(self) -> None:
         """Probe until the runtime stops."""
-        mirror, started_at = self._mirror, self._mirror.confirmed_at
+        mirror = self._mirror
+        await mirror.runtime.wait_until(lambda: not mirror.is_unconfirmed, math.inf)
+        started_at = mirror.confirmed_at
         while True:
             await mirror.runtime.wait_until(
                 lambda: mirror.wanted_revision is not None, started_at + INTERVAL_SECONDS - clock()
@@ -226,6 +237,7 @@ class Callbacks(Generic[K]):
         self._on_error = on_error
         self._reported: ConfigSnapshot[K]  # set by ``start_at``
         self._reported_error: tuple[type, object] | None = None
+        self._reported_rejection: ClientError | None = None
 
     def start_at(self, snapshot: ConfigSnapshot[K]) -> None:
         """Set the snapshot after which changes are reported. Call it before ``run``."""
@@ -235,28 +247,35 @@ class Callbacks(Generic[K]):
         """Report until the runtime stops."""
 
         def has_changed() -> bool:
-            return tree_of(mirror.snapshot) is not tree_of(self._reported)
+            return tree_of(mirror.visible) is not tree_of(self._reported)
+
+        def has_other_error() -> bool:
+            is_same = _kind(mirror.error) == self._reported_error
+            return not is_same or mirror.rejection is not self._reported_rejection
 
         while True:
-            await mirror.runtime.wait_until(
-                lambda: has_changed() or _kind(mirror.error) != self._reported_error, math.inf
-            )
-            await self._report_error(mirror)
+            await mirror.runtime.wait_until(lambda: has_changed() or has_other_error(), math.inf)
+            await self._report_errors(mirror)
             if has_changed():
                 await self._report_change(mirror)
 
-    async def _report_error(self, mirror: Mirror[K]) -> None:
+    async def _report_errors(self, mirror: Mirror[K]) -> None:
         error = mirror.error
         is_new, self._reported_error = _kind(error) != self._reported_error, _kind(error)
-        if error is None or not is_new:
-            return
+        if error is not None and is_new:
+            await self._report_error(mirror, error)
+        previous, self._reported_rejection = self._reported_rejection, mirror.rejection
+        if self._reported_rejection and self._reported_rejection is not previous:
+            await self._report_error(mirror, self._reported_rejection)
+
+    async def _report_error(self, mirror: Mirror[K], error: ClientError) -> None:
         if self._on_error is None:
             _log.warning("the configuration %r is not being updated: %s", mirror.prefix, error)
         else:
             await _call(mirror, self._on_error, error)
 
     async def _report_change(self, mirror: Mirror[K]) -> None:
-        previous, current = self._reported, mirror.snapshot
+        previous, current = self._reported, mirror.visible
         changed: dict[K, bytes | None] = {}
         if self._on_change is not None:
             for part in tree_of(current).changes_since(tree_of(previous)):

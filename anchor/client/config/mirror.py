@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from anchor.client.config.snapshot import Tree
     from anchor.client.core.operations import Operations
-    from anchor.client.errors import ClientError
+    from anchor.client.errors import ClientError, InvalidConfig
 
 # ``wait_for`` gives the watch this long before it requests a probe. The time then doubles.
 MIN_WAIT_SECONDS, MAX_WAIT_SECONDS = 0.02, 1.0
@@ -35,11 +35,16 @@ MAX_PENDING_READS = 64
 class Mirror(Generic[K]):
     """The state that the coroutines of a configuration share with its readers; thread-safe."""
 
-    def __init__(self, prefix: K, runtime: Runtime) -> None:
+    def __init__(self, prefix: K, runtime: Runtime, *, has_checks: bool = False) -> None:
         self.prefix: K = prefix
         self.raw_prefix = to_bytes(prefix, "prefix")
         self.snapshot: ConfigSnapshot[K] = ConfigSnapshot(prefix, EMPTY, 0)
-        self.confirmed_at = -math.inf  # the snapshot has every write acknowledged before this
+        self.checked: ConfigSnapshot[K] = self.snapshot  # the newest that was accepted or rejected
+        self.visible: ConfigSnapshot[K] = self.snapshot  # the newest that was accepted
+        self.rejection: InvalidConfig | None = None  # of ``checked``
+        self.is_unconfirmed = False  # whether the keys are still those of a survivor or a cache
+        self._has_checks = has_checks
+        self.confirmed_at = -math.inf  # ``checked`` has every write acknowledged before this
         self.error: ClientError | None = None
         self.wanted_revision: int | None = None  # the lowest one for which a probe is requested
         self.is_closed = False
@@ -49,9 +54,13 @@ class Mirror(Generic[K]):
 
     def copy(self, runtime: Runtime) -> Mirror[K]:
         """Return a mirror with the same data, without taking a lock."""
-        mirror = Mirror(self.prefix, runtime)
+        mirror = Mirror(self.prefix, runtime, has_checks=self._has_checks)
+        mirror.is_unconfirmed = self.is_unconfirmed
         mirror.confirmed_at, mirror.error = self.confirmed_at, self.error
+        mirror.checked, mirror.rejection = self.checked, self.rejection
+        mirror.visible = self.visible
         mirror.snapshot = self.snapshot  # read last, so that the confirmation holds for it
+        mirror._expose()  # The fork may have interrupted an update.
         return mirror
 
     def advance(self, revision: int, tree: Tree | None = None) -> None:
@@ -66,6 +75,24 @@ class Mirror(Generic[K]):
         with self._lock:
             self._pending.clear()
             self._publish(revision, tree)
+        self.runtime.notify()
+
+    def start_unconfirmed(self, revision: int, tree: Tree, reason: ClientError) -> None:
+        """Publish keys that no quorum has confirmed. The follower replaces them when it can."""
+        self.rewind(revision, tree)
+        self.is_unconfirmed, self.error = True, reason
+
+    def record_check(
+        self,
+        checked: ConfigSnapshot[K],
+        visible: ConfigSnapshot[K],
+        rejection: InvalidConfig | None,
+    ) -> None:
+        """Record the result for a snapshot, and what readers see from now on."""
+        with self._lock:
+            self.visible, self.rejection = visible, rejection
+            self.checked = checked  # last, because ``wait_for`` takes no lock
+            self._expose()
         self.runtime.notify()
 
     def record_read(self, revision: int, started_at: float) -> None:
@@ -88,10 +115,20 @@ class Mirror(Generic[K]):
 
     def _publish(self, revision: int, tree: Tree) -> None:
         self.snapshot = ConfigSnapshot(self.prefix, tree, revision)
+        self._expose()
+
+    def _expose(self) -> None:
+        """Pass the newest snapshot on to readers, unless its keys have yet to be checked."""
+        if not self._has_checks or tree_of(self.snapshot) is tree_of(self.checked):
+            if self.rejection is None:
+                self.visible = self.snapshot
+            self.checked = self.snapshot
         self._confirm()
 
     def _confirm(self) -> None:
-        for read in [each for each in self._pending if each[0] <= self.snapshot.revision]:
+        if self.checked.revision > self.snapshot.revision:  # It is from before a rewind.
+            return
+        for read in [each for each in self._pending if each[0] <= self.checked.revision]:
             self._pending.remove(read)
             self.confirmed_at = max(self.confirmed_at, read[1])
             self.error = None
@@ -103,7 +140,7 @@ class Mirror(Generic[K]):
         def has_arrived() -> bool:
             if revision is None:
                 return self.confirmed_at > started_at
-            return self.snapshot.revision >= revision
+            return self.checked.revision >= revision
 
         delay = MIN_WAIT_SECONDS
         if revision is None:
@@ -121,7 +158,9 @@ class Mirror(Generic[K]):
             ):
                 self._request_probe(revision or 0)
             delay = min(2 * delay, MAX_WAIT_SECONDS)
-        return self.snapshot
+        if (rejection := self.rejection) and (revision is None or self.visible.revision < revision):
+            raise rejection.with_traceback(None)
+        return self.visible
 
     def closed_error(self) -> RuntimeError:
         """Return the error for a wait that cannot end because the configuration is closed."""
@@ -137,7 +176,7 @@ class Mirror(Generic[K]):
         goal = "the cluster's revision" if revision is None else f"revision {revision}"
         cause = "" if self.error is None else f": {self.error}"
         return ConfigTimeout(
-            f"the configuration {self.prefix!r} is at revision {self.snapshot.revision} and did "
+            f"the configuration {self.prefix!r} is at revision {self.visible.revision} and did "
             f"not reach {goal} within {seconds:g} s{cause}"
         )
 
@@ -171,6 +210,9 @@ class Runtime(Protocol):
 
     async def pause(self) -> None:
         """Let other tasks or greenlets run."""
+
+    async def run_blocking(self, work: Callable[[], T]) -> T:
+        """Return the result of a function that waits for a disk."""
 
     async def call(self, callback: Callable[[T], object], argument: T) -> BaseException | None:
         """Run an application's callback to its end, and return its exception, if any."""
@@ -213,14 +255,14 @@ class ConfigView(Mapping[K, bytes]):
         self._copy = _Copy()
 
     def __repr__(self) -> str:
-        return f"<Config of {self._mirror.prefix!r} at revision {self._mirror.snapshot.revision}>"
+        return f"<Config of {self._mirror.prefix!r} at revision {self._mirror.visible.revision}>"
 
     def _current_mirror(self) -> Mirror[K]:
         return self._mirror
 
     def snapshot(self) -> ConfigSnapshot[K]:
         """Return the current keys and values as a mapping that never changes. Nothing is copied."""
-        return self._current_mirror().snapshot
+        return self._current_mirror().visible
 
     @property
     def revision(self) -> int:
@@ -236,7 +278,8 @@ class ConfigView(Mapping[K, bytes]):
     @property
     def error(self) -> ClientError | None:
         """Why updates are interrupted, or None if no error has occurred since they last worked."""
-        return self._current_mirror().error
+        mirror = self._current_mirror()
+        return mirror.error or mirror.rejection
 
     def __getitem__(self, key: str | bytes) -> bytes:
         if (pinned := self._copy.pinned) is not None:

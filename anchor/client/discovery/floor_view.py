@@ -5,6 +5,7 @@ The mirrors of the instances, their records and the other services only tell whe
 
 from __future__ import annotations
 
+import math
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -91,10 +92,20 @@ class BaseFloorService(BaseService[ConfigT]):
             await self._watch(state_prefix(self._prefix), self._report)
         await self._load()
 
+    def _survivor_revision(self) -> int | None:
+        """Return the revision for the first listing, if the view starts without a quorum."""
+        configs = self._config, *self._mirrors.values()
+        if self._listing is None and any(each.staleness == math.inf for each in configs):
+            return max(each.revision for each in configs)
+        return None
+
     async def _load(self) -> None:
         started_at = clock()
         while True:
-            listing = await read_listing(self._operations, self._prefix, self._share)
+            operations = self._operations
+            if revision := self._survivor_revision():
+                operations, started_at = operations.with_consistency("stale"), -math.inf
+            listing = await read_listing(operations, self._prefix, self._share, revision)
             if not (unwatched := listing.other_prefixes - {self._prefix, *self._mirrors}):
                 break
             for prefix in unwatched:  # It may have changed meanwhile, so the read is repeated.

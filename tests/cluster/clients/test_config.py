@@ -313,6 +313,17 @@ def secure(tmp_path_factory):
         yield running.nodes[0], certificates / "ca.crt"
 
 
+def test_a_denied_program_does_not_use_its_cache(secure, prefix, tmp_path):
+    node, ca = secure
+    token = new_token(node, f"u{prefix[:8]}", prefix)
+    with Client(f"127.0.0.1:{node.http_port}", ca=ca, token=token["token"]) as client:
+        with client.config(prefix, cache=tmp_path / "cache", consistency="stale"):
+            assert (tmp_path / "cache").exists()
+        assert node.request("DELETE", f"/tokens/{token['id']}")[0] == 200
+        with pytest.raises(Refused, match="unauthenticated"):
+            client.config(prefix, cache=tmp_path / "cache")
+
+
 def test_a_revoked_token_is_reported_until_its_file_is_replaced(secure, prefix, tmp_path):
     (node, ca), path, errors = secure, tmp_path / "token", queue.Queue()
     first, second = (new_token(node, f"u{prefix[:8]}", prefix) for _ in range(2))

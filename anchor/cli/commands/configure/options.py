@@ -15,11 +15,14 @@ from anchor.conventions.text import printable
 from anchor.delivery.rollout.fleet import Fleet
 from anchor.delivery.rollout.host import Rollout
 from anchor.delivery.single_key import SINGLE_KEY_SUFFIX
+from anchor.delivery.source import with_consistency
+from anchor.delivery.survivor import RevisionRecord, Survivor
 from anchor.formats.keys import USE_RAW
 from anchor.formats.writers import FORMATS, VARIABLE_FORMATS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
+    from pathlib import Path
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.cli.parse.subcommands import CommandLine
@@ -117,8 +120,46 @@ def rollout_of(client: Client, plan: RunSubcommand) -> Rollout | None:
     """Return this process's part in the rollout that a ``sync`` or ``exec`` names, if any."""
     if "rollout" not in plan.options:
         return None
-    is_exec = plan.subcommand == "exec"
-    if is_exec:
+    validation = ["--validate"] if "--validate" in plan.switches else []
+    steps = plan.command, plan.options.get("check"), *validation
+    setup = hashlib.sha256(ascii(steps).encode()).hexdigest()
+    return Rollout(_fleet_of(client, plan), setup, starts_without_turn=plan.subcommand == "exec")
+
+
+def reader_of(client: Client, plan: RunSubcommand) -> Client:
+    """Return the client that reads the keys from a quorum. A rollout's reads stay linearizable."""
+    return with_consistency(client, "lease") if plan.consistency == "lease" else client
+
+
+def survivor_of(
+    client: Client,
+    plan: RunSubcommand,
+    warn: Callable[[str], object],
+    path: Path | None = None,
+    *,
+    has_content: bool = False,
+) -> Survivor | None:
+    """Return the reader for ``--consistency stale``. ``path`` is the destination or the cache.
+
+    Removes a record of the revision that this run would not keep up to date.
+    """
+    prefixes = prefixes_of(plan.operands, plan.options.get("format"))
+    is_stale, has_rollout = plan.consistency == "stale", "rollout" in plan.options
+    record = RevisionRecord(path, prefixes) if path else None
+    if record and (has_rollout or not is_stale):
+        record.remove()
+        record = None
+    if not is_stale:
+        return None
+    return Survivor(
+        client=client, prefixes=prefixes, warn=warn, record=record, has_content=has_content,
+        min_healthy=plan.options.get("min-healthy"),
+        fleet=_fleet_of(with_consistency(client, "stale"), plan) if has_rollout else None,
+    )  # fmt: skip
+
+
+def _fleet_of(client: Client, plan: RunSubcommand) -> Fleet:
+    if plan.subcommand == "exec":
         digest = hashlib.sha256(ascii((plan.operands, plan.command)).encode()).hexdigest()
         place = f"{os.path.basename(plan.command[0])}-{digest[:6]}"  # noqa: PTH119 - not a path yet
     else:
@@ -127,8 +168,4 @@ def rollout_of(client: Client, plan: RunSubcommand) -> Rollout | None:
     prefixes = prefixes_of(plan.operands, plan.options.get("format"))
     kind = plan.subcommand + os.path.basename(plan.options.get("template", ""))  # noqa: PTH119 - may be text
     limit, share = plan.options.get("parallel", 1), plan.options.get("min-healthy")
-    fleet = Fleet(client, root, host, limit, prefixes, kind=kind, min_healthy=share)
-    validation = ["--validate"] if "--validate" in plan.switches else []
-    steps = plan.command, plan.options.get("check"), *validation
-    setup = hashlib.sha256(ascii(steps).encode()).hexdigest()
-    return Rollout(fleet, setup, starts_without_turn=is_exec)
+    return Fleet(client, root, host, limit, prefixes, kind=kind, min_healthy=share)

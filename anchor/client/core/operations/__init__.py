@@ -11,7 +11,7 @@ import copy
 import os
 import random
 import socket
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
 from anchor.client.core.arguments import check_seconds, to_revision, to_timeout
 from anchor.client.core.callbacks import check_callable
@@ -141,6 +141,12 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
         caller = self.caller_through(connections, sleep, discovers_members=False)
         reader = copy.copy(self)
         reader._caller, reader._send = caller, caller.call  # noqa: SLF001 - of the same class
+        return reader
+
+    def with_consistency(self, consistency: str) -> Self:
+        """Return a copy whose reads have this consistency by default. It shares all I/O."""
+        reader = copy.copy(self)
+        reader._consistency = consistency  # noqa: SLF001 - of the same class
         return reader
 
     def caller_through(

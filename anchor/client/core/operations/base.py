@@ -31,6 +31,7 @@ class BaseOperations:
     _caller: RetryingCaller
     _send: Send
     _send_write: Send
+    _consistency: str | None = None  # of the reads that specify none
 
     async def _call(self, request: Request, timeout: float | None) -> Response:
         return await self._send(request, self._budget(timeout))

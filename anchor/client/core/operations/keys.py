@@ -114,11 +114,13 @@ class KeyOperations(BaseOperations):
 
     def page_reads(self, consistency: str | None, timeout: float | None) -> Call:
         """Return a function that sends reads, each with its own deadline."""
+        consistency = self._consistency if consistency is None else consistency
         return lambda request: self._call(_with_consistency(request, consistency), timeout)
 
     def _one_read(self, consistency: str | None, timeout: float | None) -> Call:
         """Return a function that sends the requests of one read, within one deadline."""
         budget = self._budget(timeout)
+        consistency = self._consistency if consistency is None else consistency
         return lambda request: self._send(_with_consistency(request, consistency), budget)
 
     async def put(

@@ -1,0 +1,162 @@
+"""Where a program gets its keys if it cannot have the newest: a survivor, the history or a cache.
+
+``client.config``, ``exec`` and ``sync`` share these.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import stat
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from anchor.client.core.responses import is_transient
+from anchor.client.errors import BadCredentials, ClientError, NoLeader, Refused, Unreachable
+from anchor.client.history.reader import log_reader
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+    from anchor.client.core.operations import Operations
+
+T = TypeVar("T")
+
+MAX_VERSIONS = 1000  # that a search of the history reads
+RESPONSE_SECONDS = 3.0  # for which a program that has a fallback waits for the cluster
+FROM_SURVIVOR = "no leader responds, so the keys are those of one node, at revision {}"
+
+
+def is_denied(error: Exception) -> bool:
+    """Return whether this host may not read its keys, and so must not use its copy of them."""
+    if isinstance(error, Refused):
+        return error.status in {401, 403}
+    if isinstance(error, Unreachable):
+        return error.certificate == "rejected"
+    return isinstance(error, BadCredentials)
+
+
+async def current_revision(operations: Operations[Any]) -> int:
+    """Return the revision within ``RESPONSE_SECONDS``. Raises ClientError."""
+    return await operations.revision_at("now", timeout=min(RESPONSE_SECONDS, operations.timeout))
+
+
+async def survivor_revision(operations: Operations[Any]) -> int | None:
+    """Return None if the cluster has a quorum, and else the revision of a node that responds.
+
+    A quorum is preferred, because a single node may lag without limit, and cannot show that the
+    cluster was restored to a lower revision. Raises ClientError.
+    """
+    try:
+        await current_revision(operations)
+    except ClientError as error:
+        if is_denied(error) or not is_transient(error):
+            raise
+    else:
+        return None
+    revision = await current_revision(operations.with_consistency("stale"))
+    if revision <= 1:  # A node with a new disk would report that all keys are gone.
+        raise NoLeader("no leader responds, and the node that does has no data")
+    return revision
+
+
+def behind_error(revision: int, delivered: int) -> NoLeader:
+    """Return the error for a survivor whose keys would be a step back."""
+    return NoLeader(
+        f"no leader responds, and the node that does is at revision {revision}, "
+        f"while this host has had revision {delivered}"
+    )
+
+
+async def search_history(
+    operations: Operations[Any],
+    prefixes: Sequence[bytes],
+    revision: int,
+    read: Callable[[int], Awaitable[T | None]],
+    is_valid: Callable[[T], Awaitable[bool]],
+) -> T | None:
+    """Return the last valid version before the one at a revision. Raises ClientError.
+
+    ``read`` returns the version at a revision, or None to end the search.
+    """
+    call = operations.page_reads(None, None)
+    with contextlib.suppress(Refused):  # compacted
+        for _ in range(MAX_VERSIONS):
+            logs = [
+                log_reader(call, {"prefix": prefix}, None, revision, 1, values=False)
+                for prefix in prefixes
+            ]
+            changed_at = [change.revision for log in logs if (change := await log.next())]
+            revision = max(changed_at, default=1) - 1
+            if not revision or (version := await read(revision)) is None:
+                break
+            if await is_valid(version):
+                return version
+    return None
+
+
+class CacheError(Exception):
+    """The file cannot serve as a cache."""
+
+
+@dataclass(frozen=True)
+class CacheFile:
+    """A private JSON file with named values. Its methods raise OSError and CacheError."""
+
+    path: Path
+    prefixes: Sequence[bytes]
+    section: str
+    """The field with the values, which tells the variables of ``exec`` from keys."""
+
+    def read(self) -> tuple[dict[bytes, bytes], dict[str, Any]]:
+        """Return the values, and all fields."""
+        status = self.path.stat()
+        is_private = status.st_uid == os.geteuid() and not status.st_mode & 0o022
+        if not (stat.S_ISREG(status.st_mode) and is_private):
+            raise CacheError("it must be a regular file that only this user can write")
+        try:
+            fields = json.loads(self.path.read_bytes())
+            if fields["prefixes"] != [*map(os.fsdecode, self.prefixes)]:
+                raise CacheError("it is for other prefixes; give each program its own file")
+            values = {_bytes(name): _bytes(text) for name, text in fields[self.section].items()}
+        except (ValueError, LookupError, TypeError, AttributeError):
+            raise CacheError("it is damaged") from None
+        return values, fields
+
+    def write(self, values: Mapping[bytes, bytes], **fields: object) -> None:
+        """Replace the file atomically. It inherits neither a mode nor an owner."""
+        import tempfile  # noqa: PLC0415 - slow to import, and most programs have no cache
+
+        from anchor.system import fsync  # noqa: PLC0415 - it needs POSIX
+
+        if self.path.exists() and not self.path.is_file():
+            raise CacheError(f"{self.path} is not a regular file")
+        fields["prefixes"] = [*map(os.fsdecode, self.prefixes)]
+        fields[self.section] = {_text(name): _text(value) for name, value in values.items()}
+        descriptor, temporary = tempfile.mkstemp(prefix=".anchor-", dir=self.path.parent)
+        try:
+            with os.fdopen(descriptor, "w") as file:
+                print(json.dumps(fields), file=file, flush=True)
+                fsync.sync(descriptor)
+            Path(temporary).replace(self.path)
+        finally:
+            Path(temporary).unlink(missing_ok=True)
+        fsync.sync_directory(self.path.parent)
+
+
+def revision_in(fields: Mapping[str, object]) -> int:
+    """Return the revision among the fields of a cache. Raises CacheError."""
+    revision = fields.get("revision")
+    if not isinstance(revision, int) or revision < 1:
+        raise CacheError("it is damaged")
+    return revision
+
+
+def _text(data: bytes) -> str:
+    return data.decode(errors="surrogateescape")
+
+
+def _bytes(text: str) -> bytes:
+    return text.encode(errors="surrogateescape")

@@ -1,0 +1,170 @@
+"""Decides which keys an application sees: ``validate``, ``cache`` and ``consistency``.
+
+A configuration starts with the first of these that is available and valid:
+
+1. the newest keys, which with ``stale`` may be those of a survivor that is not behind the cache;
+2. the last valid keys in the history;
+3. the cache, unless the cluster denies access.
+
+Each snapshot is validated, then cached, and only then visible, so a restart never goes back.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Generic
+
+from anchor.client.config import fallback
+from anchor.client.config.follower import Follower, read_tree
+from anchor.client.config.mirror import tree_of
+from anchor.client.config.snapshot import EMPTY, ConfigSnapshot, K, TreeBuilder
+from anchor.client.core.arguments import to_bytes
+from anchor.client.core.callbacks import check_callable
+from anchor.client.errors import ClientError, InvalidConfig, NoLeader
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from os import PathLike
+
+    from anchor.client.config.mirror import Mirror
+    from anchor.client.core.operations import Operations
+
+_log = logging.getLogger("anchor.client")
+
+
+class Guard(Generic[K]):
+    """Call ``load``, and then ``run`` if ``has_checks``. A fault of the cache is only a warning."""
+
+    def __init__(
+        self,
+        prefix: K,
+        validate: Callable[[ConfigSnapshot[K]], object] | None,
+        cache: str | PathLike[str] | None,
+        consistency: str | None,
+    ) -> None:
+        check_callable(validate, "validate")
+        if consistency not in {None, "linearizable", "lease", "stale"}:
+            raise ValueError(f"consistency must be linearizable, lease or stale: {consistency!r}")
+        self.prefix: K = prefix
+        self.has_checks = validate is not None or cache is not None
+        self._validate: Callable[[ConfigSnapshot[K]], object] | None = validate
+        self._consistency = consistency
+        self._cache = None
+        if cache is not None:
+            prefixes = [to_bytes(prefix, "prefix")]
+            self._cache = fallback.CacheFile(Path(cache).absolute(), prefixes, "keys")
+
+    def reader(self, operations: Operations[Any]) -> Operations[Any]:
+        """Return the operations for reads from a quorum."""
+        return operations.with_consistency("lease") if self._consistency == "lease" else operations
+
+    async def load(self, operations: Operations[Any], mirror: Mirror[K]) -> None:
+        """Make the first snapshot visible. Raises ClientError."""
+        cached = await self._read_cache(mirror)
+        delivered = 0 if cached is None else cached.revision
+        if cached is not None and (rejection := await self._rejection(mirror, cached)):
+            _log.warning("the cache of %r is ignored: %s", self.prefix, rejection)
+            cached = None
+        operations = self.reader(operations)
+        try:
+            if cached is not None and self._consistency != "stale":
+                await fallback.current_revision(operations)
+            await self._load_from_cluster(operations, mirror, delivered)
+        except ClientError as error:
+            if cached is None or fallback.is_denied(error):
+                raise
+            _log.warning("the configuration %r starts from its cache: %s", self.prefix, error)
+            if isinstance(error, InvalidConfig):
+                mirror.record_check(mirror.snapshot, cached, error)
+            else:
+                mirror.start_unconfirmed(cached.revision, tree_of(cached), error)
+                mirror.record_check(cached, cached, None)
+
+    async def run(self, mirror: Mirror[K]) -> None:
+        """Check the newest snapshot whenever the keys change, until the runtime stops."""
+        while True:
+            await mirror.runtime.wait_until(
+                lambda: tree_of(mirror.snapshot) is not tree_of(mirror.checked), math.inf
+            )
+            snapshot = mirror.snapshot
+            if rejection := await self._rejection(mirror, snapshot):
+                mirror.record_check(snapshot, mirror.visible, rejection)
+            else:
+                await self._save(mirror, snapshot)
+                mirror.record_check(snapshot, snapshot, None)
+
+    async def _load_from_cluster(
+        self, operations: Operations[Any], mirror: Mirror[K], delivered: int
+    ) -> None:
+        allows_stale = self._consistency == "stale"
+        if allows_stale and (revision := await fallback.survivor_revision(operations)):
+            if revision < delivered:
+                raise fallback.behind_error(revision, delivered)
+            operations = operations.with_consistency("stale")
+            tree, _ = await read_tree(operations, mirror.raw_prefix, revision)
+            reason = NoLeader(fallback.FROM_SURVIVOR.format(revision))
+            mirror.start_unconfirmed(revision, tree, reason)
+        else:
+            await Follower(operations, mirror).load()
+        valid = newest = mirror.snapshot
+        if rejection := await self._rejection(mirror, newest):
+            if (earlier := await self._last_valid(operations, mirror)) is None:
+                raise rejection
+            valid = earlier
+        await self._save(mirror, valid)
+        mirror.record_check(newest, valid, rejection)
+
+    async def _last_valid(
+        self, operations: Operations[Any], mirror: Mirror[K]
+    ) -> ConfigSnapshot[K] | None:
+        async def read(revision: int) -> ConfigSnapshot[K] | None:
+            tree, _ = await read_tree(operations, mirror.raw_prefix, revision)
+            # Without any keys, the program would run on its defaults.
+            return ConfigSnapshot(self.prefix, tree, revision) if tree.size else None
+
+        async def is_valid(snapshot: ConfigSnapshot[K]) -> bool:
+            return await self._rejection(mirror, snapshot) is None
+
+        prefixes, newest = [mirror.raw_prefix], mirror.snapshot.revision
+        return await fallback.search_history(operations, prefixes, newest, read, is_valid)
+
+    async def _rejection(
+        self, mirror: Mirror[K], snapshot: ConfigSnapshot[K]
+    ) -> InvalidConfig | None:
+        if self._validate is None:
+            return None
+        if (failure := await mirror.runtime.call(self._validate, snapshot)) is None:
+            return None
+        if isinstance(failure, KeyboardInterrupt):
+            raise failure
+        return InvalidConfig(snapshot.revision, failure)
+
+    async def _read_cache(self, mirror: Mirror[K]) -> ConfigSnapshot[K] | None:
+        if self._cache is None:
+            return None
+        try:
+            values, fields = await mirror.runtime.run_blocking(self._cache.read)
+            revision = fallback.revision_in(fields)
+        except FileNotFoundError:
+            return None
+        except (OSError, fallback.CacheError) as error:
+            _log.warning("the cache %s is ignored: %s", self._cache.path, error)
+            return None
+        builder = TreeBuilder(EMPTY)
+        for name, value in values.items():
+            builder.put(name, (value, revision))
+        return ConfigSnapshot(self.prefix, builder.tree, revision)
+
+    async def _save(self, mirror: Mirror[K], snapshot: ConfigSnapshot[K]) -> None:
+        if self._cache is None:
+            return
+        raw = ConfigSnapshot(b"", tree_of(snapshot), snapshot.revision)
+        try:
+            await mirror.runtime.run_blocking(
+                partial(self._cache.write, raw, revision=raw.revision)
+            )
+        except (OSError, fallback.CacheError) as error:
+            _log.warning("the cache %s is not up to date: %s", self._cache.path, error)

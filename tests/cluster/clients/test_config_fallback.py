@@ -1,0 +1,94 @@
+"""``client.config`` of both clients keeps the last good keys, and starts with them."""
+
+import math
+import queue
+import uuid
+
+import pytest
+
+from anchor.client import Client, InvalidConfig, Unreachable
+from anchor.client.config import fallback
+from anchor.testing import Node
+from tests.client.blocking_adapter import client_kind, pytest_generate_tests
+
+# run each test with the blocking and the asyncio client
+__all__ = ["client_kind", "pytest_generate_tests"]
+
+
+@pytest.fixture(scope="module")
+def node():
+    with Node() as running:
+        yield running
+
+
+@pytest.fixture
+def client(node):
+    with Client(node.endpoint) as opened:
+        yield opened
+
+
+@pytest.fixture
+def prefix():
+    return f"{uuid.uuid4().hex}/"
+
+
+def validate(keys):
+    int(keys.get("n", b"0"))
+
+
+def test_each_rejection_is_reported_and_never_visible(client, prefix):
+    events, good = queue.Queue(), client.put(f"{prefix}n", "1")
+    options = {"on_change": events.put, "on_error": events.put}
+    with client.config(prefix, validate=validate, **options) as config:
+        for value in ("54x", "55x"):
+            with pytest.raises(InvalidConfig, match=value):
+                config.wait_for(client.put(f"{prefix}n", value))
+            assert events.get(timeout=60) is config.error
+            assert isinstance(config.error.__cause__, ValueError)
+            assert config.wait_for(good) == {"n": b"1"}
+        assert config.wait_for(client.put(f"{prefix}n", "2")) == {"n": b"2"}
+        assert (events.get(timeout=60).previous, config.error) == ({"n": b"1"}, None)
+        other = client.put("other", "")
+        assert config.wait_for(other).revision >= other.revision
+
+
+def test_a_start_on_bad_keys_takes_the_history_and_then_the_cache(client, prefix, tmp_path):
+    client.put(f"{prefix}n", "bad")
+    with pytest.raises(InvalidConfig):  # The time before the first key does not count.
+        client.config(prefix, validate=validate)
+    for value in ("1", "2", "bad", "worse"):
+        written = client.put(f"{prefix}n", value)
+    with client.config(prefix, validate=validate, cache=tmp_path / "cache") as config:
+        assert (config["n"], config.error.revision) == (b"2", written.revision)
+    client.administer("POST", "/compact", {"revision": written.revision})
+    with client.config(prefix, validate=validate, cache=tmp_path / "cache") as config:
+        assert config["n"] == b"2"
+        assert config.wait_for(client.put(f"{prefix}n", "3")) == {"n": b"3"}
+
+
+def test_a_cache_bridges_an_outage_and_yields_to_a_cluster_with_lower_revisions(
+    node, client, prefix, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(fallback, "RESPONSE_SECONDS", 0.1)
+    file = fallback.CacheFile(tmp_path / "cache", [prefix.encode()], "keys")
+    file.write({b"n": b"1", b"\xff": b"\xfe"}, revision=10**9)
+    client.put(f"{prefix}n", "2")
+    node.pause()
+    try:
+        config = client.config(prefix, cache=file.path)
+        assert (config[b"\xff"], config.staleness) == (b"\xfe", math.inf)
+        assert isinstance(config.error, Unreachable)
+    finally:
+        node.resume()
+    with config:
+        assert config.wait_for() == {"n": b"2"}
+        assert (file.read()[0], config.error) == ({b"n": b"2"}, None)
+    assert file.path.stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize("name", ["damaged", "missing/cache", "."])
+def test_a_bad_cache_is_only_a_warning(client, prefix, tmp_path, caplog, name):
+    (tmp_path / "damaged").write_text("[")
+    with client.config(prefix, cache=tmp_path / name) as config:
+        assert config.wait_for(client.put(f"{prefix}n", "1")) == {"n": b"1"}
+    assert "the cache" in caplog.text
