@@ -305,6 +305,21 @@ groups:
             {{ $value }}.
           description: The console and `anchor.pyz services` show which, and why.
 
+      # With --secure, the scrape's token must also read rollouts/.
+      - alert: AnchorRolloutFailed
+        expr: |
+          max by (job, rollout) (
+            anchor_rollout_failed
+            and on (job, instance) anchor_server_has_leader == 1  # others may be out of date
+          ) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The rollout {{ $labels.rollout }} has failed."
+          description: >-
+            `anchor.pyz rollout NAME` shows the error, the change and how to undo it.
+
       - alert: AnchorFilesRunOut
         expr: process_open_fds{job="anchor"} > 0.9 * process_max_fds{job="anchor"}
         for: 5m

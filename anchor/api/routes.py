@@ -31,6 +31,7 @@ from anchor.api.admin.health import (
     liveness_checks,
     report_checks,
 )
+from anchor.api.admin.key_searches import KeySearches
 from anchor.api.admin.membership import (
     add_member,
     get_leader,
@@ -45,7 +46,6 @@ from anchor.api.admin.membership import (
     transfer_leadership,
 )
 from anchor.api.admin.metrics import MetricsHandler
-from anchor.api.admin.service_counts import ServiceCounter
 from anchor.api.admin.sessions import list_sessions
 from anchor.api.admin.slow import list_slow_requests
 from anchor.api.admin.top import get_top
@@ -106,9 +106,9 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
     sessions = Sessions(store, limits)
     readiness = partial(report_checks, store.admin.health)
     subscribers = Subscribers(store.admin.events, store.authorizer.permissions)
-    services = ServiceCounter(store)
+    searches = KeySearches(store)
     metrics = MetricsHandler(
-        store, accounting, subscribers, store.authorizer.audit.denials, services
+        store, accounting, subscribers, store.authorizer.audit.denials, searches
     )
     session_use = partial(store.state.session_use, limits.max_sessions)
     store.admin.limits.register(session_use, watch_limit.use, subscribers.use)
@@ -169,7 +169,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("GET", "/metrics", _STATE, metrics.scrape, is_probe=True),
         # Diagnostics
         Route("GET", "/cluster", _STATE, partial(get_cluster, store), is_probe=True),
-        Route("GET", "/doctor", _STATE, partial(get_findings, store, services), is_probe=True),
+        Route("GET", "/doctor", _STATE, partial(get_findings, store, searches), is_probe=True),
         Route("GET", "/slow", _STATE, partial(list_slow_requests, store)),
         Route("GET", "/top", _USER, partial(get_top, store), is_probe=True),
         Route("GET", "/du", _USER, partial(get_usage, store, limits), _LONG),

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 PREFIX = b"instance-states/"
 STATES = HEALTHY, FAILING, LOST, MAINTENANCE = "healthy", "failing", "lost", "maintenance"
 
+TTL_SECONDS = 10.0  # of an instance's key, by default
 FORGET_SECONDS = 24 * 3600  # the TTL of a record
 REFRESH_SECONDS = 6 * 3600
 ENDING, ENDING_SECONDS = b"", 15
@@ -61,6 +62,7 @@ class Note:
     since: datetime
     output: str = ""
     was_healthy: bool = False
+    ttl_seconds: float = TTL_SECONDS
 
     def encode(self) -> bytes:
         """Return the note as a JSON object, which includes the value of the instance's key."""
@@ -70,6 +72,7 @@ class Note:
             "since": instances.format_time(self.since),
             "output": _excerpt(self.output),
             "was_healthy": self.was_healthy,
+            "ttl": self.ttl_seconds,
             "instance": json.loads(value),
         }
         return json.dumps(fields, ensure_ascii=False).encode()
@@ -88,6 +91,7 @@ class InstanceState:
     since: datetime | None
     output: str = ""
     was_healthy: bool = True
+    ttl_seconds: float = TTL_SECONDS  # known only for a lost instance
 
     @property
     def is_fallback(self) -> bool:
@@ -129,6 +133,7 @@ def parse_note(key: bytes, value: bytes | None, prefix: bytes | None = None) -> 
             datetime.fromisoformat(fields["since"]).astimezone(UTC),
             _excerpt(fields["output"]),
             fields["was_healthy"] is True,
+            float(fields.get("ttl", TTL_SECONDS)),  # 0.6.0 does not write it.
         )
     except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
         return None
@@ -168,7 +173,9 @@ def _state_of(  # noqa: PLR0911 - one for each row of the table
     if keys.get(names.maintenance) == ENDING:
         return InstanceState(key, note.instance, MAINTENANCE, None, "the maintenance is ending")
     since = left_at.get(key) if note.state == HEALTHY else note.since
-    return InstanceState(key, note.instance, LOST, since, note.output, note.was_healthy)
+    return InstanceState(
+        key, note.instance, LOST, since, note.output, note.was_healthy, note.ttl_seconds
+    )
 
 
 def _excerpt(output: str) -> str:

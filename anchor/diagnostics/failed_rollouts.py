@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 from collections import defaultdict
-from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING
 
@@ -21,12 +20,13 @@ from anchor.conventions.rollouts import (
     host_states,
     parse_record,
 )
+from anchor.event_loop.yielding import Yielder
 from anchor.fsm import ListedKey, ListQuery
 from anchor.node.consistency import Consistency
-from anchor.replica.errors import NodeError
-from anchor.security.permissions import prefix_range
+from anchor.security.permissions import intersect_ranges, prefix_range
 
 if TYPE_CHECKING:
+    from anchor.fsm import KeyRange
     from anchor.node.store import Store
 
 MAX_KEYS = 5000
@@ -35,16 +35,22 @@ _MAX_PREFIXES = 20
 _TIMEOUT_SECONDS = 1.0
 
 
-def find_failed_rollouts(store: Store) -> dict[str, object]:
-    """Return the ``failed`` rollouts, and whether the search ``is_complete``.
+def find_failed_rollouts(
+    store: Store, readable: tuple[KeyRange, ...]
+) -> tuple[dict[str, object], list[KeyRange]]:
+    """Return the ``failed`` rollouts, and the keys on which that depends. Raises NodeError.
 
-    ``broken`` has the other rollouts that have a broken host.
+    ``broken`` has the other rollouts that have a broken host. Some may be missing if a prefix is
+    ``denied``, or if the search ``is_truncated``.
     """
-    query = ListQuery(USUAL_PREFIX, with_values=True, within=(prefix_range(USUAL_PREFIX),))
-    values, end = _read_page(store, query)
+    everything, yielder = prefix_range(USUAL_PREFIX), Yielder()
+    within = intersect_ranges(readable, (everything,))
+    query = ListQuery(USUAL_PREFIX, with_values=True, within=within)
+    values, end = _read_page(store, query) if within else ({}, None)
     statuses: dict[bytes, list[Status]] = defaultdict(list)
     failures: dict[bytes, list[Attempt]] = defaultdict(list)
     for root, record in filter(None, map(parse_record, values, values.values())):
+        yielder.maybe_yield()
         if end and end.startswith(root):  # Some of its records may be missing.
             continue
         if isinstance(record, Status):
@@ -58,11 +64,13 @@ def find_failed_rollouts(store: Store) -> dict[str, object]:
     current: dict[str, str | None] = {}
     failed, broken = [], []
     for root in sorted({*failures, *reported}):
+        yielder.maybe_yield()
         # For a prefix that cannot be read here, the newest status has the best digest.
         records: list[Attempt | Status] = [*failures[root]]
         records += sorted(statuses[root], key=lambda each: each.version)
         digests = {prefix: digest for each in records for prefix, digest in each.prefixes.items()}
         for prefix in islice(digests.keys() - current.keys(), _MAX_PREFIXES - len(current)):
+            yielder.maybe_yield()
             current[prefix] = _current_digest(store, os.fsencode(prefix))
         digests = {prefix: current.get(prefix) or digest for prefix, digest in digests.items()}
         hosts = host_states(statuses[root], failures[root], digests)
@@ -71,11 +79,13 @@ def find_failed_rollouts(store: Store) -> dict[str, object]:
             failed.append({"name": name, "host": host.host, "state": host.state})
         elif names := [each.host for each in hosts if each.state == BROKEN]:
             broken.append({"name": name, "host": names[0], "others": len(names) - 1})
-    return {
+    result: dict[str, object] = {
         "failed": failed[:_MAX_ROLLOUTS],
         "broken": broken[:_MAX_ROLLOUTS],
-        "is_complete": end is None,
+        "denied": [] if everything in within else [USUAL_PREFIX.decode()],
+        "is_truncated": end is not None,
     }
+    return result, [everything, *(prefix_range(os.fsencode(prefix)) for prefix in current)]
 
 
 def _has_problem(host: Status) -> bool:
@@ -84,7 +94,7 @@ def _has_problem(host: Status) -> bool:
 
 def _current_digest(store: Store, prefix: bytes) -> str | None:
     is_single_key = prefix.endswith(b"\0")  # See :mod:`anchor.delivery.single_key`.
-    if is_single_key or not store.reads.may_read(prefix):
+    if is_single_key or not store.reads.may_read_range(prefix_range(prefix)):
         return None
     values, end = _read_page(store, ListQuery(prefix, with_values=True))
     if end is not None:
@@ -94,8 +104,6 @@ def _current_digest(store: Store, prefix: bytes) -> str | None:
 
 def _read_page(store: Store, query: ListQuery) -> tuple[dict[bytes, bytes], bytes | None]:
     """Return the values, and the key after which some are missing, or None."""
-    with suppress(NodeError):
-        page = store.reads.keys(query, MAX_KEYS, Consistency.STALE, _TIMEOUT_SECONDS)
-        keys = (each for each in page.keys if isinstance(each, ListedKey))
-        return {each.name: each.entry.value for each in keys if each.entry}, page.next_after
-    return {}, b""
+    page = store.reads.keys(query, MAX_KEYS, Consistency.STALE, _TIMEOUT_SECONDS)
+    keys = (each for each in page.keys if isinstance(each, ListedKey))
+    return {each.name: each.entry.value for each in keys if each.entry}, page.next_after

@@ -1,7 +1,7 @@
 """``python server.py HOST:PORT``: a web server that SIGTERM ends at once, as SIGKILL would.
 
 It responds with its process ID and the request's body. ``/health`` fails while the current
-directory has the file ``PID.sick``.
+directory has the file ``PID.sick``, and if the variable ``HEALTH`` is ``sick``.
 """
 
 import os
@@ -18,8 +18,8 @@ class _Handler(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         body = b"server_pid %d\n%s" % (os.getpid(), body)  # also valid for Prometheus
         time.sleep(WORK_SECONDS)
-        is_sick = self.path == "/health" and Path(f"{os.getpid()}.sick").exists()
-        self.send_response_only(503 if is_sick else 200)
+        is_sick = os.environ.get("HEALTH") == "sick" or Path(f"{os.getpid()}.sick").exists()
+        self.send_response_only(503 if is_sick and self.path == "/health" else 200)
         self.send_header("Content-Type", "text/plain")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()

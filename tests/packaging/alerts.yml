@@ -338,7 +338,7 @@ tests:
                 user ci.
               description: >-
                 Leases and light clients are still served. See what this client does with `top`.
-  - name: a service gives one alert, and maintenance or a partitioned node gives none
+  - name: a service gives one alert, and maintenance, a replacement or a partitioned node none
     interval: 15s
     input_series:
       - {series: 'anchor_server_has_leader{job="anchor", instance="a"}', values: "1x12"}
@@ -352,6 +352,8 @@ tests:
         values: "2x12"
       - series: 'anchor_service_instances{job="anchor", instance="a", service="db", state="maintenance"}'
         values: "1x12"
+      - series: 'anchor_service_instances{job="anchor", instance="a", service="db", state="replaced"}'
+        values: "1x12"
     alert_rule_test:
       - {eval_time: 30s, alertname: AnchorServiceInstancesDown}
       - eval_time: 90s
@@ -362,3 +364,23 @@ tests:
               summary: "Failing or lost instances of web: 2."
               description: The console and `anchor.pyz services` show which, and why.
       - {eval_time: 3m, alertname: AnchorServiceInstancesDown}
+
+  - name: a failed rollout gives one alert, which clears although a partitioned node misses the fix
+    interval: 15s
+    input_series:
+      - {series: 'anchor_server_has_leader{job="anchor", instance="a"}', values: "1x12"}
+      - {series: 'anchor_server_has_leader{job="anchor", instance="b"}', values: "1x6 0x5"}
+      - series: 'anchor_rollout_failed{job="anchor", instance="a", rollout="rollouts/shop"}'
+        values: "1x8 stale"
+      - series: 'anchor_rollout_failed{job="anchor", instance="b", rollout="rollouts/shop"}'
+        values: "1x12"
+    alert_rule_test:
+      - {eval_time: 30s, alertname: AnchorRolloutFailed}
+      - eval_time: 90s
+        alertname: AnchorRolloutFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: anchor, rollout: rollouts/shop}
+            exp_annotations:
+              summary: The rollout rollouts/shop has failed.
+              description: "`anchor.pyz rollout NAME` shows the error, the change and how to undo it."
+      - {eval_time: 3m, alertname: AnchorRolloutFailed}

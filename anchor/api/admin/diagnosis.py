@@ -21,7 +21,7 @@ from anchor.security.permissions import single_key_range
 if TYPE_CHECKING:
     import falcon
 
-    from anchor.api.admin.service_counts import ServiceCounter
+    from anchor.api.admin.key_searches import KeySearches
     from anchor.api.store import ApiStore
     from anchor.node.store import Store
 
@@ -37,28 +37,21 @@ def get_cluster(store: Store, _req: falcon.Request, resp: falcon.Response) -> No
 
 
 def get_findings(
-    store: ApiStore, services: ServiceCounter, req: falcon.Request, resp: falcon.Response
+    store: ApiStore, searches: KeySearches, req: falcon.Request, resp: falcon.Response
 ) -> None:
     """Run the checks. With ``reports=true``, also return what they were given."""
-    for name in "diagnostics.doctor", "diagnostics.failed_rollouts":
-        import_in_thread(f"anchor.{name}")
+    import_in_thread("anchor.diagnostics.doctor")
     from anchor.diagnostics.doctor import examine  # noqa: PLC0415 - rare
-    from anchor.diagnostics.failed_rollouts import find_failed_rollouts  # noqa: PLC0415 - rare
 
     query = parse_query(req.query_string.encode("latin-1"), ("reports",))
     reports = query.get("reports", b"false")
     if reports not in {b"true", b"false"}:
         raise bad_request("reports is neither true nor false")
-    counts, is_complete = services.count()
-    searches = {
-        "rollouts": find_failed_rollouts(store),
-        "services": {"counts": counts, "is_complete": is_complete},
-    }
     document = examine(
         store.admin.inspection,
         store.state.member_id,
         lambda key: caller_permissions(store).may_read(single_key_range(key)),
-        searches,
+        searches.results(),
         with_reports=reports == b"true",
     )
     send(json_response(document), resp)

@@ -11,8 +11,10 @@ import math
 from collections import Counter
 from typing import TYPE_CHECKING, Any, cast
 
+from anchor.api.admin.service_counts import REPLACED
 from anchor.conventions.instance_states import STATES
 from anchor.conventions.numeric_id import numeric_id
+from anchor.conventions.text import printable
 from anchor.etcd.errors import Code
 from anchor.etcd.services.cluster import ETCD_VERSION
 from anchor.event_loop.yielding import import_in_thread
@@ -26,11 +28,13 @@ if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
     from prometheus_client import Metric as Samples
 
-    from anchor.api.admin.service_counts import ServiceCounter
+    from anchor.api.admin.key_searches import KeySearches
     from anchor.api.net.accounting import HttpAccounting
     from anchor.api.net.subscribers import Subscribers
     from anchor.etcd.grpc import GrpcServer
     from anchor.node.store import Store
+
+_MAX_LABEL_CHARACTERS = 200
 
 
 class MetricsHandler:
@@ -42,11 +46,11 @@ class MetricsHandler:
         accounting: HttpAccounting,
         subscribers: Subscribers,
         denials: Mapping[str, int],
-        services: ServiceCounter,
+        searches: KeySearches,
     ) -> None:
         self._store = store
         self._denials = denials
-        self._services = services
+        self._searches = searches
         self._accounting = accounting
         self._subscribers = subscribers
         self._registry: CollectorRegistry | None = None
@@ -63,16 +67,20 @@ class MetricsHandler:
 
     def collect(self) -> Iterator[Samples]:
         """Return the current value of every metric."""
-        services = self._service_metric()  # first, because it may wait
+        from_keys = [*self._key_metrics()]  # first, because it may wait
         node, grpc_server = self._store.admin.metrics(), self._accounting.grpc_server
         grpc = () if grpc_server is None else grpc_families(grpc_server)
-        own = [*node, services, *self._http_metrics()]
+        own = [*node, *from_keys, *self._http_metrics()]
         return map(_to_prometheus, [*own, *aliased_families(node), *grpc])
 
-    def _service_metric(self) -> Family:
-        counts, _ = self._services.count()
-        samples = {(name, state): counts[name][state] for name in counts for state in STATES}
-        return family("service_instances", samples)
+    def _key_metrics(self) -> Iterator[Family]:
+        results = self._searches.results()
+        counts, states = results["services"].get("counts", {}), (*STATES, REPLACED)
+        samples = {(name, state): counts[name][state] for name in counts for state in states}
+        yield family("service_instances", samples)
+        failed = results["rollouts"].get("failed", ())
+        names = (printable(each["name"], _MAX_LABEL_CHARACTERS) for each in failed)
+        yield family("rollout_failed", dict.fromkeys(names, 1))
 
     def _http_metrics(self) -> Iterator[Family]:
         accounting = self._accounting

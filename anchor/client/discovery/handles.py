@@ -15,7 +15,7 @@ from anchor.client.core.sessions import MAX_TTL_SECONDS
 from anchor.client.discovery.manager import log
 from anchor.client.discovery.plan import DesiredState, Record
 from anchor.client.errors import ConfigTimeout
-from anchor.conventions import instances
+from anchor.conventions import instance_states, instances
 from anchor.conventions.instance_states import FAILING, HEALTHY, Note
 from anchor.settings import MAX_MESSAGE_BYTES
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 ConfigT = TypeVar("ConfigT", bound=ConfigView[bytes])
 
-TTL_SECONDS = 10.0
+TTL_SECONDS = instance_states.TTL_SECONDS
 CLOSED = "the registration was closed"
 
 
@@ -113,7 +113,13 @@ class BaseRegistration:
         self._started().change(self._record, desired)
 
     def _healthy_state(self) -> DesiredState:
-        note = Note(self.instance, HEALTHY, datetime.now(UTC), was_healthy=True)
+        note = Note(
+            self.instance,
+            HEALTHY,
+            datetime.now(UTC),
+            was_healthy=True,
+            ttl_seconds=self._ttl_seconds,
+        )
         return DesiredState(instances.encode(self.instance, note.since), is_forced=True, note=note)
 
     def _started(self) -> RegistrationManager:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from anchor.conventions.rollouts import BROKEN
 from anchor.conventions.text import printable
+from anchor.diagnostics.checks.coverage import unchecked_keys
 from anchor.diagnostics.deployments import client_command
 from anchor.diagnostics.findings import Finding, Fix, Result, passed
 
@@ -17,7 +18,7 @@ _SHOWN_CHARACTERS = 200
 
 def check_rollouts(cluster: Cluster) -> list[Finding]:
     """Name each failed rollout. That is a warning, because the cluster itself is well."""
-    search = cluster.local.get("rollouts", {})
+    search = cluster.local["rollouts"]
     findings = []
     for each in search.get("failed", ()):
         name, host = (printable(each[field], _SHOWN_CHARACTERS) for field in ("name", "host"))
@@ -32,5 +33,5 @@ def check_rollouts(cluster: Cluster) -> list[Finding]:
         fix = Fix("See the error", client_command(cluster, "rollout", each["name"]))
         message = f"the rollout '{name}' continues without the broken host {host}{others}"
         findings.append(Finding(Result.WARN, message, fix=fix))
-    caveat = "" if search.get("is_complete") else ", but could not read all; 'rollout' lists them"
-    return findings or passed(f"found no failed rollout below rollouts/{caveat}")
+    findings += unchecked_keys(cluster, "rollouts", "rollout")
+    return findings or passed("found no failed rollout below rollouts/")

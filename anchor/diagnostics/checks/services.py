@@ -5,18 +5,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.conventions.instance_states import FAILING, HEALTHY, LOST
+from anchor.diagnostics.checks.coverage import unchecked_keys
 from anchor.diagnostics.deployments import client_command
 from anchor.diagnostics.findings import Finding, Fix, Result, passed
 
 if TYPE_CHECKING:
     from anchor.diagnostics.findings import Cluster
 
-_CAVEAT = ", but could not read all of services/ and instance-states/services/"
-
 
 def check_services(cluster: Cluster) -> list[Finding]:
     """Name each affected service. That is a warning, because the cluster itself is well."""
-    search = cluster.local.get("services", {})
+    search = cluster.local["services"]
     findings = []
     for name, counts in search.get("counts", {}).items():
         if down := [f"{counts[state]} {state}" for state in (FAILING, LOST) if counts.get(state)]:
@@ -24,5 +23,5 @@ def check_services(cluster: Cluster) -> list[Finding]:
             message = f"the service '{name}' has instances that are down: {numbers}"
             fix = Fix("See which instances, and why", client_command(cluster, "services"))
             findings.append(Finding(Result.WARN, message, fix=fix))
-    caveat = "" if search.get("is_complete") else _CAVEAT
-    return findings or passed(f"found no failing or lost instance{caveat}")
+    findings += unchecked_keys(cluster, "services", "services")
+    return findings or passed("found no failing instance, and no lost one without a replacement")

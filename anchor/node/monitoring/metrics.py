@@ -436,9 +436,14 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
         _gauge(
             "service_instances",
             "Instances that the caller may read. 100 services are named, problems first; the "
-            "rest are (others).",
+            "rest are (others). A lost instance that has a replacement is counted as replaced.",
             "service",
             "state",
+        ),
+        _gauge(
+            "rollout_failed",
+            "1 for each failed rollout below rollouts/ that the caller may read; at most 20.",
+            "rollout",
         ),
     ),
     "HTTP": (

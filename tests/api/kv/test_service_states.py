@@ -5,7 +5,7 @@ import re
 import pytest
 from gevent.event import Event
 
-from anchor.api.admin import service_counts
+from anchor.api.admin import key_searches, service_counts
 from anchor.conventions.instance_states import STATES
 from anchor.fsm import encode_put
 from anchor.security.access_policy import NO_CALLER, current_caller
@@ -16,7 +16,7 @@ from tests.api.kv.instance_keys import keys_of
 
 @pytest.fixture
 def app(store, monkeypatch):
-    monkeypatch.setattr(service_counts, "WAIT_SECONDS", 30)
+    monkeypatch.setattr(key_searches, "WAIT_SECONDS", 30)
     yield SecuredApp(store)
     current_caller.set(NO_CALLER)
 
@@ -96,7 +96,7 @@ def test_a_scrape_counts_only_after_a_change_and_does_not_wait_for_a_slow_count(
     assert not started.is_set()
     put(app, "web", "a:1", "healthy")
     with monkeypatch.context() as patch:
-        patch.setattr(service_counts, "WAIT_SECONDS", 0.01)
+        patch.setattr(key_searches, "WAIT_SECONDS", 0.01)
         assert counted(app) == before
     may_finish.set()
     assert counted(app) == [("web", "healthy")]

@@ -19,7 +19,7 @@ EXPECTED = {"tls", "backups"}  # the warnings of a healthy cluster without eithe
 VARIABLES = {
     "BACKUP_THEN": "true", "BACKUP_TO": "/backups", "CA": "ca.crt", "CHART": "chart", "DIR": "/d",
     "ENDPOINTS": "localhost:1", "NEW_HOST": "host9", "RELEASE": "anchor", "VOLUME": "/volume",
-    "WITNESS": "/nas/other",
+    "WITNESS": "/nas/other", "NAME": "monitoring",
 }  # fmt: skip
 # What a service's file would have.
 _INSTALLED = {"ANCHOR_ID": "installed", "ANCHOR_SECURE": "/secure", "ANCHOR_BACKUP_TO": "/backups"}

@@ -51,6 +51,7 @@ def healthy_report(member_id="node1", member_ids=("node1", "node2", "node3"), la
         "backup": {"interval_seconds": 3600, "age_seconds": 60, "failures": {}}
         | {"newest": "first", "recipients": "", "keys": "current"},
         "launch": launch or process,
+        "rollouts": {"is_current": True}, "services": {"is_current": True},
         "received_at": 1000.0, "responded_at": 1000.0,
     }  # fmt: skip
 

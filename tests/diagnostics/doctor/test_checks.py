@@ -108,8 +108,11 @@ PROBLEMS = [
     ("restore", "FAIL", {"node2.status.archive": checked(failure="why")}),
     ("restore", "WARN", {"*.status.archive": checked(age_seconds=90_001)}),
     ("restore", "WARN", {"*.status.archive": checked(), "*.status.uptime_seconds": 3601}),
-    ("rollouts", "WARN", {"node1.rollouts": {"failed": [FAILED_ROLLOUT]}}),
-    ("services", "WARN", {"node1.services": {"counts": {"web": {"lost": 1}}}}),
+    ("rollouts", "WARN", {"node1.rollouts.failed": [FAILED_ROLLOUT]}),
+    ("rollouts", "WARN", {"node1.rollouts.denied": ["rollouts/"]}),
+    ("rollouts", "WARN", {"node1.rollouts.is_truncated": True}),
+    ("services", "WARN", {"node1.services.counts": {"web": {"lost": 1}}}),
+    ("services", "WARN", {"node1.services.is_current": False}),
 ]
 
 

@@ -7,7 +7,7 @@ import pytest
 from anchor.conventions.rollouts import BROKEN, Attempt, Status, digest_of, encode
 from tests.api.kv.instance_keys import keys_of
 from tests.cluster.harness.secure import new_token, running_secure_cluster
-from tests.diagnostics.doctor.fixing import failing, wait_for
+from tests.diagnostics.doctor.fixing import examine, failing, wait_for
 from tests.security.pki import create_pki
 
 pytestmark = pytest.mark.system
@@ -31,7 +31,8 @@ def test_a_rollout_has_failed_from_the_death_of_a_host_until_the_keys_change(tmp
         assert "rollouts" not in failing(node)
         node.request("DELETE", "/kv/rollouts/eu/shop/turn/1")
         node.token = other
-        assert "rollouts" not in failing(node)
+        wait_for(node, "rollouts", "warn", "you may not read all of rollouts/")
+        assert "eu/shop" not in str(examine(node))
         for token in (owner, admin):
             node.token = token
             wait_for(node, "rollouts", "warn", "'rollouts/eu/shop' has failed on web1")
@@ -42,10 +43,10 @@ def test_a_rollout_has_failed_from_the_death_of_a_host_until_the_keys_change(tmp
         node.request("DELETE", "/kv/rollouts/eu/shop/hosts/web2:/a")
         for name in "abc":
             put(f"rollouts/{name}", "x" * 600_000)
-        wait_for(node, "rollouts", "pass", "could not read all")
+        wait_for(node, "rollouts", "warn", "too many keys")
 
         for key, value in keys_of("db", "db1:1", "failing").items():
             put(key, value)
         wait_for(node, "services", "warn", "'db' has instances that are down: 1 failing, 0 healthy")
         node.token = other
-        wait_for(node, "services", "pass", "could not read all")
+        wait_for(node, "services", "warn", "may not read all of instance-states/services/ and")
