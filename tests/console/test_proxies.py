@@ -29,6 +29,7 @@ def test_a_key_with_an_empty_segment_is_shown_live_and_edited(tabs, cluster, tmp
         expect(shown_value(page)).to_have_text("second")
         press(page, "Edit")
         page.get_by_role("textbox", name="Value").fill("third")
+        press(page, "Review")
         press(page, "Save")
         expect(shown_value(page)).to_have_text("third")
     assert (value_of(node, "proxy/a/b"), value_of(node, "proxy/a//b")) == (b"other", b"third")

@@ -77,3 +77,18 @@ def submit(page, label):
     """Confirm the open dialog, and wait until it has closed."""
     press(page.get_by_role("dialog"), label)
     expect(page.get_by_role("dialog")).to_have_count(0)
+
+
+def editor(page):
+    return page.get_by_role("textbox", name="Value")
+
+
+def start_editing(page, key):
+    go(page, f"keys?key={key}")
+    expect(page.locator(".keys-title")).to_have_text(key)
+    press(page, "Edit")
+
+
+def review_and_save(page):
+    press(page, "Review")
+    submit(page, "Save")

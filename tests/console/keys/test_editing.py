@@ -7,14 +7,16 @@ from playwright.sync_api import expect
 
 from tests.console.keys.store import (
     delete,
+    editor,
     ends_of,
-    go,
     open_session,
     press,
     put,
     put_all,
+    review_and_save,
     row,
     shown_value,
+    start_editing,
     submit,
     value_of,
 )
@@ -31,16 +33,6 @@ ODD_KEYS = {
 @pytest.fixture
 def node(cluster):
     return cluster.nodes[0]
-
-
-def editor(page):
-    return page.get_by_role("textbox", name="Value")
-
-
-def start_editing(page, key):
-    go(page, f"keys?key={key}")
-    expect(page.locator(".keys-title")).to_have_text(key)
-    press(page, "Edit")
 
 
 def test_any_key_can_be_created_linked_to_and_deleted(tabs, node):
@@ -77,7 +69,7 @@ def test_an_edit_changes_only_the_bytes_that_were_typed(tabs, node):
         page.keyboard.type(typed)
         for notation in ("Escaped", "Hex", "Text"):
             press(page.get_by_role("dialog"), notation)
-        submit(page, "Save")
+        review_and_save(page)
         assert value_of(node, f"bytes/{name}") == value + added
 
 
@@ -89,13 +81,14 @@ def test_an_edit_keeps_a_ttl_or_session_unless_told_otherwise(tabs, node):
     for key, ends in (("session", {"session": session[:16]}), ("ttl", {"ttl_seconds": 3600})):
         start_editing(page, f"kept/{key}")
         editor(page).fill("edited")
-        submit(page, "Save")
+        review_and_save(page)
         assert (value_of(node, f"kept/{key}"), ends_of(node, f"kept/{key}")) == (b"edited", ends)
 
     expect(shown_value(page)).to_have_text("edited")
     press(page, "Edit")
     page.get_by_role("combobox").select_option("ttl")
     page.get_by_role("textbox", name="TTL", exact=True).fill("soon")
+    press(page, "Review")
     press(page, "Save")
     expect(page.get_by_role("alert")).to_contain_text("not a duration")
     page.get_by_role("combobox").select_option("never")
@@ -110,9 +103,11 @@ def test_a_conflict_is_shown_and_overwritten_only_on_request(tabs, node):
     start_editing(page, "race/k")
     editor(page).fill("mine")
     page.keyboard.press("Escape")
+    press(page, "Review")
     put(node, "race/k", "theirs", query="?ttl=1h")
     press(page, "Save")
-    expect(dialog.locator("td .line")).to_contain_text(["theirs", "mine"])
+    expect(dialog.locator(".keys-review .line")).to_contain_text(["theirs", "mine"])
+    expect(dialog.locator("[aria-busy]")).to_have_count(0)
     press(page, "Save")
     expect(dialog.get_by_role("checkbox")).to_be_focused()
     assert value_of(node, "race/k") == b"theirs"
@@ -156,7 +151,7 @@ def test_unsaved_edits_outlast_navigation(tabs, node):
     assert page.evaluate(would_ask)
     page.go_back()
     expect(page).to_have_title("Locks and sessions · anchor")
-    submit(page, "Save")
+    review_and_save(page)
     assert value_of(node, "unsaved/k") == b"new"
     expect(page.locator("dialog")).to_have_count(0)
     assert not page.evaluate(would_ask)
@@ -175,6 +170,7 @@ def test_a_write_whose_response_was_lost_can_be_repeated(tabs, node):
     )
     expect(editor(page)).to_have_value("fe 0d")
     page.route("**/txn", lose_response, times=1)
+    press(page, "Review")
     press(page, "Save")
     expect(page.get_by_role("dialog")).to_contain_text("may or may not")
     submit(page, "Save")

@@ -20,12 +20,13 @@ export class InputError extends Error {}
  * @param {string} [options.confirmLabel] Without it, the dialog has only a Close button.
  * @param {boolean} [options.danger] Makes the button red, and starts with the focus on Cancel.
  * @param {boolean} [options.wide]
+ * @param {boolean} [options.fullscreen]
  * @param {function(): Promise} [options.action] Runs on confirmation. The dialog stays open if it
  *     returns false, or if it throws an ApiError or an InputError, which the dialog then shows.
  * @param {function(): boolean} [options.isUnsaved] Whether the dialog has something that exists
  *     nowhere else. It then outlasts the Back button, and Cancel and the browser ask first.
  */
-export function dialog({ title, body, confirmLabel, danger, wide, action, isUnsaved }) {
+export function dialog({ title, body, confirmLabel, danger, wide, fullscreen, action, isUnsaved }) {
   const failure = h(".dialog-failure");
   const cancel = button(confirmLabel ? "Cancel" : "Close", {
     autofocus: Boolean(danger),
@@ -62,9 +63,10 @@ export function dialog({ title, body, confirmLabel, danger, wide, action, isUnsa
   }
 
   const content = h(".dialog-body", typeof body === "string" ? h("p", body) : body);
+  const size = [wide && "wide", fullscreen && "fullscreen"];
   const element = h(
     "dialog.dialog",
-    { class: wide && "wide", "aria-label": title, oncancel: (e) => isBusy && e.preventDefault() },
+    { class: size, "aria-label": title, oncancel: (e) => isBusy && e.preventDefault() },
     h("form", { onsubmit }, h("h2", title), content, failure, h("footer", cancel, submit)),
   );
   document.body.append(element);

@@ -24,7 +24,9 @@ export function diffValues(oldBytes, newBytes) {
   }
   let texts = sides.map((side) => side?.text ?? "");
   let format = "text";
-  if (kinds.every((kind) => kind === "json")) {
+  // JSON that already has lines is compared as it is, so that the line numbers are the editor's.
+  const isCompact = texts.some((text) => text && !text.trim().includes("\n"));
+  if (isCompact && kinds.every((kind) => kind === "json")) {
     const indented = texts.map((text) => text && indentJson(text));
     if (indented[0] !== indented[1]) [texts, format] = [indented, "json"];
   }

@@ -66,6 +66,6 @@ export function mount(root, context) {
 }
 
 function showNothing(detail) {
-  const text = "Select a revision to see what it changed, and to undo it.";
+  const text = "Select a revision to see what it changed, to undo it, or to restore a value.";
   detail.replaceChildren(emptyState({ icon: "history", title: "No revision is selected", text }));
 }

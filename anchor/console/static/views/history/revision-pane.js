@@ -9,6 +9,7 @@ import { reloader } from "../../lib/changes.js";
 import { h, patch } from "../../lib/dom.js";
 import { formatDuration } from "../../lib/format.js";
 import { fromJson, keyHref, spell } from "../../lib/keys.js";
+import { restoreButtons } from "./restore.js";
 import { openUndo } from "./undo-dialog.js";
 import { valueOf } from "./undo-plan.js";
 
@@ -30,7 +31,8 @@ export function showRevision(container, revision, filter, { user, navigate, onUn
     } while (!page.changes.length && page.next !== null);
     first ??= page.changes[0];
     drawHeader();
-    changes.append(...page.changes.map(changeView));
+    const context = { user, signal, wrote: onUndo };
+    changes.append(...page.changes.map((change) => changeView(change, context)));
     const nothing = { title: "Nothing to show", text: "It changed no key that is selected here." };
     patch(footer, !first && emptyState(nothing),
       page.next !== null && button("Show more keys", { onclick: loader.now }));
@@ -59,7 +61,7 @@ export function showRevision(container, revision, filter, { user, navigate, onUn
   const loader = reloader(load, { signal, onError });
 }
 
-function changeView(change) {
+function changeView(change, context) {
   const { key, key_encoding: encoding, type, previous } = change;
   const [label, tone] = {
     put: previous ? ["updated", "info"] : ["created", "good"],
@@ -72,7 +74,8 @@ function changeView(change) {
     h("header", badge(label, tone),
       h("a.mono", { href: keyHref(key, encoding) }, spell(fromJson(key, encoding))),
       expiry && h("span.small.muted", expiry)),
-    diffView(valueOf(previous), valueOf(change)));
+    diffView(valueOf(previous), valueOf(change)),
+    restoreButtons(change, context));
 }
 
 function expiryOf({ ends }) {

@@ -1,6 +1,7 @@
 // The dialog that creates or edits a key. It writes only over the version that the user has seen.
+// A change has two steps, editing and review. A new key skips the review unless it has a warning.
 
-import { checkbox, field, input } from "../../components/controls.js";
+import { button, field, input } from "../../components/controls.js";
 import { InputError, dialog } from "../../components/dialog.js";
 import { diffView } from "../../components/diff.js";
 import { notice } from "../../components/display.js";
@@ -13,26 +14,71 @@ import { isSame } from "../../lib/values.js";
 import { expiryField } from "./expiry-field.js";
 import { describeEnds } from "./expiry.js";
 import { writeKey } from "./requests.js";
+import { reviewChange } from "./review.js";
+import { checkSyntax } from "./syntax.js";
 import { valueField } from "./value-field.js";
 
 /**
  * Edit the `entry` of a `key`. If it `isNew`, the key is only the initial text of its field.
+ * `restored` has the `bytes` and `ends` of an older version to review, and a `message`.
  * Return a function to call with the key's later entries, and the changes that made them.
  */
-export function openEditor({ key, entry = null, isNew }, { user, wrote }) {
+export function openEditor({ key, entry = null, isNew, restored }, { user, wrote }) {
   const name = input({ class: "mono", value: spell(key), required: true, autofocus: true });
-  const value = valueField(entry?.bytes ?? new Uint8Array(), { autofocus: !isNew });
-  const expiry = expiryField(entry);
-  const message = messageField();
-  const conflict = h(".stack", { hidden: true });
+  const currentKey = () => (isNew ? parseSpelling(name.value) : key);
+  const initial = (restored ?? entry)?.bytes ?? new Uint8Array();
+  const value = valueField(initial, { autofocus: !isNew, currentKey });
+  const expiry = expiryField(entry ?? restored);
+  const message = messageField(restored?.message);
+  const conflict = h("div", { hidden: true });
+  const conflictDiff = h(".keys-conflict");
+  const steps = h(".keys-steps", h(".stack.keys-editing", conflictDiff, value.element));
+  const back = button("Edit", { icon: "chevron-left", hidden: true, onclick: () => edit() });
   const author = h("span");
   let base = entry;
+  let review = null; // null while the user edits
   let isUncertain = false; // whether an earlier attempt may have been applied
   let isDirty = false;
   let isSaving = false;
 
+  function setReview(next) {
+    review?.element.remove();
+    review = next;
+    if (review) steps.append(review.element);
+    steps.classList.toggle("has-review", Boolean(review));
+    back.hidden = !review;
+    name.readOnly = Boolean(review);
+    if (!isNew) submit.textContent = review ? "Save" : "Review";
+  }
+
+  function edit(position) {
+    if (isSaving) return;
+    setReview(null);
+    value.focus(position);
+  }
+
+  function startReview() {
+    const change = { key: currentKey(), bytes: value.read(), previous: base?.bytes ?? null };
+    setReview(reviewChange({ ...change, hasConflict: !conflict.hidden }, edit));
+    review.element.focus();
+  }
+
+  async function advance() {
+    if (!review) {
+      if (isNew) {
+        const { warning } = await checkSyntax({ key: currentKey(), bytes: value.read() });
+        if (!warning) return save();
+      }
+      startReview();
+      return false;
+    }
+    const confirmed = review;
+    await confirmed.checked;
+    return review === confirmed && form.reportValidity() && save();
+  }
+
   async function save() {
-    const [target, bytes] = [isNew ? parseSpelling(name.value) : key, value.read()];
+    const [target, bytes] = [currentKey(), value.read()];
     if (!user.mayWrite(bytesOf(target)) || !user.mayRead(bytesOf(target))) {
       throw new InputError(`You need read and write permission for ${spell(target)}.`);
     }
@@ -83,38 +129,45 @@ export function openEditor({ key, entry = null, isNew }, { user, wrote }) {
       : `This key was deleted or has expired while you were editing it. ${unsaved}`;
     const labels = ["Stored now", "Yours"];
     const diff = current && bytes ? [diffView(current.bytes, bytes, labels)] : [];
-    // Without this, the second half of a double click could overwrite what the first has found.
-    const consent = checkbox(current ? "Overwrite the stored value" : "Create the key again",
-      { required: true });
-    conflict.replaceChildren(notice("bad", explanation), ...diff, consent);
+    conflict.replaceChildren(notice("bad", explanation));
+    conflictDiff.replaceChildren(...diff);
     conflict.hidden = false;
-    conflict.scrollIntoView();
+    if (review) startReview();
   }
 
   dialog({
-    title: isNew ? "New key" : `Edit ${spell(key)}`,
+    title: isNew ? "New key" : `${restored ? "Restore" : "Edit"} ${spell(key)}`,
     body: [
       conflict,
       isNew && field("Key", name, "Slashes make folders. \\xNN stands for one byte."),
-      value.element,
+      steps,
       h(".columns.keys-options", expiry.element, message.element),
     ],
-    confirmLabel: isNew ? "Create" : "Save",
-    wide: true,
-    action: save,
+    confirmLabel: isNew ? "Create" : "Review",
+    fullscreen: true,
+    action: advance,
     isUnsaved: () => isDirty,
   });
   name.setSelectionRange(name.value.length, name.value.length);
   const form = conflict.closest("form");
+  const submit = form.querySelector("[type=submit]");
+  submit.before(back);
+  // Neither a double click nor a held key may skip the review.
+  submit.addEventListener("click", (event) => event.detail > 1 && event.preventDefault());
+  name.addEventListener("input", value.checkSoon);
   form.addEventListener("input", () => (isDirty = true));
   form.parentElement.addEventListener("keydown", (event) => {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) {
       event.preventDefault();
-      form.requestSubmit();
+      if (!event.repeat) form.requestSubmit();
     } else if (event.key === "Escape" && isDirty) {
       event.preventDefault(); // so that one key press cannot discard the edits
       form.querySelector("footer button").focus();
     }
   });
+  if (restored) {
+    expiry.rebase(entry);
+    startReview();
+  }
   return onChange;
 }

@@ -5,8 +5,11 @@ import { InputError } from "../../components/dialog.js";
 import { h, patch } from "../../lib/dom.js";
 import { formatBytes } from "../../lib/format.js";
 import { indentJson, inspectValue, jsonError } from "../../lib/values.js";
+import { codeArea } from "./code-area.js";
 import { NOTATIONS, bestDraft, fromDraft, toDraft } from "./notation.js";
+import { checkSyntax, describeError } from "./syntax.js";
 
+const TYPING_MS = 400;
 const MAX_VALUE_BYTES = 3 << 20; // the highest --max-value-bytes
 const BAD_HEX = "Write each byte as two hexadecimal digits, such as 0a ff.";
 const NOT_TEXT = "Text cannot hold this value, which is binary or has mixed line endings.";
@@ -15,26 +18,52 @@ const HINTS = {
   hex: "Two hexadecimal digits are one byte.",
 };
 
-/** Return an `element` that edits these bytes, and `read()`, which may throw an InputError. */
-export function valueField(initial, { autofocus }) {
-  const [toolbar, hint] = [h(".row"), h("p.field-hint", { "aria-live": "polite" })];
-  const area = h("textarea.input.mono", {
-    id: "keys-value",
-    rows: 12,
-    autofocus,
-    spellcheck: "false",
-    autocapitalize: "off",
-    oninput: () => draw(),
-  });
+/**
+ * Return an `element` that edits these bytes, `read()`, which may throw an InputError,
+ * `focus(position)`, and `checkSoon()` for when the result of `currentKey()` has changed.
+ */
+export function valueField(initial, { autofocus, currentKey }) {
+  const toolbar = h(".row");
+  const hint = h("p.field-hint.row", { id: "keys-hint", "aria-live": "polite" });
+  const code =
+    codeArea({ id: "keys-value", "aria-describedby": hint.id, autofocus, oninput: checkSoon });
+  const { area } = code;
   const picker = h("input", { type: "file", hidden: true, onchange: upload });
   const wasJson = inspectValue(initial).kind === "json";
   let draft;
+  let syntaxError = null;
+  let problem = null; // why the last conversion or upload failed
+  let rejectedLength = Infinity; // of a text that was too large for the node to check
+  let latestTimer;
 
   function setDraft(next) {
-    draft = next;
-    area.value = next.text;
-    area.setSelectionRange(0, 0);
+    [draft, syntaxError] = [next, null];
+    code.setText(next.text);
+    checkSoon();
     draw();
+  }
+
+  function checkSoon() {
+    problem = null;
+    const isObsolete = () => timer !== latestTimer || !area.isConnected;
+    const timer = setTimeout(async () => {
+      if (isObsolete()) return;
+      const { length } = area.value;
+      const isCheckable = draft.notation !== "hex" && length > 0 && length < rejectedLength;
+      const { error, failure } = isCheckable
+        ? await checkSyntax({ key: currentKey(), bytes: read() }, isObsolete)
+        : {};
+      if (failure?.status === 413) rejectedLength = length;
+      if (isObsolete()) return;
+      syntaxError = error;
+      draw();
+    }, TYPING_MS);
+    latestTimer = timer;
+  }
+
+  function focus(position) {
+    if (position && draft.notation !== "hex") code.moveTo(position);
+    else area.focus();
   }
 
   function read() {
@@ -47,7 +76,7 @@ export function valueField(initial, { autofocus }) {
     const bytes = fromDraft({ ...draft, text: area.value });
     const next = bytes && toDraft(bytes, notation);
     if (next) setDraft(next);
-    else draw(bytes ? NOT_TEXT : BAD_HEX);
+    else report(bytes ? NOT_TEXT : BAD_HEX);
   }
 
   async function upload() {
@@ -55,28 +84,42 @@ export function valueField(initial, { autofocus }) {
     picker.value = "";
     if (!file) return;
     if (file.size > MAX_VALUE_BYTES) {
-      draw(`The file has ${formatBytes(file.size)}, which is more than any value may have.`);
+      report(`The file has ${formatBytes(file.size)}, which is more than any value may have.`);
       return;
     }
     const content = await file.arrayBuffer().catch(() => null);
     if (content) setDraft(bestDraft(new Uint8Array(content)));
-    else draw("The file could not be read.");
+    else report("The file could not be read.");
   }
 
-  function draw(problem) {
+  function indent() {
+    if (!jsonError(area.value)) setDraft({ ...draft, text: indentJson(area.value) });
+  }
+
+  function report(text) {
+    problem = text;
+    draw();
+  }
+
+  function draw() {
     const isJson = draft.notation === "text" && /^\s*[{[]/.test(area.value);
     const error = draft.notation === "text" && (isJson || wasJson) ? jsonError(area.value) : null;
-    const indent = () => setDraft({ ...draft, text: indentJson(area.value) });
     const small = { kind: "ghost", small: true };
     patch(toolbar, h("label.field-label", { for: area.id }, "Value"), h(".spacer"),
       isJson && !error && button("Indent JSON", { ...small, key: "indent", onclick: indent }),
       button("Load a file", { ...small, onclick: () => picker.click() }),
       segmented("Notation", NOTATIONS, draft.notation, convert));
-    const warning = problem ?? (wasJson && error && `This is no longer valid JSON: ${error}`);
-    const advice = draft.usesCrlf ? "Lines are saved with CRLF endings." : HINTS[draft.notation];
-    patch(hint, warning ? h("span.keys-problem", warning) : advice);
+    const warning = problem || (syntaxError && describeError(syntaxError)) ||
+      (wasJson && error && `This is no longer valid JSON: ${error}`);
+    const kept = [draft.usesCrlf && "CRLF line endings", draft.hasBom && "a byte order mark"]
+      .filter(Boolean).join(" and ");
+    const advice = kept ? `The value is saved with ${kept}.` : HINTS[draft.notation];
+    patch(hint, warning ? h("span.keys-problem", warning) : advice, syntaxError &&
+      button(`Go to line ${syntaxError.line}`, { small: true, onclick: () => focus(syntaxError) }));
+    code.mark(syntaxError?.line);
   }
 
   setDraft(bestDraft(initial));
-  return { element: h(".field.keys-value-field", toolbar, area, hint, picker), read };
+  const element = h(".field.keys-value-field", toolbar, code.element, hint, picker);
+  return { element, read, focus, checkSoon };
 }
