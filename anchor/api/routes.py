@@ -124,7 +124,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("POST", "/kv", _USER, partial(import_keys, store, importer), _KEYS),
         Route("DELETE", "/kv", _USER, partial(delete_keys, store, limits), _KEYS),
         Route("POST", "/txn", _USER, partial(apply_transaction, store, limits), _PROMPT),
-        Route("POST", "/syntax", _USER, SyntaxHandler(limits).check),
+        Route("POST", "/syntax", _USER, SyntaxHandler(limits).check, Tracking.COUNTED),
         Route("GET", "/services", _USER, partial(list_services, store, limits), _PROMPT),
         Route("GET", "/services/states", _USER, partial(list_states, store, limits), _PROMPT),
         # History

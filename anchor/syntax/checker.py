@@ -88,14 +88,17 @@ def find_error(syntax: str | None, value: bytes) -> ParseError | None:
         text = value.decode(encoding).replace("\r\n", "\n")
     except UnicodeDecodeError as error:
         before = value[: error.start].decode(encoding, "replace")
-        return _error_after(before, syntax, f"found a byte that is not {encoding}")
+        return _error_at(before, len(before), syntax, f"found a byte that is not {encoding}")
     try:
         return {"JSON": _json_error, "YAML": _yaml_error, "TOML": _toml_error}[syntax](text)
     except (RecursionError, ValueError):  # too deep, or an integer with thousands of digits
         return None
 
 
-def _error_after(before: str, syntax: str, message: str) -> ParseError:
+def _error_at(text: str, offset: int, syntax: str, message: str) -> ParseError:
+    before = text[:offset]
+    if text.startswith("\xa0", offset):
+        message = NO_BREAK_SPACE
     return ParseError(syntax, before.count("\n") + 1, len(before) - before.rfind("\n"), message)
 
 
@@ -104,7 +107,7 @@ def _json_error(text: str) -> ParseError | None:
         json.loads(text, parse_int=str)
     except json.JSONDecodeError as error:
         message = error.msg.removesuffix(" at").removesuffix(" starting")
-        return _error_after(text[: error.pos], "JSON", message)
+        return _error_at(text, error.pos, "JSON", message)
     return None
 
 
@@ -112,7 +115,7 @@ def _toml_error(text: str) -> ParseError | None:
     try:
         parse_toml(text, str, MAX_DEPTH)
     except TomlError as error:
-        return _error_after(text[: error.offset], "TOML", error.reason)
+        return _error_at(text, error.offset, "TOML", error.reason)
     return None
 
 
@@ -128,9 +131,9 @@ def _yaml_error(text: str) -> ParseError | None:
                 anchors.clear()
             elif isinstance(event, yaml.AliasEvent) and event.anchor not in anchors:
                 message = "found an alias without an anchor; quote text that starts with *"
-                return _error_after(text[:start], "YAML", message)
+                return _error_at(text, start, "YAML", message)
             elif text.startswith("\xa0", start):  # As indentation it parses, as part of a name.
-                return _error_after(text[:start], "YAML", NO_BREAK_SPACE)
+                return _error_at(text, start, "YAML", NO_BREAK_SPACE)
             anchors.add(getattr(event, "anchor", None))
             depth += isinstance(event, yaml.CollectionStartEvent)
             depth -= isinstance(event, yaml.CollectionEndEvent)
@@ -139,6 +142,6 @@ def _yaml_error(text: str) -> ParseError | None:
     except yaml.MarkedYAMLError as error:
         return ParseError("YAML", *explain(error, text))
     except yaml.reader.ReaderError as error:
-        before = text.partition(chr(error.character))[0]
-        return _error_after(before, "YAML", f"found the control character U+{error.character:04X}")
+        message = f"found the control character U+{error.character:04X}"
+        return _error_at(text, text.find(chr(error.character)), "YAML", message)
     return None

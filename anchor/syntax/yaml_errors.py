@@ -11,6 +11,7 @@ if TYPE_CHECKING:
 NO_BREAK_SPACE = "found a no-break space (U+00A0); replace it with a normal space"
 _TAB = "found a tab, which YAML does not allow here; replace it with spaces"
 _LINE_BREAK = re.compile("\r\n|[\r\n\x85\u2028\u2029]")  # as PyYAML counts them
+_CONTENT = re.compile(" *[^ #]")
 # In the indentation, or after the dash of an item or the colon of a name.
 _MISPLACED_SPACE = re.compile(r"""[ -]*+(?:(?:"[^"]*+"|'[^']*+'|[^#:"']++):)??\xa0""")
 
@@ -25,7 +26,7 @@ def explain(error: yaml.MarkedYAMLError, text: str) -> tuple[int, int, str]:
     if cause := {"\t": _TAB, "\xa0": NO_BREAK_SPACE}.get(lines[line][column : column + 1]):
         return line + 1, column + 1, cause
     # A no-break space is text to the parser, which may fail only on the next line with content.
-    earlier = (each for each in reversed(range(line)) if lines[each].strip(" ")[:1] not in "#")
+    earlier = (each for each in reversed(range(line)) if _CONTENT.match(lines[each]))
     for suspect in (next(earlier, line), line):
         if match := _MISPLACED_SPACE.match(lines[suspect]):
             return suspect + 1, match.end(), NO_BREAK_SPACE

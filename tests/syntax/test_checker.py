@@ -45,6 +45,7 @@ def test_valid_files_pass(syntax, text):
         ("YAML", "é:\n\xa0\xa0b: 1\n", "line 2, column 1: found a no-break space"),
         ("TOML", "a = 1\nb = [123456789, 54x]\n", "line 2, column 19"),
         ("TOML", "a = {\n  b = 1,\n  c = ?\n}\n", "line 3, column 7"),
+        ("TOML", "a =\xa01\n", "line 1, column 4: found a no-break space"),
         ("TOML", "a = [1,\n", "line 1, column 8"),
     ],
 )

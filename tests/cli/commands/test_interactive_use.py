@@ -104,6 +104,20 @@ def test_edit_saves_the_value_and_removes_the_file(anchor, client, scratch, befo
     assert set(scratch.iterdir()) == files
 
 
+@pytest.mark.parametrize(("answer", "code", "value"), [(b"\n", 1, b"54"), (b"y\n", 0, b"54x")])
+def test_edit_asks_before_a_number_becomes_text(endpoint, client, tmp_path, answer, code, value):
+    client.put("pool", "54")
+    variables = environment(
+        ANCHOR_ENDPOINTS=endpoint, TMPDIR=str(tmp_path), VISUAL="sed -i s/54/54x/"
+    )
+    keyboard, terminal = pty.openpty()
+    with os.fdopen(keyboard, "wb", 0) as keys, os.fdopen(terminal, "wb"):
+        keys.write(answer)
+        streams = dict.fromkeys(("stdin", "stdout", "stderr"), terminal)
+        assert subprocess.call([*COMMAND, "edit", "pool"], env=variables, **streams) == code
+    assert client.get("pool") == value
+
+
 def test_edit_without_a_terminal_warns_of_a_broken_file_and_saves_it(anchor, client):
     client.put("a.yml", "a: 1")
     code, errors = anchor("edit", "a.yml", script='echo ": 2" >>"$1"')
