@@ -1,9 +1,15 @@
-"""The target of ``exec --restart``: a command that is restarted when its variables change."""
+"""The target of ``exec --restart``: a command that is restarted when its variables change.
+
+``exec`` exits with its command, and a service manager starts it again. After a crash in a
+``Probation``, it first restores the cache and tells the rollout. It outlives a command that fails
+at the start only while it has other variables to try: the newest, or those of the cache.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import hashlib
+import signal
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
@@ -12,6 +18,7 @@ from anchor.client import ClientError
 from anchor.client.clock import clock
 from anchor.conventions.text import printable
 from anchor.delivery.fallback import is_denied, last_valid_keys, require_response
+from anchor.delivery.probation import Probation
 from anchor.delivery.reconciler import Reconciler
 from anchor.delivery.target import CheckError, DeliveryError, StoppedError
 from anchor.runner import checks
@@ -33,6 +40,11 @@ CRASH_SECONDS = 1.0  # Without a trial, variables are cached unless the command 
 FROM_CACHE = "starting the command with the variables of the cache"
 FROM_HISTORY = "starting the command with the last valid keys, of revision {}"
 NOT_RUNNING = "the command is not running"
+_CLEAN_EXIT_CODES = {0, -signal.SIGTERM, 128 + signal.SIGTERM}
+
+
+class CrashError(DeliveryError):
+    """The command has crashed with these variables, so it runs with those of the cache."""
 
 
 @dataclass
@@ -51,6 +63,15 @@ class ProcessTarget:
     _confirmed: Command | None = field(default=None, init=False)
     _started: Command | None = field(default=None, init=False)  # that of the latest run
     _serving: Run | None = field(default=None, init=False)  # None until a run has passed its trial
+    wake: Callable[[], object] = field(default=lambda: None, init=False)
+    """Requests a call of ``recover``."""
+    crash: str = field(default="", init=False)
+    """How the latest run has failed after its trial, if it has."""
+    _probation: Probation[Mapping[str, bytes]] = field(default_factory=Probation, init=False)
+    _is_first_run: bool = field(default=True, init=False)
+    _newest: Command | None = field(default=None, init=False)
+    _failed: list[Command | None] = field(default_factory=list, init=False)  # without content
+    _rejection: str = field(default="", init=False)  # why the cache replaces the newest variables
 
     @property
     def has_content(self) -> bool:
@@ -69,15 +90,43 @@ class ProcessTarget:
         return None if variables is None else self.command.with_variables(variables)
 
     def start_cached(self, reason: Exception) -> bool:
-        """Start the command from the cache, without a trial. Return False if that is no help."""
+        """Start the command from the cache, without its check. Return False if that is no help.
+
+        Raises DeliveryError if it fails while a rollout withholds the newest keys.
+        """
         command = self.cached
         is_started = self.is_running and command == self._started
         if command is None or self.has_content or is_started or self.supervisor.is_finished():
             return False
+        has_trial = self.trial_seconds and isinstance(reason, DeliveryError)
+        if has_trial and command in self._failed:
+            return False
         self.reporter.error(reason, FROM_CACHE)
-        self._serve(self._restart(command, "with those variables"))
-        self._confirmed = command
+        run = self._restart(command, "with those variables")
+        if has_trial:
+            self._expect_running(run, self.trial_seconds)
+        self._serve(run)
         return True
+
+    def note_newest(self, keys: Input) -> None:
+        """Remember the newest keys, which a rollout may withhold."""
+        newest = None
+        with contextlib.suppress(DeliveryError):
+            newest = self.command.with_variables(self.render(keys))
+        if newest != self._newest:
+            self._newest, self._rejection = newest, ""
+
+    def recover(self) -> None:
+        """After a ``crash``, forget its variables. During a probation, the cache does so too."""
+        good = self._probation.fallback(clock())
+        if self.cache and good is not None:
+            self.cache.save(good)
+        if not self._outlives_crash:
+            self.supervisor.finish()
+        elif self._started == self._newest:
+            self._rejection = f"{self.crash}; the keys are skipped until they change"
+        self._confirmed = self._serving = None
+        self._probation, self.crash = Probation(), ""
 
     def digest_for(self, keys: Input) -> str:
         """Return a digest of the variables. Raises DeliveryError."""
@@ -85,6 +134,8 @@ class ProcessTarget:
 
     def change_for(self, keys: Input) -> Callable[[], None] | None:
         """Return the restart, if these keys give other variables. Raises DeliveryError."""
+        if self._rejection:
+            raise CrashError(self._rejection)
         variables = self.render(keys)
         if self.command.with_variables(variables) == self._confirmed and self._serving is not None:
             return None
@@ -97,13 +148,16 @@ class ProcessTarget:
         with contextlib.suppress(StoppedError):
             self._require_program(self._confirmed)
             if self._serving is None:
-                self._try(self._confirmed, "with the previous variables")
+                self._serve(self._try(self._confirmed, "with the previous variables"))
 
     def _apply(self, variables: Mapping[str, bytes], revision: int) -> None:
         command = self.command.with_variables(variables)
         if self.has_content:
             self._require_program(command)
         run = self._try(command, f"for revision {revision}")
+        if self.cache:
+            self._probation.begin(self.cache.variables, variables, clock())
+        self._serve(run)
         if self.cache:
             run.wait(0.0 if self.trial_seconds else CRASH_SECONDS)
             has_crashed = run.has_exited and run.exit_code and not run.is_stopping
@@ -117,7 +171,7 @@ class ProcessTarget:
             raise CheckError(str(error)) from None
 
     def _try(self, command: Command, purpose: str) -> Run:
-        """Run and confirm the command. If it runs already, only its check has yet to pass."""
+        """Give the command a trial. If it runs already, only its check has yet to pass."""
         run = self.supervisor.run
         if run is None or run.has_exited or command != self._started:
             run = self._restart(command, purpose)
@@ -125,8 +179,6 @@ class ProcessTarget:
                 self._expect_running(run, self.trial_seconds)
         if self.check:
             self._await_health(run, command)
-        self._confirmed = command
-        self._serve(run)
         return run
 
     def _expect_running(self, run: Run, seconds: float) -> None:
@@ -135,8 +187,14 @@ class ProcessTarget:
         if self.supervisor.is_finished() or (run.has_exited and self.supervisor.was_stopped(run)):
             raise StoppedError
         if run.has_exited:
-            if not self.has_content and self.cached in (None, self._started):
-                self.supervisor.finish()  # There is nothing to return to.
+            if not self.has_content:
+                self._failed = [
+                    each
+                    for each in (self.cached, self._newest)
+                    if each in (None, self._started, *self._failed)
+                ]
+                if self.cached in self._failed and self._newest in self._failed:
+                    self.supervisor.finish()  # There is nothing else to try.
             when = f"within {self.trial_seconds:g} s of its start"
             when = "before it passed the check" if self.check else when
             raise DeliveryError(f"the command {describe_exit(run.exit_code)} {when}")
@@ -166,6 +224,7 @@ class ProcessTarget:
             if not old.is_stopping:
                 old.stop()
             old.wait()
+            self._is_first_run, self.crash = False, ""
         try:
             return self.supervisor.start(command, self._on_exit)
         except Stopped:
@@ -177,13 +236,31 @@ class ProcessTarget:
             raise StoppedError from None
 
     def _serve(self, run: Run) -> None:
-        self._serving = run
+        self._confirmed, self._serving = self._started, run
         if run.has_exited:
-            self.supervisor.finish()
+            self._on_exit(run)
 
     def _on_exit(self, run: Run) -> None:
+        if run is self._serving and self._has_crashed(run):
+            outlives_crash = self._outlives_crash  # before ``recover`` can end the probation
+            self.crash = f"the command {describe_exit(run.exit_code)} soon after a change"
+            if outlives_crash:
+                self.wake()
+                return
         if run is self._serving or run.was_interrupted:
             self.supervisor.finish()
+
+    @property
+    def _outlives_crash(self) -> bool:
+        """Whether the next process would only repeat this one, because no rollout remembers."""
+        return self._is_first_run and not self.trial_seconds and self._probation.is_active(clock())
+
+    def _has_crashed(self, run: Run) -> bool:
+        if run.exit_code in _CLEAN_EXIT_CODES or run.was_interrupted:
+            return False
+        if not (self.cache or self.trial_seconds) or self.supervisor.was_stopped(run):
+            return False
+        return run is self._serving  # A restart may have begun during that wait.
 
 
 class ProcessReconciler(Reconciler):
@@ -194,6 +271,7 @@ class ProcessReconciler(Reconciler):
     _searched: dict[str, str] | None = None  # the digests of the keys whose history was searched
 
     def step(self) -> None:
+        self.handle_crash()
         try:
             if self._target.cached and not self._target.has_content:
                 require_response(self._client, self._source.prefixes[0])
@@ -202,14 +280,46 @@ class ProcessReconciler(Reconciler):
             was_denied = self._is_denied and isinstance(error, ClientError)
             self._is_denied = was_denied or is_denied(error)
             with self._applying:
-                if not self._is_denied and self._target.start_cached(error):
-                    self._reported = str(error)
+                if not self._is_denied:
+                    self._start_cached(error)
             raise
 
+    def handle_crash(self) -> None:
+        """If the command has crashed, tell the cache and the rollout. Any thread may call this."""
+        with self._applying:
+            if not (crash := self._target.crash):
+                return
+            self._target.recover()
+            if self._rollout is None:
+                return
+            self._rollout.cancel()
+            try:
+                if self._rollout.record_crash(crash):
+                    self._reporter.error(
+                        crash, "the rollout stops, and the next start takes the last good keys"
+                    )
+            except ClientError as error:
+                self._reporter.error(error, "the crash could not be reported to the rollout")
+
+    def _start_cached(self, reason: Exception) -> None:
+        try:
+            if self._target.start_cached(reason):
+                self._reported = str(reason)
+        except DeliveryError:
+            if self._rollout is not None:
+                self._rollout.note_last_good_failed()
+            raise
+
+    def _read(self) -> Input:
+        keys = super()._read()
+        self._target.note_newest(keys)
+        return keys
+
     def _deliver(self, keys: Input) -> None:
+        self._target.note_newest(keys)  # Those of a survivor do not come from ``_read``.
         try:
             super()._deliver(keys)
-        except StoppedError:
+        except (StoppedError, CrashError):
             raise
         except DeliveryError as error:
             if not self._target.has_content and keys.digests != self._searched:

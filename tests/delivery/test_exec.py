@@ -21,6 +21,7 @@ from anchor.delivery.variables import variables_of
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cli.processes import COMMAND, environment, read_until, run
 from tests.cluster.processes import running_cluster
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 
@@ -276,6 +277,35 @@ def test_a_host_that_ran_before_starts_with_invalid_keys_or_a_hung_cluster(app, 
     with socket.create_server(("127.0.0.1", 0)) as hung:
         output, errors = start(f"--endpoints=127.0.0.1:{hung.getsockname()[1]}", "--timeout=100s")
     assert (output, b"variables of the cache" in errors) == (b"2\n", True)
+
+
+def test_a_command_that_crashes_again_after_a_change_starts_from_the_cache(app, tmp_path):
+    script = 'echo "$VALUE"; read code; exit $code'
+    start = partial(
+        app.start, "--restart", f"--cache={tmp_path}/cache", command=("sh", "-c", script)
+    )
+
+    def crash(process):
+        os.write(process.stdin.fileno(), b"9\n")
+
+    process = start()
+    assert line_of(process) == "1"
+    app.put("value", "bad")
+    assert line_of(process) == "bad"
+    eventually("the new cache", lambda: '"bad"' in (tmp_path / "cache").read_text())
+    crash(process)
+    assert process.wait(60) == 9
+    for cache_fails_too in True, False:
+        process = start()
+        assert line_of(process) == "bad"
+        crash(process)
+        assert line_of(process) == "1"
+        assert "exited with 9" in error_of(process, "variables of the cache")
+        if cache_fails_too:
+            crash(process)
+            assert process.wait(60) == 9
+    app.put("value", "2")
+    assert line_of(process) == "2"
 
 
 def test_an_outage_leaves_the_command_running_and_delays_a_new_one(app, node):

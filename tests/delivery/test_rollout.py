@@ -233,10 +233,42 @@ def test_an_exec_that_starts_during_a_trial_takes_the_last_good_keys(fleet):
     fleet.start("new", options=["--min-uptime=100ms"], server=SERVER)
     eventually("its start", lambda: any(host == "new" for _, host, _ in fleet.log()))
     assert fleet.reached("bad") == ["a"]
+    fleet.expect("applying", "waiting")
     fleet.unblock()
     fleet.expect("failed", "held")
     fleet.put("two")
     assert (fleet.wait(), fleet.reached("bad")) == (0, ["a"])
+
+
+def test_a_crash_after_the_trial_fails_the_rollout_and_restores_the_cache(fleet):
+    options = ["--min-uptime=100ms", "--cache=cache"]
+    fleet.start("a", options=options, server=SERVER)
+    fleet.expect("current")
+    fleet.block_at("bad")
+    assert fleet.wait() == 0
+    fleet.unblock()
+    assert (fleet.hosts["a"].wait(30), fleet.wait()) == (1, 1)
+    assert '"one"' in (fleet.directory / "cache").read_text()
+    fleet.start("a", options=options, server=SERVER)
+    fleet.start("old", options=options[:1], server=SERVER, sources=sources_of(RELEASED[-1].commit))
+    fleet.expect("failed", "held")
+    eventually("both servers", lambda: sorted(fleet.reached("one")) == ["a", "a", "old"])
+    assert fleet.reached("bad") == ["a"]
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_new_code_that_fails_with_the_last_good_keys_gets_the_newest(fleet, is_compacted):
+    options = ["--min-uptime=100ms", "--cache=cache", "--check=test $V = one"]
+    fleet.start("a", options=options, server=SERVER)
+    fleet.expect("current")
+    fleet.block_at("two")
+    fleet.hosts["a"].kill()
+    fleet.end_turn()
+    if is_compacted:
+        fleet.client.administer("POST", "/compact", {"revision": fleet.put("two")})
+    new_code = f'[ "$V" = two ] || exit 3; {SERVER}'
+    fleet.start("b", options=["--min-uptime=1m", "--cache=cache"], server=new_code)
+    eventually("a server", lambda: fleet.reached("two") == ["a", "b"])
 
 
 def test_a_new_host_that_fails_and_a_host_that_is_stopped_block_no_other(fleet):

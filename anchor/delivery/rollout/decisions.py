@@ -17,11 +17,16 @@ or *rejected* while the failure of an attempt is on record.
    version, that may be what broke it, so the failure stays. It tries once more when it is well.
 6. A new template or command is a new attempt of that host. Its failure does not reject the keys,
    and only stops hosts that would replace their content with the same.
+7. A version that ``exec`` has changed to is in *probation* until some minutes after the last host's
+   turn. A crash in that time is a failure, which the process records before it exits. So rule 4
+   applies to the next process, and hosts that are well keep what they run.
+8. An ``exec`` that cannot start with the last good version alternates between it and the newest.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import hashlib
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
@@ -77,6 +82,38 @@ class Host:
     is_reverted: bool  # since its last attempt, which may be that of an earlier process
     starts_without_turn: bool
     held_by: str  # the ID of the last failure that has held it since it was current
+    has_last_good_failed: bool  # at its last start
+
+
+@dataclass(frozen=True)
+class Keys:
+    """A version in a ``Probation``. The same keys are equal at any revision."""
+
+    prefixes: dict[str, str]
+    revision: int = field(compare=False)
+
+
+def failure_after_crash(crashed: Version, good: Keys, error: str) -> Attempt:
+    """Return a failure without its host. All hosts that crash on these keys get the same ID."""
+    digests = sorted(crashed.prefixes.items())
+    return Attempt(
+        id=hashlib.sha256(ascii(digests).encode()).hexdigest()[:16], error=error,
+        revision=crashed.revision, prefixes=crashed.prefixes, content=crashed.content,
+        changed=[name for name, digest in digests if good.prefixes.get(name) != digest],
+        good=good.revision, good_prefixes=good.prefixes,
+    )  # fmt: skip
+
+
+def is_rolling_out(digests: Mapping[str, str], statuses: Sequence[Status]) -> bool:
+    """Return whether a host that has content has yet to change to these keys."""
+    pending = (each for each in statuses if each.revision and each.state in {WAITING, APPLYING})
+    return any(each.prefixes.items() & digests.items() for each in pending)
+
+
+def is_rejected(version: Version, attempts: Sequence[Attempt]) -> bool:
+    """Return whether a program was seen to fail with a version, which a host's death is not."""
+    failures = (each for each in attempts if each.reason != DIED)
+    return any(each.has_input(version.prefixes) for each in failures)
 
 
 @dataclass(frozen=True)
@@ -99,6 +136,8 @@ class Situation:
         if action not in {Action.HOLD, Action.WAIT}:
             return Decision(action, failure)
         if not host.has_content:
+            if host.has_last_good_failed and host.newest.content:
+                return Decision(Action.APPLY, failure)
             return Decision(Action.TAKE_LAST_GOOD if self.last_good else action, failure)
         return Decision(Action.REVERT if self._must_revert else action, failure)
 
@@ -142,6 +181,14 @@ class Situation:
         """The host's last failure."""
         own = (each for each in self._failures if each.host == self.host.name)
         return max(own, key=lambda each: each.revision, default=None)
+
+    @property
+    def replaceable_failure(self) -> Attempt | None:
+        """The host's last failure, unless it rejects what another failure names as good."""
+        own = self.own_failure
+        if own and any(own.has_input(each.good_prefixes) for each in self._rejections):
+            return None
+        return own
 
     @property
     def _unresolved_failure(self) -> Attempt | None:
@@ -205,13 +252,25 @@ class Situation:
         prefixes = self.host.newest.prefixes.keys()
         return sorted(
             before or self.proven.values(),
-            key=lambda each: (-len(prefixes & each.prefixes.keys()), -each.revision),
+            key=lambda each: (
+                is_rejected(each, self._rejections),
+                -len(prefixes & each.prefixes.keys()),
+                -each.revision,
+            ),
         )
 
     @cached_property
     def last_good(self) -> Version | None:
         """The last good version that this host can still render."""
-        versions = *self._good_versions, *self.proven.values()
+        host, newest = self.host, self.host.newest
+        versions = [*self._good_versions, *self.proven.values()]
+        # The first host of its kind has no proof, but a running attempt names what it replaces.
+        trials = (each for each in self.attempts if each.has_input(newest.prefixes))
+        versions += [Version(each.good_prefixes, each.good) for each in trials if each.good]
+        # The newest version may have failed after its proof. A cache or a retry is better then.
+        has_alternative = self._unresolved_failure or not host.held_by
+        if host.starts_without_turn and has_alternative and is_rejected(newest, self._rejections):
+            versions = [each for each in versions if each.prefixes != newest.prefixes]
         return next((each for each in versions if self.content_of(each)), None)
 
     @cached_property
@@ -255,12 +314,16 @@ class Situation:
             each.content == host.newest.content for each in self.proven.values()
         )
 
+    @property
+    def previous(self) -> Version:
+        """The version that the newest replaces. Its revision is 0 if there is none."""
+        if self.host.good:
+            return self.host.good
+        return self.host.newest if self._is_proven else next(iter(self._good_versions), Version())
+
     def new_attempt(self) -> Attempt:
         """Return the record of an attempt with the newest version, without its turn's ID."""
-        host, newest = self.host, self.host.newest
-        good = host.good
-        if good is None:
-            good = newest if self._is_proven else next(iter(self._good_versions), Version())
+        host, newest, good = self.host, self.host.newest, self.previous
         changed = [name for name, new in newest.prefixes.items() if good.prefixes.get(name) != new]
         if unresolved := self._unresolved_failure:
             changed = sorted({*unresolved.changed, *self._unproven_prefixes})

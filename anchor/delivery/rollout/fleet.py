@@ -141,6 +141,11 @@ class Fleet:
         write = key.put(encode(attempt)) if attempt.error else key.delete()
         self._client.txn([key.version != 0], [write])
 
+    def reject(self, failure: Attempt) -> None:
+        """Record a failure outside a turn, unless its ID is on record. An outage is not awaited."""
+        key = Key(self._key_of(failure))
+        self._client.txn([key.version == 0], [key.put(encode(failure))], timeout=TTL_SECONDS)
+
     def delete(self, attempts: Iterable[Attempt]) -> None:
         """Delete the records of these attempts."""
         for each in attempts:

@@ -13,6 +13,7 @@ from dataclasses import replace
 from functools import cache, partial
 from typing import TYPE_CHECKING, NoReturn
 
+from anchor.client.clock import clock
 from anchor.conventions.rollouts import (
     APPLYING,
     BROKEN,
@@ -25,7 +26,16 @@ from anchor.conventions.rollouts import (
     Version,
     agree,
 )
-from anchor.delivery.rollout.decisions import Action, Host, Situation
+from anchor.delivery.probation import Probation
+from anchor.delivery.rollout.decisions import (
+    Action,
+    Host,
+    Keys,
+    Situation,
+    failure_after_crash,
+    is_rejected,
+    is_rolling_out,
+)
 from anchor.delivery.target import CheckError, DeliveryError, StoppedError
 
 if TYPE_CHECKING:
@@ -41,16 +51,26 @@ if TYPE_CHECKING:
 class Rollout:
     """The reconciler calls ``attach`` once, and then ``step`` from one thread."""
 
-    def __init__(self, fleet: Fleet, setup: str, *, starts_without_turn: bool) -> None:
+    def __init__(
+        self,
+        fleet: Fleet,
+        setup: str,
+        *,
+        starts_without_turn: bool,
+        now: Callable[[], float] = clock,
+    ) -> None:
         """``setup`` is a digest of the host's command and check."""
         self._fleet = fleet
         self._setup = setup
         self._starts_without_turn = starts_without_turn
+        self._now = now
+        self._probation: Probation[Keys] = Probation()
+        self._rejected: Keys | None = None  # what ran here while it failed elsewhere
         self._status = Status()
         self._good: Version | None = None
         self._fault = ""  # why the host is broken, if it is
         self._render_error = self._held_by = ""
-        self._is_reverted = False
+        self._is_reverted = self._has_last_good_failed = False
         self._outcome: Attempt | None = None  # of the last attempt, until it is recorded
         self._replaced: list[Attempt] = []  # the earlier failure, which goes with that outcome
         self._failures: list[Attempt] = []  # at the last decision
@@ -76,9 +96,35 @@ class Rollout:
         """Bring the target up to date, in a turn. Raises DeliveryError or ClientError."""
         self._fleet.presence.join()
         self._record_outcome()
+        is_in_probation = self._probation.is_active(self._now())
+        if (
+            is_in_probation
+            and self._good
+            and is_rolling_out(self._good.prefixes, self._fleet.read_hosts())
+        ):
+            self._probation.extend(self._now())
         if not self._is_settled(keys) and not self._advance(keys, has_turn=False):
             with self._fleet.turn.taken():
                 self._advance(keys, has_turn=True)
+
+    def record_crash(self, error: str) -> bool:
+        """Stop the rollout if the host's version is in probation, and return whether it is.
+
+        The caller holds ``applying``, and exits afterwards. Raises ClientError.
+        """
+        good, presence = self._probation.fallback(self._now()), self._fleet.presence
+        if good is None or self._good is None:
+            return False
+        failure = replace(
+            failure_after_crash(self._good, good, error), version=self._status.revision,
+            host=presence.host, process=presence.process, setup=self._setup,
+        )  # fmt: skip
+        self._fleet.reject(failure)
+        return True
+
+    def note_last_good_failed(self) -> None:
+        """Make an ``exec`` try the newest version next."""
+        self._has_last_good_failed = self._starts_without_turn
 
     def cancel(self) -> None:
         """Begin no other change. Any thread may call this."""
@@ -120,7 +166,10 @@ class Rollout:
             is_current=is_current, has_content=self._target.has_content,
             is_broken=bool(self._fault), is_reverted=self._is_reverted,
             starts_without_turn=self._starts_without_turn, held_by=self._held_by,
+            has_last_good_failed=self._has_last_good_failed,
         )  # fmt: skip
+        if self._good and is_rejected(self._good, attempts):
+            self._rejected = _keys_in(self._good)
         self._remember_rejected(attempts, keys)
         proven, statuses = fleet.read_proven(), cache(fleet.read_hosts)
         return Situation(host, attempts, proven, statuses, partial(self._content_of, keys)), keys
@@ -198,17 +247,29 @@ class Rollout:
         elif action is Action.TAKE_LAST_GOOD:
             if good := situation.last_good and self._keys_of(keys, situation.last_good):
                 revision = self._fleet.last_change(good.revision)
-                self._apply_without_attempt(replace(good, revision=revision), failure)
+                try:
+                    self._apply_without_attempt(replace(good, revision=revision), failure)
+                except DeliveryError:
+                    self.note_last_good_failed()
+                    raise
                 self._good = Version(good.digests, good.revision)
                 self._status = replace(self._status, revision=revision)
             self._wake()
         else:
             keys = replace(keys, revision=self._status.version)  # which the target logs
+            previous, self._has_last_good_failed = _keys_in(situation.previous), False
             if action is Action.ATTEMPT:
                 self._attempt(situation, keys, is_retry=failure is not None)
             else:
-                self._apply_without_attempt(keys)
+                self._apply_without_attempt(keys, failure)
+            if self._starts_without_turn:  # Only ``exec`` sees its program crash.
+                self._begin_probation(previous, _keys_in(situation.host.newest))
             self._succeed(situation)
+
+    def _begin_probation(self, previous: Keys, new: Keys) -> None:
+        is_good = previous.revision and previous != self._rejected
+        self._probation.begin(previous if is_good else None, new, self._now())
+        self._rejected = None
 
     def _apply(self, keys: Input) -> None:
         if change := self._target.change_for(keys):
@@ -239,7 +300,7 @@ class Rollout:
             raise
         except DeliveryError as error:
             self._outcome = failure = replace(attempt, error=str(error))
-            own = situation.own_failure
+            own = situation.replaceable_failure
             try:
                 self._fleet.finish(failure)  # first, because it stops the parallel hosts
             finally:
@@ -279,6 +340,8 @@ class Rollout:
 
     def _set_current(self, situation: Situation, *, is_proof_due: bool) -> None:
         self._good, self._fault, self._held_by = situation.host.newest, "", ""
+        if not is_rejected(self._good, situation.attempts):  # as after a retry
+            self._rejected = None
         if is_proof_due:
             self._fleet.prove(self._good)
         self._status = replace(self._status, revision=self._status.version)
@@ -311,6 +374,8 @@ class Rollout:
             self._fleet.unwatch_attempts()
         if self._fault and self._target.has_content:
             state, reason = BROKEN, f"{reason}; {self._fault}"
+        elif self._fault and self._has_last_good_failed:
+            reason += f"; the last good keys fail too: {self._fault}"
         elif not (is_own or self._target.has_content):
             reason += ", and the last good keys are not in the history"
         self._publish(state, reason, failure.id)
@@ -319,6 +384,10 @@ class Rollout:
     def _publish(self, state: str, error: str = "", attempt: str = "") -> None:
         self._status = replace(self._status, state=state, error=error, attempt=attempt)
         self._fleet.presence.update(self._status)
+
+
+def _keys_in(version: Version) -> Keys:
+    return Keys(version.prefixes, version.revision)
 
 
 def _failures_in(attempts: list[Attempt]) -> list[Attempt]:

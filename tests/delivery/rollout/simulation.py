@@ -2,11 +2,12 @@
 
 Each host is a greenlet that yields at every request and during every reload, and a seed chooses the
 next one. The key ``v`` is the content, which is bad if it starts with "bad" or "fatal". A fatal one
-also breaks its host. No host can render "invalid".
+also breaks its host. No host can render "invalid". A test makes a server crash with ``crash``.
 """
 
 import contextlib
 import random
+import threading
 from dataclasses import replace
 from itertools import count
 
@@ -31,6 +32,7 @@ class World:
         self.history, self.oldest = [{}, {b"v": b"one"}], 1  # the keys by revision
         self.attempts, self.proven, self.statuses, self.queue = {}, {}, {}, []
         self.machines, self.ids = {}, map(str, count())
+        self.now = 0.0  # Only a test advances it.
         self.reached = set()  # the machines whose programs have loaded a bad content
 
     def put(self, value, key="v"):
@@ -106,6 +108,8 @@ class Machine:
     is_exec = is_broken = fails_check = is_partitioned = is_reloading = is_reload_owed = False
     template, command, own = "{}", "reload", ""
     confirmed = process = None
+    unusable = ()  # contents with which its program cannot start
+    loads = 0
 
     def __init__(self, world, name):
         self.world, self.name = world, name
@@ -118,6 +122,17 @@ class Machine:
         self.process.cancel()
         self.world.run_until(lambda: self.process.dead)
         self.kill()
+
+    def crash(self):
+        """The server of an ``exec`` exits with an error, and a service manager restarts both."""
+        process = self.process
+        self.world.run_until(lambda: not process.applying.locked())
+        report = greenlet(process.rollout.record_crash)
+        with contextlib.suppress(ClientError):
+            while not report.dead:
+                report.switch("crashed")
+        self.kill()
+        self.start()
 
     def kill(self):
         self.process.is_killed = True
@@ -148,9 +163,12 @@ class Machine:
     def _load(self, content):
         self.process.pause()
         if self.fails_check:
+            self.process.has_failed = True
             raise CheckError("the check failed")
         self.is_reload_owed = self.is_reloading = True
-        if is_bad(content):
+        self.loads += 1
+        is_last_resort = self.is_exec and self.process.has_failed and not self.has_content
+        if is_bad(content) and not is_last_resort:
             self.world.reached.add(self.name)
         self.is_broken |= content.startswith("fatal")
         for _ in range(3):
@@ -158,7 +176,8 @@ class Machine:
         self.is_reloading = False
         if self.process.is_canceled:
             raise StoppedError("stopped")
-        if self.is_broken or is_bad(content):
+        if self.is_broken or is_bad(content) or content in self.unusable:
+            self.process.has_failed |= not is_bad(content)
             raise DeliveryError("the reload failed")
         self.confirmed, self.is_reload_owed = content, False
 
@@ -167,6 +186,7 @@ class Process(greenlet):
     """A reconciler, and its ``Fleet`` with the ``Presence`` and the ``Turn``."""
 
     is_canceled = is_killed = False
+    has_failed = False  # through no fault of the content
     id = error = ""
 
     def __init__(self, machine):
@@ -175,15 +195,18 @@ class Process(greenlet):
         self.presence = self.turn = self
         self.host, self.process = machine.name, next(self.world.ids)
         self._status = Status(self.host)
+        self.applying = threading.Lock()
+        self.rollout = Rollout(
+            self, machine.command, starts_without_turn=machine.is_exec, now=lambda: self.world.now
+        )
 
     def run(self):
-        rollout = Rollout(self, self.machine.command, starts_without_turn=self.machine.is_exec)
-        rollout.attach(self.machine, contextlib.nullcontext(), lambda: None, self.pause, print)
+        self.rollout.attach(self.machine, self.applying, lambda: None, self.pause, print)
         while not self.is_canceled:
             mirrored = self.world.keys(own=self.machine.own)
             self.pause()
             try:
-                rollout.step(mirrored)
+                self.rollout.step(mirrored)
             except (DeliveryError, ClientError) as error:
                 self.error = str(error)
 
@@ -259,6 +282,9 @@ class Process(greenlet):
     def finish(self, attempt):
         if self._request().attempts.pop(attempt.id, None) and attempt.error:
             self.world.attempts[attempt.id] = attempt
+
+    def reject(self, failure):
+        self._request().attempts.setdefault(failure.id, failure)
 
     def delete(self, attempts):
         for each in attempts:

@@ -64,6 +64,10 @@ class Episode:
     def crash(self):
         self._lose(lambda machine: machine.kill())
 
+    def crash_server(self):
+        self._lose(lambda machine: machine.crash() if machine.is_exec else machine.kill())
+        self.allowed += 1  # A host that has failed tries the next version.
+
     def partition(self):
         def cut_off(machine):
             machine.is_partitioned = True
@@ -79,7 +83,7 @@ class Episode:
 
     def run(self):
         faults = [self.revert, self.restore, self.compact, self.stop, self.crash, self.partition]
-        faults = self.world.random.sample([*faults, self.break_host], 2)
+        faults = self.world.random.sample([*faults, self.break_host, self.crash_server], 2)
         for _ in range(8):
             self.choice([self.change, self.change, self.write_unused_key, self.join, *faults])()
             for _ in range(self.choice([0, 1, 3, 10])):
@@ -118,6 +122,7 @@ class Episode:
         world.run_until(lambda: state_of(self.report()) == "failed")  # A host may be retrying.
         if not is_bad(self.value) and self.value != "invalid":
             causes = [world.machines[each.host] not in well or DIED in each.error
+                      or "crashed" in each.error
                       for each in self.report() if each.is_obstacle]  # fmt: skip
             assert any(causes), "a good change is blocked, but by no broken or dead host"
 

@@ -19,7 +19,9 @@ from anchor.cli.commands.configure.options import (
     TYPED_SWITCH,
     check_operands,
     check_rollout,
+    reader_of,
     rollout_of,
+    survivor_of,
 )
 from anchor.cli.commands.running import GRACE_OPTION, StderrReporter, server_of
 from anchor.cli.options import value_types
@@ -54,6 +56,7 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
     from anchor.delivery.source import Input
+    from anchor.delivery.survivor import Survivor
     from anchor.formats.keys import Keys
 
 
@@ -77,7 +80,7 @@ def run(client: Client, plan: RunSubcommand) -> int:
         if "--restart" in plan.switches:
             return _supervise(client, plan, prefixes, cache, reporter)
         drop_signals()
-        variables = _read_once(client, plan, prefixes, cache, reporter)
+        variables = _read_once(reader_of(client, plan), plan, prefixes, cache, reporter)
         if cache:
             cache.save(variables)
         client.close()
@@ -96,9 +99,14 @@ def _read_once(
 ) -> Mapping[str, bytes]:
     """Return the variables. Only a host whose cache shows that it ran before takes earlier ones."""
     render = partial(_variables, plan)
+    survivor = _survivor(client, plan, cache, reporter)
 
     def read() -> Input:
+        if survivor and (keys := survivor.read()):
+            return keys
         keys = read_input(client, prefixes)
+        if survivor:
+            survivor.remember(keys)
         warn_of_empty(keys, None, reporter.warning)
         return keys
 
@@ -106,7 +114,8 @@ def _read_once(
         report = partial(reporter.error, consequence=f"{NOT_RUNNING}; waiting for the cluster")
         return render(retry(read, is_transient, report))
     try:
-        require_response(client, prefixes[0])
+        if survivor is None:
+            require_response(client, prefixes[0])
         keys = read()
         try:
             return render(keys)
@@ -121,6 +130,16 @@ def _read_once(
             raise
         reporter.error(error, FROM_CACHE)
         return cache.variables
+
+
+def _survivor(
+    client: Client, plan: RunSubcommand, cache: Cache | None, reporter: StderrReporter
+) -> Survivor | None:
+    path, is_cached = plan.options.get("cache"), cache is not None and cache.variables is not None
+    survivor = survivor_of(client, plan, reporter.warning, path, has_content=is_cached)
+    if survivor and (is_cached or "--restart" in plan.switches):
+        survivor.render = partial(_variables, plan)
+    return survivor
 
 
 def _variables(plan: RunSubcommand, keys: Input) -> dict[str, bytes]:
@@ -150,12 +169,15 @@ def _supervise(
         trial_seconds=seconds, check=plan.options.get("check", ""), cache=cache,
     )  # fmt: skip
     reconciler = ProcessReconciler(
-        client, prefixes, target, reporter,
+        reader_of(client, plan), prefixes, target, reporter,
+        survivor=_survivor(client, plan, cache, reporter),
         rollout=rollout, debounce_seconds=plan.seconds("debounce"),
     )  # fmt: skip
+    target.wake = reconciler.wake
     with contextlib.closing(reconciler):
         reconciler.start(supervisor.finish)
         supervisor.wait()
+        reconciler.handle_crash()
         if supervisor.run is None:
             return shell_exit_code(-supervisor.stop_signal)
         supervisor.run.wait()
@@ -216,5 +238,6 @@ SUBCOMMANDS = {
         "command that exits within --min-uptime, or fails --check, is started again with its "
         "previous variables.",
         options=_OPTIONS, switches=_SWITCHES, check=_check, has_prefix=True, uses_sessions=True,
+        is_read=True,
     ),
 }  # fmt: skip
