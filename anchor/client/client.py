@@ -171,7 +171,7 @@ class Client(Closing):
         """
         reject_async(validate)
         guard = Guard(prefix, validate, cache, consistency)
-        return Config(self._operations, self._credentials, guard, on_change, on_error)
+        return Config(self._operations, self._credentials, prefix, on_change, on_error, guard)
 
     def register(  # noqa: PLR0913 - the registration's options
         self,

@@ -46,7 +46,8 @@ def last_valid_keys(
         return False
 
     operations = client._operations  # noqa: SLF001 - not for applications
-    return run_sync(search_history(operations, prefixes, newest.revision, read, is_valid))
+    search = search_history(operations, prefixes, newest.revision, read, is_valid)
+    return run_sync(search)
 
 
 def require_response(client: Client, prefix: bytes) -> None:

@@ -14,6 +14,7 @@ from anchor.client import ClientError
 from anchor.conventions.text import printable
 from anchor.delivery.files import explained
 from anchor.delivery.reconciler import Reconciler
+from anchor.delivery.survivor import ContentKeptError
 from anchor.delivery.target import CheckError, DeliveryError, NoKeysError, StoppedError
 from anchor.runner.command import CommandError, describe_exit
 from anchor.runner.supervisor import Stopped, Supervisor
@@ -202,6 +203,14 @@ class FileReconciler(Reconciler):
                 except ReloadError as failure:
                     raise DeliveryError(f"{error}; for the current content, {failure}") from None
             raise
+
+    def _run_once(self) -> None:
+        try:
+            super()._run_once()
+        except ContentKeptError as error:
+            self._reporter.warning(str(error))
+            with self._applying:
+                self._target.retry_reload()
 
 
 def _defect(syntax: str | None, data: bytes) -> str | None:

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from anchor.client import Client
     from anchor.delivery.rollout.host import Rollout
     from anchor.delivery.source import Input
+    from anchor.delivery.survivor import Survivor
     from anchor.delivery.target import Target
     from anchor.runner.supervisor import Reporter
 
@@ -42,6 +43,7 @@ class Reconciler:
         rollout: Rollout | None = None,
         debounce_seconds: float | None = None,
         min_healthy: Fraction | None = None,
+        survivor: Survivor | None = None,
     ) -> None:
         """``reporter`` gets each error that does not repeat the last one."""
         self._client, self._target, self._reporter = client, target, reporter
@@ -52,7 +54,9 @@ class Reconciler:
         self._woken = threading.Event()
         self._applying = threading.Lock()
         self._is_closed = False
-        self._reported = ""
+        self._reported = self._stale_error = ""
+        self._survivor = survivor
+        self._has_started_stale = False
         self._rollout = rollout
         if rollout is not None:
             rollout.attach(target, self._applying, self.wake, self._await_quiet, self._report)
@@ -69,11 +73,37 @@ class Reconciler:
         else:
             self._deliver(keys)
 
+    def _start_stale(self) -> bool:
+        """Deliver a survivor's keys, if they would be the first. Return whether that was done."""
+        if self._survivor is None or self._keys is not None or self._has_started_stale:
+            return False
+        if keys := self._survivor.read():
+            self._deliver(keys)
+            self._has_started_stale = True
+        return self._has_started_stale
+
+    def _try_stale_start(self) -> None:
+        """Only report a failure, because the step that follows may have a cache."""
+        try:
+            self._start_stale()
+        except StoppedError:
+            raise
+        except (ClientError, DeliveryError) as error:
+            if str(error) != self._stale_error:
+                self._stale_error = str(error)
+                self._report(error)
+
+    def _run_once(self) -> None:
+        if not self._start_stale():
+            self.step()
+
     def _read(self) -> Input:
         may_be_in_burst = self._keys is None and self._debounce_seconds > DEBOUNCE_SECONDS
         if may_be_in_burst and self._source.has_changed_within(self._debounce_seconds):
             self._await_quiet()
         previous, self._keys = self._keys, self._source.read()
+        if self._survivor:
+            self._survivor.remember(self._keys)
         warn_of_empty(self._keys, previous, self._reporter.warning)
         warn_of_floor(self._keys, previous, self._reporter.warning)
         return self._keys
@@ -91,7 +121,7 @@ class Reconciler:
 
         def run() -> None:
             try:
-                (self.step if once else self._run)()
+                (self._run_once if once else self._run)()
                 on_end(None)
             except BaseException as error:  # noqa: BLE001 - the main thread raises it
                 on_end(error)
@@ -114,6 +144,7 @@ class Reconciler:
         delivery_delays = Delays(MIN_RETRY_SECONDS, MAX_RETRY_SECONDS)
         while not self._is_closed:
             try:
+                self._try_stale_start()
                 self.step()
                 self._reported = ""
                 seconds = RECHECK_SECONDS

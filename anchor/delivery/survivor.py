@@ -78,6 +78,7 @@ class Survivor:
     """The host's rollout, on a client with stale reads."""
     render: Callable[[Input], object] | None = None
     """If it rejects the newest keys, the history is searched."""
+    _keys: Input | None = field(default=None, init=False)
     _recorded: Input | None = field(default=None, init=False)
 
     def read(self) -> Input | None:
@@ -85,6 +86,10 @@ class Survivor:
         operations = self.client._operations  # noqa: SLF001 - not for applications
         if (revision := run_sync(fallback.survivor_revision(operations))) is None:
             return None
+        self._keys = self._keys or self._read_at(revision)  # A retry may reach an older node.
+        return self._keys
+
+    def _read_at(self, revision: int) -> Input:
         if self.has_content:
             self._require_not_behind(revision)
         client = with_consistency(self.client, "stale")

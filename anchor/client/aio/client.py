@@ -98,7 +98,8 @@ class Client(
         consistency: str | None = None,
     ) -> Config[K]:
         """Return a mapping for ``async with`` or ``await``; see ``anchor.client.Client.config``."""
-        return Config(self, Guard(prefix, validate, cache, consistency), on_change, on_error)
+        guard = Guard(prefix, validate, cache, consistency)
+        return Config(self, prefix, on_change, on_error, guard)
 
     def register(  # noqa: PLR0913 - the registration's options
         self,

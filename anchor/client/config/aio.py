@@ -9,6 +9,7 @@ import math
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from anchor.client.config.follower import Callbacks, Follower, Prober
+from anchor.client.config.guard import Guard
 from anchor.client.config.mirror import ConfigView, Mirror
 from anchor.client.config.snapshot import K
 from anchor.client.core.awaitable import AsyncClosing
@@ -17,7 +18,6 @@ from anchor.client.core.fork_safety import detect_fork, reset_after_fork
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-    from anchor.client.config.guard import Guard
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
     from anchor.client.core.operations import Operations
     from anchor.client.errors import ClientError
@@ -90,14 +90,16 @@ class Config(ConfigView[K], AsyncClosing):
     def __init__(
         self,
         operations: Operations[Any],
-        guard: Guard[K],
+        prefix: K,
         on_change: Callable[[ConfigUpdate[K]], object] | None,
         on_error: Callable[[ClientError], object] | None,
+        guard: Guard[K] | None = None,
     ) -> None:
         super().__init__(operations)
+        guard = guard or Guard(prefix, None, None, None)
         self._callbacks: Callbacks[K] = Callbacks(on_change, on_error)
         self._runtime = TaskRuntime()
-        self._mirror: Mirror[K] = Mirror(guard.prefix, self._runtime, has_checks=guard.has_checks)
+        self._mirror: Mirror[K] = Mirror(prefix, self._runtime, has_checks=guard.has_checks)
         self._guard: Guard[K] = guard
         self._loading = asyncio.Lock()
 

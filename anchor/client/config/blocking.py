@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from anchor.client.clock import clock
 from anchor.client.config.follower import Callbacks, Follower, Prober
+from anchor.client.config.guard import Guard
 from anchor.client.config.mirror import ConfigView, Mirror, sleep
 from anchor.client.config.snapshot import K
 from anchor.client.connections import ConnectionPool
@@ -32,7 +33,6 @@ from anchor.client.sync_io import Closing, TimedSocket, connect_async, run_sync
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator
 
-    from anchor.client.config.guard import Guard
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
     from anchor.client.core.credentials import Credentials
     from anchor.client.core.operations import Operations
@@ -50,20 +50,22 @@ class Config(ConfigView[K], Closing):
     Any thread can read it. In a forked child it keeps itself current too.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917 - the client's parts and the caller's options
         self,
         operations: Operations[Any],
         credentials: Credentials | None,
-        guard: Guard[K],
+        prefix: K,
         on_change: Callable[[ConfigUpdate[K]], object] | None,
         on_error: Callable[[ClientError], object] | None,
+        guard: Guard[K] | None = None,
     ) -> None:
         super().__init__(operations)
+        guard = guard or Guard(prefix, None, None, None)
         self._credentials = credentials
         reject_async(on_change, on_error)
         self._callbacks: Callbacks[K] = Callbacks(synchronous(on_change), synchronous(on_error))
         self._runtime = ThreadRuntime(credentials)
-        self._mirror: Mirror[K] = Mirror(guard.prefix, self._runtime, has_checks=guard.has_checks)
+        self._mirror: Mirror[K] = Mirror(prefix, self._runtime, has_checks=guard.has_checks)
         self._guard: Guard[K] = guard
         run_sync(guard.load(operations, self._mirror))
         self._callbacks.start_at(self._mirror.visible)

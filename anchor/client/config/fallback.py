@@ -26,6 +26,7 @@ T = TypeVar("T")
 
 MAX_VERSIONS = 1000  # that a search of the history reads
 RESPONSE_SECONDS = 3.0  # for which a program that has a fallback waits for the cluster
+SURVIVOR_SECONDS = 7.0  # to find a node, if each of four silent ones takes 1.5 s
 FROM_SURVIVOR = "no leader responds, so the keys are those of one node, at revision {}"
 
 
@@ -56,7 +57,8 @@ async def survivor_revision(operations: Operations[Any]) -> int | None:
             raise
     else:
         return None
-    revision = await current_revision(operations.with_consistency("stale"))
+    seconds = min(SURVIVOR_SECONDS, operations.timeout)
+    revision = await operations.revision_at("now", consistency="stale", timeout=seconds)
     if revision <= 1:  # A node with a new disk would report that all keys are gone.
         raise NoLeader("no leader responds, and the node that does has no data")
     return revision

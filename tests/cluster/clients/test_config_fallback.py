@@ -9,10 +9,11 @@ import pytest
 from anchor.client import Client, InvalidConfig, Unreachable
 from anchor.client.config import fallback
 from anchor.testing import Node
-from tests.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.client.blocking_adapter import client_kind
 
 # run each test with the blocking and the asyncio client
-__all__ = ["client_kind", "pytest_generate_tests"]
+__all__ = ["client_kind"]
+pytestmark = pytest.mark.parametrize("client_kind", ["blocking", "asyncio"], indirect=True)
 
 
 @pytest.fixture(scope="module")

@@ -20,7 +20,9 @@ from anchor.cli.commands.configure.options import (
     check_operands,
     check_rollout,
     prefixes_of,
+    reader_of,
     rollout_of,
+    survivor_of,
 )
 from anchor.cli.commands.running import StderrReporter, command_of
 from anchor.cli.options import value_types
@@ -67,7 +69,7 @@ def sync(client: Client, plan: RunSubcommand) -> int:
     prefixes = prefixes_of(plan.operands, options.get("format"))
     try:
         if options["to"] == _STDOUT:
-            _preview(read_input(client, prefixes, None, options.get("min-healthy")), plan, reporter)
+            _preview(client, prefixes, plan, reporter)
             return OK
         path = value_types.directory(options["to"]).absolute()
         with explained(path):
@@ -81,12 +83,17 @@ def sync(client: Client, plan: RunSubcommand) -> int:
         )  # fmt: skip
         rollout = rollout_of(client, plan)
         with journal.opened():
+            beside = journal.directory / journal.destination.real_path.name
+            survivor = survivor_of(
+                client, plan, reporter.warning, beside, has_content=journal.has_content
+            )
             reconciler = FileReconciler(
-                client,
+                reader_of(client, plan),
                 prefixes,
                 target,
                 reporter,
                 rollout=rollout,
+                survivor=survivor,
                 debounce_seconds=plan.seconds("debounce"),
                 min_healthy=options.get("min-healthy"),
             )
@@ -100,11 +107,16 @@ def sync(client: Client, plan: RunSubcommand) -> int:
     return exit_by_signal(supervisor.stop_signal) if supervisor.stop_signal else OK
 
 
-def _preview(keys: Input, plan: RunSubcommand, reporter: StderrReporter) -> None:
+def _preview(
+    client: Client, prefixes: list[bytes], plan: RunSubcommand, reporter: StderrReporter
+) -> None:
     if plan.command or "check" in plan.options:
         raise DeliveryError("--to - only prints the content; remove --check and the command")
-    warn_of_empty(keys, None, reporter.warning)
-    warn_of_floor(keys, None, reporter.warning)
+    survivor = survivor_of(client, plan, reporter.warning)
+    if not (keys := survivor.read() if survivor else None):
+        keys = read_input(reader_of(client, plan), prefixes, None, plan.options.get("min-healthy"))
+        warn_of_empty(keys, None, reporter.warning)
+        warn_of_floor(keys, None, reporter.warning)
     if not (keys.keys or keys.may_be_empty or _renders_without_keys(plan)):
         raise NoKeysError("there are no keys; --allow-empty would print the content without any")
     write(cast("bytes", _renderer(plan, reporter)(keys)))  # The format is not dir.
@@ -263,6 +275,6 @@ SUBCOMMANDS = {
             switch("once", "write once and exit"),
             switch("allow-empty", "write even if there are no keys"),
         ),
-        check=_check_usage, has_prefix=True,
+        check=_check_usage, has_prefix=True, is_read=True,
     ),
 }  # fmt: skip
