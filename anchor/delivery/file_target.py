@@ -78,7 +78,7 @@ class FileTarget:
             if self.journal.is_confirmed(content):
                 self.journal.confirm(content)  # A file that already held its key goes with it.
                 return None
-        return partial(self._apply, content, keys.revision)
+        return partial(self._apply, content, keys)
 
     def revert(self) -> None:
         journal = self.journal
@@ -101,9 +101,10 @@ class FileTarget:
             with explained(self._path):
                 self.journal.confirm()
 
-    def _apply(self, content: Content, revision: int) -> None:
+    def _apply(self, content: Content, keys: Input) -> None:
         try:
             with explained(self._path):
+                self._validate(content, may_be_empty=self.allows_empty and not keys.keys)
                 self._install(content)
         except StoppedError:
             raise
@@ -117,11 +118,10 @@ class FileTarget:
         self._reload()
         with explained(self._path):
             self.journal.confirm(content)
-        self.reporter.info(f"{self._path} is at revision {revision}")
+        self.reporter.info(f"{self._path} is at revision {keys.revision}")
 
     def _install(self, content: Content) -> None:
         """Check and write the content. It does not stay installed if either fails."""
-        self._validate(content)
         subject = f"the new content of {self._path} was rejected: the check"
         checks_in_place = bool(self.check) and "{}" not in self.check
         if "{}" in self.check:
@@ -136,7 +136,7 @@ class FileTarget:
             self.journal.restore()
             raise
 
-    def _validate(self, content: Content) -> None:
+    def _validate(self, content: Content, *, may_be_empty: bool) -> None:
         """Raise CheckError, or only warn, if a file that changes is empty or does not parse."""
         destination = self.journal.destination
         files = destination.files_of(content)
@@ -144,7 +144,7 @@ class FileTarget:
             syntax = syntax_of(name) if destination.is_directory else self.syntax
             if destination.is_directory and not (previous or syntax):
                 continue  # A new file may be a marker that is meant to be empty, such as .keep.
-            if not (defect := _defect(syntax, files[name].data)):
+            if not (defect := _defect(syntax, files[name].data, may_be_empty=may_be_empty)):
                 continue
             subject = f"the new content of {printable(str(self._path / name), 400)}"
             if self.validates:
@@ -213,8 +213,8 @@ class FileReconciler(Reconciler):
                 self._target.retry_reload()
 
 
-def _defect(syntax: str | None, data: bytes) -> str | None:
-    if is_empty(data):
+def _defect(syntax: str | None, data: bytes, *, may_be_empty: bool = False) -> str | None:
+    if is_empty(data) and not may_be_empty:
         return "is empty"
     error = find_error(syntax, data)
     return f"is not valid {syntax}: {error}" if error else None

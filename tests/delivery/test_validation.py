@@ -12,7 +12,7 @@ from anchor.delivery.target import CheckError
 from anchor.runner.command import Command
 
 
-def deliver(path, content, *, validates=True):
+def deliver(path, content, *, validates=True, has_keys=True):
     """Write a YAML file or a directory, and return the warnings."""
     warnings = []
     target = FileTarget(
@@ -22,7 +22,7 @@ def deliver(path, content, *, validates=True):
         validates=validates, syntax="YAML",
     )  # fmt: skip
     with target.journal.opened():
-        target.change_for(Input(1, {}))()
+        target.change_for(Input(1, {b"app/": {b"a": b"1"} if has_keys else {}}))()
     return warnings
 
 
@@ -52,3 +52,13 @@ def test_one_bad_file_holds_back_a_directory(tmp_path, name, bad):
     assert {file.name: file.read_bytes() for file in path.iterdir()} == good
     deliver(path, {"a": b"2"})
     assert [file.name for file in path.iterdir()] == ["a"]
+
+
+@pytest.mark.parametrize("validates", [True, False])
+def test_allow_empty_writes_an_empty_file_if_there_are_no_keys(tmp_path, validates):
+    file = tmp_path / "a"
+    deliver(file, b"a: 1")
+    assert deliver(file, b"", validates=validates, has_keys=False) == []
+    assert file.read_bytes() == b""
+    with pytest.raises(CheckError, match="not valid YAML"):
+        deliver(file, b"a: [", has_keys=False)
