@@ -386,6 +386,7 @@ def test_an_upgrade_without_scaling_runs_no_job(rendered: dict[str, Release]) ->
         ("9 members", "9 members survive the loss of 4."),
         ("down", "delete pvc data-anchor-3 data-anchor-4"),
         ("monitored, secure", "create secret generic anchor-monitoring"),
+        ("monitored, secure", "--read instance-states/services/ --read rollouts/"),
     ],
 )
 def test_the_notes_state_fault_tolerance_and_next_steps(
