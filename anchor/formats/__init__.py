@@ -12,7 +12,6 @@ Those two choose among the modules below. A format's module has its reader and a
 ``typed``          reads those three so that ``--typed`` writes them back with the same meaning
 ``typed_values``   prepares such keys for output, also where it has no types
 ``ini``            the INI files of Python, PHP, MySQL, Samba, systemd, Git and Supervisor
-``toml``           parses TOML, and keeps the text of its numbers
 ``profiles``       chooses among the documents of a YAML or properties file
 ``directory``      one key for each file
 ``text``           decodes a file, and names a format that is not supported

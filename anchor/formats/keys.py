@@ -83,4 +83,6 @@ class Keys:
         for parent in (b"/".join(parts[:count]) for count in range(1, len(parts))):
             if parent in self.keys:
                 reason = f"has a value, so {self.show(name)} cannot be nested in it"
+                if self.keys[parent] == b"{}":
+                    raise self.error(parent, f"{reason}; --typed reads {{}} as an empty mapping")
                 raise self.error(parent, f"{reason}; rename one, or use --format properties")

@@ -221,3 +221,8 @@ def test_an_empty_mapping_in_a_later_prefix_removes_nothing():
 def test_any_other_value_in_a_later_prefix_conflicts_with_children(value):
     with pytest.raises(RenderError, match="'1/a' has a value, so '0/a/b'"):
         as_document(layered({b"a": b"{}", b"a/b": b"1"}, {b"a": value}))
+
+
+def test_without_typed_the_conflict_with_an_empty_mapping_names_the_option():
+    with pytest.raises(RenderError, match="--typed reads"):
+        content_of("yaml", layered({b"a": b"{}", b"a/b": b"1"}))
