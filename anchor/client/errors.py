@@ -102,7 +102,8 @@ class InvalidConfig(ClientError):  # noqa: N818 - reads better in an except
     """The ``validate`` of a configuration raised ``__cause__`` for the keys at ``revision``."""
 
     def __init__(self, revision: int, cause: BaseException) -> None:
-        reason = f"{type(cause).__name__}: {cause}"
+        lines = f"{type(cause).__name__}: {cause}".splitlines()
+        reason = "; ".join(line.strip() for line in lines)
         super().__init__(f"the keys at revision {revision} are invalid: {reason}")
         self.revision = revision
         self.__cause__ = cause

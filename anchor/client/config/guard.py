@@ -120,13 +120,13 @@ class Guard(Generic[K]):
     async def _last_valid(
         self, operations: Operations[Any], mirror: Mirror[K]
     ) -> ConfigSnapshot[K] | None:
-        async def read(revision: int) -> ConfigSnapshot[K] | None:
+        async def read(revision: int) -> ConfigSnapshot[K]:
             tree, _ = await read_tree(operations, mirror.raw_prefix, revision)
-            # Without any keys, the program would run on its defaults.
-            return ConfigSnapshot(self.prefix, tree, revision) if tree.size else None
+            return ConfigSnapshot(self.prefix, tree, revision)
 
         async def is_valid(snapshot: ConfigSnapshot[K]) -> bool:
-            return await self._rejection(mirror, snapshot) is None
+            # Without any keys, the program would run on its defaults.
+            return bool(snapshot) and await self._rejection(mirror, snapshot) is None
 
         prefixes, newest = [mirror.raw_prefix], mirror.snapshot.revision
         return await fallback.search_history(operations, prefixes, newest, read, is_valid)

@@ -91,7 +91,7 @@ class Mirror(Generic[K]):
         """Record the result for a snapshot, and what readers see from now on."""
         with self._lock:
             self.visible, self.rejection = visible, rejection
-            self.checked = checked  # last, because ``wait_for`` takes no lock
+            self.checked = checked  # last, because a fork may interrupt this
             self._expose()
         self.runtime.notify()
 
@@ -158,9 +158,17 @@ class Mirror(Generic[K]):
             ):
                 self._request_probe(revision or 0)
             delay = min(2 * delay, MAX_WAIT_SECONDS)
-        if (rejection := self.rejection) and (revision is None or self.visible.revision < revision):
-            raise rejection.with_traceback(None)
-        return self.visible
+        return self._accepted(revision)
+
+    def _accepted(self, revision: int | None) -> ConfigSnapshot[K]:
+        """Return the visible snapshot. Raises InvalidConfig if it lacks this checked revision."""
+        with self._lock:
+            visible, rejection = self.visible, self.rejection
+        if rejection:
+            is_from_before_restore = visible.revision >= rejection.revision
+            if revision is None or visible.revision < revision or is_from_before_restore:
+                raise rejection.with_traceback(None)
+        return visible
 
     def closed_error(self) -> RuntimeError:
         """Return the error for a wait that cannot end because the configuration is closed."""

@@ -93,3 +93,29 @@ def test_a_bad_cache_is_only_a_warning(client, prefix, tmp_path, caplog, name):
     with client.config(prefix, cache=tmp_path / name) as config:
         assert config.wait_for(client.put(f"{prefix}n", "1")) == {"n": b"1"}
     assert "the cache" in caplog.text
+
+
+def test_the_last_good_keys_are_found_after_a_prefix_was_deleted_and_refilled(client, prefix):
+    client.put(f"{prefix}n", "1")
+    client.delete(f"{prefix}n")
+    client.put(f"{prefix}n", "bad")
+    with client.config(prefix, validate=validate) as config:
+        assert config == {"n": b"1"}
+
+
+def test_a_rejected_write_is_reported_after_a_restore_to_lower_revisions(client, prefix, tmp_path):
+    file = fallback.CacheFile(tmp_path / "cache", [prefix.encode()], "keys")
+    file.write({b"n": b"1"}, revision=10**9)
+    client.put(f"{prefix}n", "bad")
+    with client.config(prefix, validate=validate, cache=file.path) as config:
+        with pytest.raises(InvalidConfig, match="worse"):
+            config.wait_for(client.put(f"{prefix}n", "worse"))
+        assert config.wait_for(client.put(f"{prefix}n", "2")) == {"n": b"2"}
+
+
+def test_a_reason_of_several_lines_is_reported_in_one(client, prefix):
+    def reject_like_pydantic(_keys):
+        raise ValueError("1 validation error\nworkers\n  Field required")
+
+    with pytest.raises(InvalidConfig, match="1 validation error; workers; Field required"):
+        client.config(prefix, validate=reject_like_pydantic)
