@@ -35,7 +35,9 @@ DIED = "the host died or lost contact during its turn"
 
 _PERMANENT_KEY = re.compile(rb"(.*/)(attempts/|proven/)[^/]+", re.DOTALL)
 _MAX_ERROR_CHARACTERS = 2000
-_ADDED_AFTER_0_5 = {"version", "good_prefixes", "process", "setup", "may_retry"}
+_ADDED_AFTER_0_5 = {
+    "version", "good_prefixes", "process", "setup", "may_retry", "good_revision", "probation_end",
+}  # fmt: skip
 
 
 def digest_of(keys: Mapping[bytes, bytes]) -> str:
@@ -58,6 +60,9 @@ class Version:
     prefixes: dict[str, str] = field(default_factory=dict)
     revision: int = 0
     content: str = ""  # a digest of what a host rendered from them
+    probation_end: int = 0  # of a proven version, in Unix time
+    good_revision: int = 0  # of the keys to return to after a crash before that time
+    good_prefixes: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)

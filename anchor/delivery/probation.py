@@ -34,6 +34,15 @@ class Probation(Generic[Content]):
             self._earlier = []
         self._earlier = [each for each in self._earlier if each[0] != new]
 
+    def remainder(self, now: float) -> tuple[Content, float] | None:
+        """Return the content from before the probation and the seconds left, if it is active."""
+        return (self._earlier[0][0], self._end - now) if self.is_active(now) else None
+
+    def resume(self, good: Content, seconds: float, now: float) -> None:
+        """Continue with the ``remainder`` of another process."""
+        self._earlier = [(good, math.inf)]
+        self._start, self._end = now, now + min(seconds, PROBATION_SECONDS)
+
     def is_active(self, now: float) -> bool:
         """Return whether a crash would count against the last change."""
         return bool(self._earlier) and now < self._end

@@ -19,8 +19,11 @@ or *rejected* while the failure of an attempt is on record.
    and only stops hosts that would replace their content with the same.
 7. A version that ``exec`` has changed to is in *probation* until some minutes after the last host's
    turn. A crash in that time is a failure, which the process records before it exits. So rule 4
-   applies to the next process, and hosts that are well keep what they run.
+   applies to the next process, and hosts that are well keep what they run. The proof has the end
+   of the probation, for processes that start during it.
 8. An ``exec`` that cannot start with the last good version alternates between it and the newest.
+   A host's death is weaker evidence than that, so its failure is deleted if the newest version
+   then works, or if the last good one crashes soon after its trial.
 """
 
 from __future__ import annotations
@@ -238,6 +241,9 @@ class Situation:
         if not self.host.is_current:
             return False
         if failure.host == self.host.name:
+            return True
+        has_only_died = failure.reason == DIED and failure.has_input(self.host.newest.prefixes)
+        if has_only_died and self.host.has_last_good_failed:
             return True
         if agree(failure.prefixes, self.host.newest.prefixes) or self._is_running(failure.host):
             return False

@@ -8,7 +8,9 @@ it finishes the change, and records the outcome when it can.
 from __future__ import annotations
 
 import contextlib
+import math
 import os
+import time
 from dataclasses import replace
 from functools import cache, partial
 from typing import TYPE_CHECKING, NoReturn
@@ -18,6 +20,7 @@ from anchor.conventions.rollouts import (
     APPLYING,
     BROKEN,
     CURRENT,
+    DIED,
     FAILED,
     HELD,
     WAITING,
@@ -26,7 +29,7 @@ from anchor.conventions.rollouts import (
     Version,
     agree,
 )
-from anchor.delivery.probation import Probation
+from anchor.delivery.probation import PROBATION_SECONDS, Probation
 from anchor.delivery.rollout.decisions import (
     Action,
     Host,
@@ -58,12 +61,14 @@ class Rollout:
         *,
         starts_without_turn: bool,
         now: Callable[[], float] = clock,
+        unix_time: Callable[[], float] = time.time,
     ) -> None:
         """``setup`` is a digest of the host's command and check."""
         self._fleet = fleet
         self._setup = setup
         self._starts_without_turn = starts_without_turn
-        self._now = now
+        self._now, self._unix_time = now, unix_time
+        self._last_good_start = -math.inf  # when the host started with the last good keys
         self._probation: Probation[Keys] = Probation()
         self._rejected: Keys | None = None  # what ran here while it failed elsewhere
         self._status = Status()
@@ -114,6 +119,9 @@ class Rollout:
         """
         good, presence = self._probation.fallback(self._now()), self._fleet.presence
         if good is None or self._good is None:
+            if self._now() < self._last_good_start + PROBATION_SECONDS:
+                deaths = (each for each in self._failures if each.reason == DIED)
+                self._fleet.delete(each for each in deaths if each.id == self._held_by)
             return False
         failure = replace(
             failure_after_crash(self._good, good, error), version=self._status.revision,
@@ -253,6 +261,7 @@ class Rollout:
                     self.note_last_good_failed()
                     raise
                 self._good = Version(good.digests, good.revision)
+                self._last_good_start = self._now()
                 self._status = replace(self._status, revision=revision)
             self._wake()
         else:
@@ -264,12 +273,32 @@ class Rollout:
                 self._apply_without_attempt(keys, failure)
             if self._starts_without_turn:  # Only ``exec`` sees its program crash.
                 self._begin_probation(previous, _keys_in(situation.host.newest))
+                if not situation.host.has_content:
+                    self._has_last_good_failed = situation.host.has_last_good_failed
+                if self._good is None:
+                    self._resume_probation(situation)
             self._succeed(situation)
 
     def _begin_probation(self, previous: Keys, new: Keys) -> None:
         is_good = previous.revision and previous != self._rejected
         self._probation.begin(previous if is_good else None, new, self._now())
         self._rejected = None
+
+    def _resume_probation(self, situation: Situation) -> None:
+        for proof in situation.proven.values():
+            seconds = proof.probation_end - self._unix_time()
+            if seconds > 0 and proof.prefixes == situation.host.newest.prefixes:
+                good = Keys(proof.good_prefixes, proof.good_revision)
+                self._probation.resume(good, seconds, self._now())
+
+    def _with_probation(self, version: Version) -> Version:
+        if (remainder := self._probation.remainder(self._now())) is None:
+            return version
+        good, seconds = remainder
+        return replace(
+            version, probation_end=round(self._unix_time() + seconds),
+            good_revision=good.revision, good_prefixes=good.prefixes,
+        )  # fmt: skip
 
     def _apply(self, keys: Input) -> None:
         if change := self._target.change_for(keys):
@@ -343,7 +372,7 @@ class Rollout:
         if not is_rejected(self._good, situation.attempts):  # as after a retry
             self._rejected = None
         if is_proof_due:
-            self._fleet.prove(self._good)
+            self._fleet.prove(self._with_probation(self._good))
         self._status = replace(self._status, revision=self._status.version)
         self._publish(CURRENT)
         self._fleet.unwatch_attempts()

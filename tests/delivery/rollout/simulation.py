@@ -197,8 +197,9 @@ class Process(greenlet):
         self._status = Status(self.host)
         self.applying = threading.Lock()
         self.rollout = Rollout(
-            self, machine.command, starts_without_turn=machine.is_exec, now=lambda: self.world.now
-        )
+            self, machine.command, starts_without_turn=machine.is_exec,
+            now=lambda: self.world.now, unix_time=lambda: self.world.now + 1e9,
+        )  # fmt: skip
 
     def run(self):
         self.rollout.attach(self.machine, self.applying, lambda: None, self.pause, print)

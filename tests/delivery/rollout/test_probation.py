@@ -126,3 +126,43 @@ def test_hosts_alternate_between_the_last_good_keys_and_the_newest(world, usable
         each.unusable.remove(usable)
     world.settle()
     assert (world.contents(), state(world)) == ([usable] * 4, result)
+
+
+@pytest.mark.parametrize(
+    ("restarts", "value", "result"), [(2, "one", "failed"), (3, "two", "current")]
+)
+def test_restarts_neither_end_nor_extend_the_probation(world, restarts, value, result):
+    change(world, "two")
+    for _ in range(restarts):
+        for each in world.running:
+            each.stop()
+            each.start()
+        world.settle()
+        world.now += PROBATION_SECONDS / 3
+    crash_all(world, "two")
+    assert (world.contents(), state(world)) == ([value] * 4, result)
+
+
+def replace_hosts_in_first_turn(world, unusable=()):
+    world.put("two")
+    world.run_until(lambda: any(each.is_reloading for each in world.running))
+    for each in world.running:
+        each.kill()
+        world.add(is_exec=True, unusable=unusable)
+    world.settle()
+
+
+def test_hosts_with_new_names_that_need_the_newest_keys_complete_the_rollout(world):
+    replace_hosts_in_first_turn(world, unusable={"one"})
+    assert (len(having(world, "two")), state(world)) == (4, "current")
+
+
+@pytest.mark.parametrize(
+    ("seconds", "value", "result"), [(15, "two", "current"), (PROBATION_SECONDS, "one", "failed")]
+)
+def test_an_early_crash_with_the_last_good_keys_outweighs_a_death(world, seconds, value, result):
+    replace_hosts_in_first_turn(world)
+    world.now += seconds
+    having(world, "one")[0].crash()
+    world.settle()
+    assert (len(having(world, value)), state(world)) == (4, result)
