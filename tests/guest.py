@@ -84,6 +84,10 @@ class Guest:
         assert exit_code == "0", f"{script} exited with {exit_code}:\n{output}"
         return output
 
+    def wait_until(self, command: str) -> None:
+        """Repeat a command until it succeeds, for at most two minutes on the guest's clock."""
+        self.run(f"until {command}; do ((SECONDS < 120)); sleep 1; done")
+
     def reboot(self) -> None:
         """Shut down cleanly, and boot again. Services may still be starting afterwards."""
         self._send("systemctl reboot")
