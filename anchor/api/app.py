@@ -5,10 +5,13 @@ Falcon serves the requests that the fast parser (``http/fast_parser.py``) does n
 
 from __future__ import annotations
 
+from http import HTTPStatus
 from typing import TYPE_CHECKING, TypeAlias, cast
 
 import falcon
 
+from anchor.api.auth.audit import current_actor
+from anchor.api.auth.audited_calls import audit_calls
 from anchor.api.console import BrowserRedirect, rejection_page
 from anchor.api.etcd_gateway import GatewayError, auth_error_for
 from anchor.api.http.fast_parser import GATEWAY_CALLS, KEEP_ALIVE_ROUTE
@@ -116,7 +119,7 @@ def accounting_for(store: ApiStore, limits: Limits) -> HttpAccounting:
 
 def etcd_service(store: ApiStore, limits: Limits) -> EtcdService:
     """Create the etcd service."""
-    return EtcdService(
+    service = EtcdService(
         store,
         limits.request_timeout,
         limits.max_sessions,
@@ -125,6 +128,8 @@ def etcd_service(store: ApiStore, limits: Limits) -> EtcdService:
         progress_seconds=limits.watch_progress_interval,
         monitor=store.admin.limits,
     )
+    audit_calls(service, store.authorizer)
+    return service
 
 
 class HostRequired:
@@ -179,6 +184,8 @@ class AuthMiddleware:
         description = f"{req.method} {req.uri_template if 'session' in params else req.path}"
         if need is not Requirement.CALL:
             self._authorizer.authorize(caller.token, caller.cert_user, need, description)
+            if self._is_audited(need, req.method):
+                req.context.audited_actor = current_actor()
         elif params["call"] in PATHS:  # an unknown path is reported to any caller
             need = CALL_REQUIREMENTS.get(PATHS[params["call"]].name)
             try:
@@ -187,19 +194,22 @@ class AuthMiddleware:
                 raise auth_error_for(params["call"], error, caller.token) from None
         req.context.need = need
 
+    def _is_audited(self, need: Requirement | None, method: str) -> bool:
+        if need is Requirement.ACCOUNTS:
+            return method not in {"GET", "HEAD"}
+        return need in AUDITED_REQUIREMENTS and not self._authorizer.access.is_open
+
     def process_response(
         self, req: falcon.Request, resp: falcon.Response, _resource: object, _succeeded: object
     ) -> None:
         """Audit administrative requests, and end a status stream when its permission is revoked."""
         need = getattr(req.context, "need", None)
-        # ``UserAdmin`` audits the changes of users that come through the etcd API.
-        is_change = req.method not in {"GET", "HEAD"} and not req.path.startswith("/v3")
-        is_audited = need in AUDITED_REQUIREMENTS and not self._authorizer.access.is_open
-        if is_audited or (need is Requirement.ACCOUNTS and is_change):
-            audit_detail = req.env.get(JSON_BODY, b"").decode(errors="replace")
-            self._authorizer.audit.record_action(
-                f"{req.method} {req.path} {audit_detail}".rstrip(), resp.status_code
-            )
+        if actor := getattr(req.context, "audited_actor", None):
+            # An invalid body may hold anything, such as a password.
+            is_invalid = resp.status_code == HTTPStatus.BAD_REQUEST
+            body = b"" if is_invalid else req.env.get(JSON_BODY, b"")
+            action = f"{req.method} {req.path} {body.decode(errors='replace')}".rstrip()
+            self._authorizer.audit.record_action(actor, action, resp.status_code)
         elif resp.stream is not None and need is Requirement.STATE:
             chunks = cast("Iterable[bytes]", resp.stream)
             resp.stream = AuthorizedStream(chunks, self._authorizer)

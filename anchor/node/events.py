@@ -14,15 +14,17 @@ import logging
 import time
 from collections import deque
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias, get_args
 
 from gevent.event import Event as Flag
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-Kind: TypeAlias = Literal["audit", "disk", "election", "membership", "node", "refusal", "snapshot"]
-KINDS: tuple[Kind, ...] = ("audit", "disk", "election", "membership", "node", "refusal", "snapshot")
+Kind: TypeAlias = Literal[
+    "audit", "disk", "election", "login", "membership", "node", "refusal", "snapshot"
+]
+KINDS: tuple[Kind, ...] = get_args(Kind)
 MAX_EVENTS_PER_KIND = 200
 
 
@@ -63,6 +65,10 @@ class Events:
     def emit(self, kind: Kind, message: str, level: int = logging.INFO, **fields: object) -> None:
         """Record an event, log it and wake its subscribers. Never switches greenlets."""
         logging.getLogger(f"anchor.{kind}").log(level, "%s", message)
+        self.publish(kind, message, fields)
+
+    def publish(self, kind: Kind, message: str, fields: Mapping[str, object]) -> None:
+        """Like ``emit``, for an event that the caller has logged."""
         self.last_number += 1
         self.counts[kind] += 1
         self._by_kind[kind].append(Event(self.last_number, self._clock(), kind, message, fields))

@@ -32,9 +32,9 @@ HANDOVER_SECONDS = 0.05  # the longest wait for the thread, if the descriptor ha
 DRAIN_SECONDS = 1.0  # the longest wait for the reader before the process ends
 
 
-def describe_drops(count: int) -> str:
+def describe_drops(count: int, cause: str = "was not read") -> str:
     """Return the message that stands in for dropped lines."""
-    return f"{counted(count, 'log line was', 'log lines were')} dropped: the output was not read"
+    return f"{counted(count, 'log line was', 'log lines were')} dropped: the output {cause}"
 
 
 class LineWriter:
@@ -205,7 +205,16 @@ def drain_stderr() -> None:
         writer.drain()
 
 
+_failed_stderr_lines = 0
+
+
+def count_failed_stderr_line() -> None:
+    """Count a line that was lost without a ``LineWriter``, as in a file on a full disk."""
+    global _failed_stderr_lines  # noqa: PLW0603 - a process has one standard error
+    _failed_stderr_lines += 1
+
+
 def dropped_stderr_lines() -> int:
     """Return how many lines of standard error were lost."""
     writer = stderr_writer()
-    return 0 if writer is None else writer.dropped_lines
+    return _failed_stderr_lines + (0 if writer is None else writer.dropped_lines)

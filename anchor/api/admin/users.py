@@ -11,6 +11,7 @@ import time
 from functools import reduce
 from typing import TYPE_CHECKING, cast
 
+from anchor.api.auth.audit import current_actor
 from anchor.api.auth.user_admin import describe_permissions
 from anchor.api.http.body import check_object, parse_object
 from anchor.api.http.key_json import bytes_field
@@ -136,7 +137,9 @@ def create_token(
             )
         return records
 
+    actor = current_actor()
     user_admin.change(change)
+    user_admin.audit_new_token(actor, name, token_hash)
     content = {"user": name, **describe_token(token_hash, record), "token": token}
     send(json_response(content)._replace(status=201), resp)
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.api.auth.audit import Actor
 from anchor.api.auth.user_admin import has_admin, member_ids
 from anchor.event_loop import aligned_timers
 from anchor.replica.errors import NodeError
@@ -66,6 +67,7 @@ class AccessReconciler:
         self._was_permissive: bool | None = None  # None until the first poll
         self._polls_without_admin = 0
         self._has_reviewed_tokens = False
+        self._proposed_hashes: set[bytes] = set()
 
     def run(self) -> None:
         """Poll forever."""
@@ -79,6 +81,7 @@ class AccessReconciler:
         self._has_reviewed_tokens &= not access.is_open
         if self._store.state.leader_id is None or access.is_open:
             return
+        self._audit_admin_tokens()
         if not self._has_reviewed_tokens:
             self._has_reviewed_tokens = True
             self._warn_about_untrusted_tokens()
@@ -87,7 +90,7 @@ class AccessReconciler:
             self._was_permissive &= not self._policy.is_permissive
         try:
             if self._missing_records(access.accounts):
-                self._user_admin.change_as_node(self._missing_records)
+                self._reconcile()
             if not self._policy.is_secure:
                 return
             self._warn_if_no_admin()
@@ -138,7 +141,19 @@ class AccessReconciler:
             token_hash not in self._user_admin.access.accounts.registered_admin_hashes
             and token_hash == self._admin_hash()
         ):
-            self._user_admin.change_as_node(self._missing_records)
+            self._reconcile()
+
+    def _reconcile(self) -> None:
+        self._user_admin.change_as_node(self._missing_records)
+        self._audit_admin_tokens()
+
+    def _audit_admin_tokens(self) -> None:
+        """Audit the tokens that this node has proposed, even if that write seemed to fail."""
+        registered = self._user_admin.access.accounts.registered_admin_hashes
+        for token_hash in self._proposed_hashes.intersection(registered):
+            self._proposed_hashes.remove(token_hash)
+            actor = Actor("secure admin", "", self._store.state.member_id)
+            self._user_admin.audit_new_token(actor, ADMINISTRATOR, token_hash)
 
     def _missing_records(self, accounts: Accounts) -> dict[bytes, bytes]:
         store, policy = self._store, self._policy
@@ -151,6 +166,7 @@ class AccessReconciler:
         changes |= self._login_key_changes(accounts)
         token_hash = self._admin_hash()
         if token_hash and token_hash not in accounts.registered_admin_hashes:
+            self._proposed_hashes.add(token_hash)
             changes |= _admin_records(accounts, token_hash)
         return changes
 

@@ -1,49 +1,80 @@
-"""The audit log: administrative actions and denied requests.
+"""The audit log: administrative actions, logins, reads and denied requests.
 
-Entries go to the log and to ``/events``, and denials are counted in ``/metrics``. Every
-administrative action is recorded. Only the first denial per user, address and reason is recorded,
-followed by a count each minute, so that a client cannot fill the disk. Tokens are redacted, even
-where a client sent one as a name.
+Every record goes to the log, whatever its level, with the user, the token's ID and the address.
+Lines are numbered, so that a gap shows a loss anywhere between the node and the reader. All records
+except reads also go to ``/events``, and denials are counted in ``/metrics``.
+
+Each administrative action has its own record. Of equal logins, reads and denials, only the first is
+recorded at once, followed by a count each minute. Denials need no credentials, so their length and
+number are limited too. Tokens are redacted, even where a client sent one as a name.
 """
 
 from __future__ import annotations
 
+import json
 import logging
 import re
 from collections import Counter
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias
 
 import gevent
 
 from anchor.event_loop.request_trace import client_address
 from anchor.security.access_policy import current_caller
 from anchor.security.tokens import TOKEN_PREFIX
+from anchor.security.users import token_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.node.events import Events
+    from anchor.security.access_policy import Caller
 
 SUMMARY_INTERVAL_SECONDS = 60.0
 MAX_DENIAL_GROUPS = 32
 """Distinct denial groups per interval. Further denials are grouped as "others"."""
-_MAX_DETAIL_CHARACTERS = 300  # of the description of a request
+MAX_REPEAT_BYTES = 4 << 20
+"""The memory for counting logins and reads. When it is full, the counts are written early."""
+PART_CHARACTERS = 3000
+"""A longer message takes several lines, because journald breaks a line at 48 KiB."""
+_REPEAT_OVERHEAD_BYTES = 400
+_MAX_DENIAL_CHARACTERS = 300
 _CONTROL_CHARACTERS = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
-_TOKEN = re.compile(rf"{TOKEN_PREFIX}[\w-]+")
-# The credentials and the query of a URL, which a rejected location of a witness may have.
-_URL_SECRETS = re.compile(r'(://)[^\s"]*@|(://[^\s"?]*\?)[^\s"]*')
+_TOKEN = re.compile(rf"({TOKEN_PREFIX})[\w-]{{32,}}|(login_[^\s:]{{1,800}}:)[0-9a-f]{{32,}}")
+_URL = re.compile(r'(?<=://)[^\s"]+')
+_PLAIN_NAME = re.compile(r"[\w.@:/-]+")
+
+_Kind: TypeAlias = Literal["audit", "login", "read", "refusal"]
+
+
+class Actor(NamedTuple):
+    """The subject of a record. ``token`` is the ID of a token, or "" if there is none."""
+
+    user: str
+    token: str
+    address: str
 
 
 class _DenialGroup(NamedTuple):
-    """Denials with the same user, address and reason are logged once per interval."""
+    """Denials with the same actor and reason are logged once per interval."""
 
-    user: str
-    address: str
+    actor: Actor
     reason: str
     is_routine: bool
 
 
-_OTHERS = "others"
+_OTHERS = Actor("others", "", "others")
+
+
+def current_actor(caller: Caller | None = None) -> Actor:
+    """Describe a caller, by default the current one.
+
+    Call this before an action that may revoke the caller's credentials.
+    """
+    caller = caller or current_caller.get()
+    # An unknown token may be a password, which its hash would help to guess.
+    token = token_id(caller.token_hash) if caller.name or caller.revocation else ""
+    return Actor(_describe_caller(caller), token, _describe_address())
 
 
 class AuditLog:
@@ -55,13 +86,24 @@ class AuditLog:
         self._events = events
         self._call_later = call_later
         self._suppressed: dict[_DenialGroup, int] = {}  # denials not logged yet, by group
+        self._repeats: dict[tuple[_Kind, Actor, str], int] = {}  # likewise, logins and reads
+        self._repeat_bytes = 0
+        self._has_timer = False
+        self._sequence = 0
         self.denials: Counter[str] = Counter()
 
-    def record_action(self, action: str, outcome: object = "") -> None:
-        """Record an administrative action of the current caller."""
-        user, address = _describe_caller(), _describe_address()
-        message = f"{user} at {address}: {_sanitize(action)}{outcome and f': {outcome}'}"
-        self._events.emit("audit", message, user=user, place=address)
+    def record_action(self, actor: Actor, action: str, outcome: object = "") -> None:
+        """Record an administrative action."""
+        self._write("audit", actor, f"{action}: {outcome}" if outcome else action)
+
+    def record_login(self, name: str, token_hash: bytes) -> None:
+        """Record that the current client has logged in, and has received this token."""
+        actor = Actor(_quote(name), token_id(token_hash), _describe_address())
+        self._count("login", actor, "logged in")
+
+    def record_read(self, what: str, caller: Caller | None = None) -> None:
+        """Record a read of ``what``, such as "the key a", by default for the current caller."""
+        self._count("read", current_actor(caller), f"read {what}")
 
     def record_denial(
         self, reason: str, detail: str, user: str = "", *, is_routine: bool = False
@@ -72,41 +114,87 @@ class AuditLog:
         they never suppress the details of another denial.
         """
         self.denials[reason] += 1
-        group = _DenialGroup(user or _describe_caller(), _describe_address(), reason, is_routine)
+        actor = Actor(user, "", _describe_address()) if user else current_actor()
+        group = _DenialGroup(actor, reason, is_routine)
         groups = sum(each.is_routine == is_routine for each in self._suppressed)
         if group not in self._suppressed and groups >= MAX_DENIAL_GROUPS:
-            group = _DenialGroup(_OTHERS, _OTHERS, reason, is_routine)
+            group = _DenialGroup(_OTHERS, reason, is_routine)
         if group in self._suppressed:
             self._suppressed[group] += 1
             return
-        if not self._suppressed:
-            self._call_later(SUMMARY_INTERVAL_SECONDS, self._log_summary)
         self._suppressed[group] = 0
-        self._log_denial(group, _sanitize(detail))
+        self._start_timer()
+        self._write_denial(group, _sanitize(detail[:PART_CHARACTERS])[:_MAX_DENIAL_CHARACTERS])
 
-    def _log_summary(self) -> None:
-        """Log the suppressed counts. A group that is still active stays suppressed for a minute."""
+    def record_failed_login(self, name: str | None) -> None:
+        """Record a wrong password for this user, or for None if the user does not exist."""
+        user = "an unknown user" if name is None else _quote(name)
+        self.record_denial("wrong_password", "to log in", user)
+
+    def flush(self) -> None:
+        """Write all pending counts. An active group of denials stays suppressed."""
+        self._flush_repeats()
         self._suppressed, suppressed = {}, self._suppressed
         for group, count in suppressed.items():
             if count:
                 self._suppressed[group] = 0
-                self._log_denial(group, f"{count} more in the last minute", count)
-        if self._suppressed:
+                self._write_denial(group, f"{count} more in the last minute", count)
+
+    def _count(self, kind: _Kind, actor: Actor, action: str) -> None:
+        group = kind, actor, action
+        if group in self._repeats:
+            self._repeats[group] += 1
+            return
+        if self._repeat_bytes >= MAX_REPEAT_BYTES:
+            self._flush_repeats()
+        self._repeats[group] = 0
+        self._repeat_bytes += len(action) + _REPEAT_OVERHEAD_BYTES
+        self._start_timer()
+        self._write(kind, actor, action, count=1)
+
+    def _flush_repeats(self) -> None:
+        repeats, self._repeats, self._repeat_bytes = self._repeats, {}, 0
+        for (kind, actor, action), count in repeats.items():
+            if count:
+                self._write(kind, actor, f"{action}: {count} more in the last minute", count=count)
+
+    def _start_timer(self) -> None:
+        if not self._has_timer:
+            self._has_timer = True
             self._call_later(SUMMARY_INTERVAL_SECONDS, self._log_summary)
 
-    def _log_denial(self, group: _DenialGroup, detail: str, count: int = 1) -> None:
-        user, address, reason, _ = group
-        message = f"denied {user} at {address}: {reason}: {detail}"
-        fields = {"user": user, "place": address, "reason": reason, "count": count}
-        self._events.emit("refusal", message, logging.WARNING, **fields)
+    def _log_summary(self) -> None:
+        self._has_timer = False
+        self.flush()
+        if self._suppressed:
+            self._start_timer()
+
+    def _write_denial(self, group: _DenialGroup, detail: str, count: int = 1) -> None:
+        actor, reason, _ = group
+        self._write("refusal", actor, f"{reason}: {detail}", reason=reason, count=count)
+
+    def _write(self, kind: _Kind, actor: Actor, text: str, **details: object) -> None:
+        user = _sanitize(actor.user)
+        level, verb = (logging.WARNING, "denied ") if kind == "refusal" else (logging.INFO, "")
+        message = f"{verb}{user} at {actor.address}: {_sanitize(text)}"
+        fields = {"user": user, "token": actor.token, "place": actor.address, **details}
+        starts = range(0, len(message), PART_CHARACTERS)
+        parts = [message[start : start + PART_CHARACTERS] for start in starts]
+        for number, part in enumerate(parts, 1):
+            self._sequence += 1
+            extra = {**fields, "sequence": self._sequence}
+            if len(parts) > 1:
+                extra["part"] = f"{number}/{len(parts)}"
+            logging.getLogger(f"anchor.{kind}").log(level, "%s", part, extra=extra)
+        if kind != "read":  # The permission to see events does not cover the names of keys.
+            self._events.publish(kind, message if len(parts) == 1 else f"{parts[0]}…", fields)
 
 
-def _describe_caller() -> str:
-    caller = current_caller.get()
+def _describe_caller(caller: Caller) -> str:
     if caller.name and caller.permissions is not None:
-        return caller.name
+        return _quote(caller.name)
     if caller.cert_user:
-        return f"the unknown user {caller.cert_user}"
+        return f"the unknown user {_quote(caller.cert_user)}"
     return "an unknown token" if caller.token_hash else "a client without a token"
 
 
@@ -114,10 +202,19 @@ def _describe_address() -> str:
     return client_address.get() or "an unknown address"
 
 
+def _quote(name: str) -> str:
+    """Quote a name that could pass for another part of a record, such as "root at 10.0.0.1"."""
+    return name if _PLAIN_NAME.fullmatch(name) else json.dumps(name, ensure_ascii=False)
+
+
 def _sanitize(text: str) -> str:
-    """Redact tokens and escape control characters, so that a key name cannot forge log lines."""
-    escaped = _CONTROL_CHARACTERS.sub(
-        lambda match: f"\\x{ord(match[0]):02x}", text[: 2 * _MAX_DETAIL_CHARACTERS]
-    )
-    redacted = _URL_SECRETS.sub(r"\1\2…", escaped)
-    return _TOKEN.sub(f"{TOKEN_PREFIX}…", redacted)[:_MAX_DETAIL_CHARACTERS]
+    """Redact secrets and escape control characters, so that a key name cannot forge log lines."""
+    escaped = _CONTROL_CHARACTERS.sub(lambda match: f"\\x{ord(match[0]):02x}", text)
+    return _TOKEN.sub(r"\1\2…", _URL.sub(_without_url_secrets, escaped))
+
+
+def _without_url_secrets(match: re.Match[str]) -> str:
+    """Remove the credentials and the query of a URL."""
+    credentials, _, rest = match[0].rpartition("@")
+    location, _, query = rest.partition("?")
+    return f"{'…' if credentials else ''}{location}{'?…' if query else ''}"

@@ -16,7 +16,6 @@ from anchor.event_loop.request_trace import client_address
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
 from anchor.security.access_policy import (
-    AUDITED_REQUIREMENTS,
     CALL_REQUIREMENTS,
     NO_CALLER,
     AccessPolicy,
@@ -62,8 +61,6 @@ def authorize_grpc_call(
         if call == "watch" and isinstance(error, Unauthenticated):
             return  # as in etcd, the stream stays open and rejects each watch
         raise denial_to_etcd_error(error, token) from None
-    if requirement in AUDITED_REQUIREMENTS and not authorizer.access.is_open:
-        authorizer.audit.record_action(f"etcd's call {call}")
 
 
 class Authorizer:

@@ -10,6 +10,7 @@ import json
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from anchor.api.auth.audit import current_actor
 from anchor.api.http.key_json import bytes_field
 from anchor.api.http.revision_header import require_revisions
 from anchor.etcd.permissions import ROOT
@@ -27,12 +28,12 @@ from anchor.security.access_policy import Requirement, current_caller, meets_req
 from anchor.security.names import escape_name
 from anchor.security.permissions import is_single_key
 from anchor.security.tokens import PLAINTEXT_PREFIX
-from anchor.security.users import AUTH_ENABLED, ROLE, USER, User
+from anchor.security.users import AUTH_ENABLED, ROLE, USER, User, hash_token, token_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.auth.audit import AuditLog
+    from anchor.api.auth.audit import Actor, AuditLog
     from anchor.fsm import KeyRange
     from anchor.node.store import Store
     from anchor.security.access_policy import AccessPolicy
@@ -143,7 +144,7 @@ class UserAdmin:
 
     def change_keeping_admin(self, compute: Callable[[Accounts], dict[bytes, bytes]]) -> bool:
         """Apply and audit a change. Return False if it would remove the last administrator."""
-        rejected, description = False, ""
+        rejected, description, actor = False, "", current_actor()
 
         def checked_change(accounts: Accounts) -> dict[bytes, bytes]:
             nonlocal rejected, description
@@ -154,7 +155,7 @@ class UserAdmin:
 
         self.change(checked_change)
         if description and not rejected:
-            self._audit.record_action(description)
+            self._audit.record_action(actor, description)
         return not rejected
 
     def removes_last_admin(self, accounts: Accounts, changes: dict[bytes, bytes]) -> bool:
@@ -169,7 +170,16 @@ class UserAdmin:
 
     def audit_failed_login(self, name: str) -> None:
         """Audit a login with a wrong password."""
-        self._audit.record_denial("wrong_password", f"for the user {name}")
+        # The name of an unknown user may be a password in the wrong field.
+        self._audit.record_failed_login(name if name in self.access.accounts.users else None)
+
+    def audit_login(self, name: str, token: str) -> None:
+        """Audit a login that returns this token."""
+        self._audit.record_login(name, hash_token(token.encode()))
+
+    def audit_new_token(self, actor: Actor, name: str, token_hash: bytes) -> None:
+        """Audit the ID of a new token, by which later records name it."""
+        self._audit.record_action(actor, f"created the token {token_id(token_hash)} for {name}")
 
 
 def _adds_extended_name(accounts: Accounts, changes: dict[bytes, bytes]) -> bool:

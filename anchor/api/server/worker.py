@@ -145,6 +145,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         except Exception as error:  # noqa: BLE001 - the process exits in any case
             _log.error("the node did not stop cleanly: %r", error, exc_info=error)
         self._drain(started_at + STOP_SECONDS)
+        store.authorizer.audit.flush()
 
     def _drain(self, deadline: float) -> None:
         """Wait until no request is in progress, or until a time on the monotonic clock."""

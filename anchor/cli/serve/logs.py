@@ -2,7 +2,7 @@
 
 For journald, each line gets a priority prefix (:mod:`anchor.cli.terminal.errors`). Control
 characters in messages are escaped, so that a key containing CRLF cannot forge a line. Logging never
-stops a node: write errors are ignored, and :mod:`anchor.system.line_writer` deals with a reader
+stops a node: failed writes are counted, and :mod:`anchor.system.line_writer` deals with a reader
 that stalls.
 """
 
@@ -13,7 +13,6 @@ import json
 import logging
 import os
 import sys
-from contextlib import suppress
 from typing import TYPE_CHECKING, TextIO
 
 from anchor.cli.options.options import SUPERVISED_VARIABLE
@@ -36,6 +35,9 @@ _PRIORITIES = {
     "ERROR": errors.ERROR,
     "CRITICAL": errors.CRITICAL,
 }
+
+# The audit log is written at every level.
+_AUDIT_LOGGERS = frozenset({"anchor.audit", "anchor.login", "anchor.read", "anchor.refusal"})
 
 # Minimum levels for libraries, so that they log only what matters to an operator.
 _LIBRARY_LEVELS = {
@@ -78,6 +80,8 @@ def configure(
     logging.captureWarnings(capture=True)
     for name, min_level in _LIBRARY_LEVELS.items():
         logging.getLogger(name).setLevel(max(min_level, root.level))
+    for name in _AUDIT_LOGGERS:
+        logging.getLogger(name).setLevel(logging.INFO)
 
 
 def color_enabled(environ: Mapping[str, str]) -> bool:
@@ -93,16 +97,26 @@ def _is_terminal(stream: TextIO) -> bool:
 
 
 class _Handler(logging.StreamHandler[TextIO]):
-    """Writes whole lines and ignores write errors."""
+    """Writes whole lines. After write errors, it reports the number of lost lines."""
 
     def __init__(self, stream: TextIO, *, for_journal: bool) -> None:
         super().__init__(stream)
         self._for_journal = for_journal
+        self._unreported_lines = 0
 
     def emit(self, record: logging.LogRecord) -> None:
-        with suppress(OSError, ValueError):
-            self.stream.write(self._line(record) + "\n")
+        lines = self._line(record) + "\n"
+        if self._unreported_lines:
+            notice = line_writer.describe_drops(self._unreported_lines, "could not be written")
+            lines = f"\n{self.format_warning(notice)}\n{lines}"  # The last line may be incomplete.
+        try:
+            self.stream.write(lines)
             self.stream.flush()
+        except (OSError, ValueError):
+            self._unreported_lines += 1
+            line_writer.count_failed_stderr_line()
+        else:
+            self._unreported_lines = 0
 
     def format_warning(self, message: str) -> str:
         """Return the line that a warning with this message would have."""
@@ -137,7 +151,10 @@ class TextFormatter(logging.Formatter):
         logger = _short_name(record.name)
         extra = "".join(f" {name}={_format_value(value)}" for name, value in _extra(record).items())
         time = f"{timestamp:%H:%M:%S}.{timestamp.microsecond // 1000:03}"
-        line = f"{time} {level} {self._node}{logger:<10} {printable(record.getMessage())}{extra}"
+        message = printable(record.getMessage())
+        if record.name in _AUDIT_LOGGERS:  # A client's text must not pass for a field.
+            message = json.dumps(message, ensure_ascii=False)
+        line = f"{time} {level} {self._node}{logger:<10} {message}{extra}"
         traceback = _traceback(self, record)
         if traceback:
             line += "".join(f"\n    {printable(row)}" for row in traceback.split("\n"))
@@ -182,7 +199,8 @@ def _extra(record: logging.LogRecord) -> dict[str, object]:
 
 def _format_value(value: object) -> str:
     text = printable(str(_json_scalar(value)))
-    return json.dumps(text, ensure_ascii=False) if " " in text or not text else text
+    needs_quotes = not text or " " in text or '"' in text
+    return json.dumps(text, ensure_ascii=False) if needs_quotes else text
 
 
 def _json_scalar(value: object) -> object:

@@ -97,6 +97,9 @@ class UserAdmin(Protocol):
     def change_keeping_admin(self, compute: Callable[[Accounts], dict[bytes, bytes]]) -> bool:
         """Write the records that the function returns. Return False if no admin would remain."""
 
+    def audit_login(self, name: str, token: str) -> None:
+        """Record a login that returns this token."""
+
     def audit_failed_login(self, name: str) -> None:
         """Record a login with a wrong password."""
 
@@ -125,7 +128,7 @@ class AuthService:
             raise server_error(Code.INVALID_ARGUMENT, "user name is empty")
         accounts = self._read_accounts()
         if accounts.token_user(hash_token(password.encode())) == name:
-            return pb.AuthenticateResponse(header=self._context.header(), token=password)
+            return self._log_in(name, password)
         user = accounts.users.get(name, User())
         if not self._run_in_thread(
             name, verify_password, password, user.password, requester=current_requester.get()
@@ -137,8 +140,11 @@ class AuthService:
         while not accounts.logins.keys:
             accounts = self._ensure_login_key()
         token = login_token(name, user.password, accounts.logins.keys[0]).decode()
-        prefix = self._user_admin.token_prefix
-        return pb.AuthenticateResponse(header=self._context.header(), token=prefix + token)
+        return self._log_in(name, self._user_admin.token_prefix + token)
+
+    def _log_in(self, name: str, token: str) -> pb.AuthenticateResponse:
+        self._user_admin.audit_login(name, token)
+        return pb.AuthenticateResponse(header=self._context.header(), token=token)
 
     def auth_status(self, _request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
         """Report whether auth is enabled. If so, only known callers get the header and revision."""

@@ -48,7 +48,7 @@ def messages(events: Events, kind: str) -> list[str]:
 
 def test_administrative_actions_are_logged_with_user_address_and_outcome(app: SecuredApp) -> None:
     """Reading users or status and writing keys are not logged."""
-    app.request("admin", "POST", "/users/new/tokens", '{"read": [{"prefix": "app/"}]}')
+    token = app.request("admin", "POST", "/users/new/tokens", '{"read": [{"prefix": "app/"}]}')
     app.request("admin", "GET", "/users")
     app.request("admin", "GET", "/status")
     app.request("admin", "PUT", "/kv/app/k", "x")
@@ -56,10 +56,11 @@ def test_administrative_actions_are_logged_with_user_address_and_outcome(app: Se
     app.request("admin", "GET", "/snapshot")
     app.request("admin", "POST", "/v3/kv/compaction", '{"revision": "1"}')
     assert messages(app.store.admin.events, "audit") == [
+        f"admin at 10.0.0.9: created the token {token.json['id']} for new",
         'admin at 10.0.0.9: POST /users/new/tokens {"read": [{"prefix": "app/"}]}: 201',
         "admin at 10.0.0.9: DELETE /users/none: 404",
         "admin at 10.0.0.9: GET /snapshot: 200",
-        "admin at 10.0.0.9: POST /v3/kv/compaction: 200",
+        """admin at 10.0.0.9: etcd's call compact {"revision": 1}: OK""",
     ]
 
 
@@ -80,7 +81,7 @@ def test_etcd_user_calls_are_logged_without_passwords(app: SecuredApp) -> None:
         "admin at 10.0.0.9: removed the user bob",
     ]
     (denial,) = messages(app.store.admin.events, "refusal")
-    assert denial.endswith("at 10.0.0.9: wrong_password: for the user bob")
+    assert denial == "denied an unknown user at 10.0.0.9: wrong_password: to log in"
 
 
 def test_a_key_name_cannot_forge_a_log_line(app: SecuredApp) -> None:

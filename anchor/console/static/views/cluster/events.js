@@ -9,6 +9,7 @@ import { h, patch } from "../../lib/dom.js";
 
 const INTERVAL_MS = 1000;
 const MAX_EVENTS = 100; // per group, so that denied requests do not displace an election
+const AUDIT_KINDS = ["audit", "login", "refusal"];
 const GROUPS = { cluster: "Cluster", audit: "Audit" };
 const TONES = { election: "info", disk: "warn", refusal: "bad" };
 
@@ -24,7 +25,7 @@ export function eventsCard(context) {
     if (page.next < since) Object.assign(events, { cluster: [], audit: [] });
     since = page.next;
     for (const event of page.events) {
-      const group = events[["audit", "refusal"].includes(event.kind) ? "audit" : "cluster"];
+      const group = events[AUDIT_KINDS.includes(event.kind) ? "audit" : "cluster"];
       group.unshift(event);
       group.splice(MAX_EVENTS);
     }
