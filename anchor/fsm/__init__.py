@@ -122,6 +122,7 @@ and an unknown format is an error.
 ``d`` + key length     (4 bytes), ``k`` + key, 2**64 - 1 - revision: a tombstone
 ``r`` + session ID     ``01``, revision, is_compacted (1 byte), next key: an unfinished purge
 ``g`` + revision       + ``k`` + key: the purged record of a key that a large session deleted
+``g``, ``ff`` + ...    ``01``, two revisions: a span of the skip index (``mvcc/skip_index.py``)
 ``mconfiguration``     ``01``, index of its entry, payload of the newest configuration
 ``a`` + name           ``01``, an access record
 ``maccess``            ``01``, the access version

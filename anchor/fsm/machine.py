@@ -30,6 +30,7 @@ from anchor.fsm.apply.sessions import Sessions
 from anchor.fsm.commands import NUMBER_BYTES
 from anchor.fsm.encoding import records
 from anchor.fsm.encoding.records import AppliedState, Origin
+from anchor.fsm.mvcc import skip_index
 from anchor.fsm.mvcc.changed_keys import ChangedKeys, ChangedKeysCache
 from anchor.fsm.mvcc.key_counts import KeyCounts
 from anchor.fsm.mvcc.reader import HistoryReader
@@ -128,7 +129,8 @@ class StateMachine(KeyReader):
         """Replace all state with that of ``store``, as after installing a snapshot."""
         self._store = WriteBuffer(store)
         applied = _read_applied(store)
-        self._set_applied(applied)
+        since = skip_index.open_span_start(store.get(skip_index.OPEN_SPAN_KEY), applied.revision)
+        self._set_applied(applied._replace(expiring_since=since))
         self._stored_index = applied.last_index  # the last entry written to the store
         self.configuration_index, self.configuration = _read_configuration(store)
         # Ordered by the index of the last batch, the oldest first: an origin moves to the end
@@ -432,8 +434,11 @@ class StateMachine(KeyReader):
 
     def _write(self, applied: AppliedState, changes: Changes = NO_CHANGES) -> None:
         """Atomically write the buffered and new changes, the sessions and the applied state."""
-        applied_record = {records.APPLIED_KEY: records.encode_applied(applied)}
-        self._store.write({**changes, **self._sessions.changes(), **applied_record})
+        applied_records = {records.APPLIED_KEY: records.encode_applied(applied)}
+        if applied.revision - applied.expiring_since >= skip_index.MIN_SPAN_REVISIONS:
+            span = skip_index.encode_span(applied.expiring_since, applied.revision)
+            applied_records[skip_index.OPEN_SPAN_KEY] = span
+        self._store.write({**changes, **self._sessions.changes(), **applied_records})
         self._sessions.mark_stored(applied.last_index)
         self._stored_index = applied.last_index
 

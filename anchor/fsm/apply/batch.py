@@ -194,6 +194,7 @@ class StagedEntries:
             self.history.time_us,
             self.history.time_clock_ms,
             self.history.run_after,
+            self.history.expiring_since,
         )
         applied: AppliedState = make_tuple(AppliedState, fields)
         return applied

@@ -21,6 +21,7 @@ from anchor.fsm.commands import SESSION_ID_BYTES, Compact, Status
 from anchor.fsm.encoding.records import (
     APPLIED_KEY,
     ATTACHED_PREFIX,
+    FORMAT_WITH_TTL,
     HISTORY_PREFIX,
     KEY_PREFIX,
     PURGED_PREFIX,
@@ -32,6 +33,7 @@ from anchor.fsm.encoding.records import (
     decode_applied,
     encode_applied,
 )
+from anchor.fsm.mvcc import skip_index
 from anchor.fsm.mvcc.records import (
     CHANGE_REVISION,
     decode_changes,
@@ -102,6 +104,7 @@ class StagedHistory:
         self.written_bytes = applied.written_bytes
         self.time_us, self.time_clock_ms = applied.time_us, applied.time_clock_ms
         self.run_after = applied.run_after
+        self.expiring_since = applied.expiring_since
         self.first_revision = 0  # the first revision, if these entries enabled revisions
         self.was_bumped = False
         self.revoked_at = 0  # the last revision at which these entries ended a large session
@@ -153,7 +156,7 @@ class StagedHistory:
 
     def _restart_at(self, revision: int, context: EntryContext) -> None:
         """Compact all history and continue at ``revision``, which gets an empty record."""
-        self._kv.revision = self.compacted = revision
+        self._kv.revision = self.compacted = self.expiring_since = revision
         self.time_us = self.time_clock_ms = self.run_after = 0
         record = encode_no_changes(context.clock_ms, self.written_bytes, revision)
         self.written_bytes += len(record)
@@ -190,7 +193,7 @@ class StagedHistory:
             replaced_bytes = sum([len(before or b"") for _, _, _, before in events])
             self.recent.append((events, payload_bytes + replaced_bytes))
             self.work_bytes += replaced_bytes
-            self.compacted = kv.revision
+            self.compacted = self.expiring_since = kv.revision
             return
         if (
             len(events) > RECORD_CHANGES
@@ -211,8 +214,14 @@ class StagedHistory:
 
     def _add_record(self, events: list[Change], context: EntryContext) -> int:
         """Stage the history record of some whole revisions, and return its size."""
-        last = events[-1][CHANGE_REVISION]
-        trailer = self._stamp(events[0][CHANGE_REVISION], last, context)
+        first, last = events[0][CHANGE_REVISION], events[-1][CHANGE_REVISION]
+        for _, _, new, old in events:  # Every write runs this, so it does not call ``expires``.
+            if (new and new[0] < FORMAT_WITH_TTL) or (old and old[0] < FORMAT_WITH_TTL):
+                if first - self.expiring_since > skip_index.MIN_SPAN_REVISIONS:
+                    self._close_span(first - 1)
+                self.expiring_since = last
+                break
+        trailer = self._stamp(first, last, context)
         has_stubs = self._release_bodies(events, keep_stubs=True)
         record = encode_changes(
             context.clock_ms, self.written_bytes, events, trailer, has_stubs=has_stubs
@@ -221,6 +230,11 @@ class StagedHistory:
         self.written_bytes += size_bytes + (_RECORD_KEY_BYTES if trailer else 0)
         self._kv.changes[history_key(last)] = record
         return size_bytes
+
+    def _close_span(self, until: int) -> None:
+        changes = self._kv.changes
+        changes[skip_index.span_key(until)] = skip_index.encode_span(self.expiring_since, until)
+        changes[skip_index.OPEN_SPAN_KEY] = None
 
     def _release_bodies(self, events: list[Change], *, keep_stubs: bool) -> bool:
         """Delete the bodies of replaced records, unless a stub is kept. Return whether one is."""
@@ -276,6 +290,14 @@ class StagedHistory:
             self._remove(key, record)
             self.trimmed = last
             self.compacted = max(self.compacted, last)
+        self._trim_spans()
+
+    def _trim_spans(self) -> None:
+        """Remove the spans of trimmed records, even if an earlier release has trimmed those."""
+        for key, _ in islice(self._kv.iterate(skip_index.SPAN_PREFIX), MAX_TRIMMED_RECORDS):
+            if key > skip_index.span_key(self.trimmed):
+                break
+            self._kv.changes[key] = None
 
     def _remove(self, key: bytes, record: bytes) -> None:
         changes = self._kv.changes

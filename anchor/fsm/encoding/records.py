@@ -142,6 +142,9 @@ class AppliedState(NamedTuple):
 
     ``time_us`` is the Unix time of the current revision, or 0 if it has none, and ``time_clock_ms``
     was the state machine's time then. The wall clock has not jumped since revision ``run_after``.
+
+    Only expiring keys have changed after revision ``expiring_since``. That field is stored apart
+    from the others (:mod:`anchor.fsm.mvcc.skip_index`), and may differ between members.
     """
 
     last_index: int
@@ -158,6 +161,7 @@ class AppliedState(NamedTuple):
     time_us: int = 0
     time_clock_ms: int = 0
     run_after: int = 0
+    expiring_since: int = 0
 
 
 class Origin(NamedTuple):

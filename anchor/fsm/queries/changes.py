@@ -6,7 +6,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm.encoding.records import HISTORY_PREFIX, KEY_PREFIX, has_expired
 from anchor.fsm.mvcc.records import history_key, last_revision_of, revoked_session
+from anchor.fsm.mvcc.skip_index import Span
 from anchor.fsm.queries import window as windows
+from anchor.fsm.queries.permanent import is_permanent, parts_to_search, permanent_positions
 from anchor.fsm.queries.selection import Selection, next_changes, record_before
 from anchor.fsm.queries.window import Page, Window, following, in_batches
 
@@ -25,6 +27,7 @@ class ChangesQuery(NamedTuple):
     """Selects the changes after ``since``, up to and including ``until``.
 
     ``key_ranges`` are in order and do not overlap. ``position`` is the previous page's ``resume``.
+    Without ``with_expiring``, a change counts only if it writes or replaces a permanent key.
     """
 
     key_ranges: tuple[KeyRange, ...]
@@ -34,6 +37,7 @@ class ChangesQuery(NamedTuple):
     with_values: bool = False
     descending: bool = False
     position: Position | None = None
+    with_expiring: bool = True
 
     @property
     def bounds(self) -> tuple[Position, Position]:
@@ -63,8 +67,9 @@ def read_changes(source: HistorySource, query: ChangesQuery) -> Page[LoggedChang
     positions, resume = _find_positions(source, selection, query)
     changes: list[LoggedChange] = []
     size_bytes = 0
+    replacements = _replacements if query.with_expiring else _sparse_replacements
     for batch in in_batches(positions):
-        replaced_at = _replacements(source, selection, batch) if query.with_values else {}
+        replaced_at = replacements(source, selection, batch) if query.with_values else {}
         for position in batch:
             if size_bytes >= windows.PAGE_BYTES:
                 return Page(changes, following(position) if query.descending else position)
@@ -100,11 +105,28 @@ def _replacements(
     return replaced_at
 
 
+def _sparse_replacements(
+    source: HistorySource, selection: Selection, batch: list[Position]
+) -> dict[Position, int | None]:
+    """Like ``_replacements``, for changes between which those of expiring keys were omitted."""
+    ordered = sorted(batch)
+    last_revisions = {stored_key: revision for revision, stored_key in ordered}
+    later = next_changes(source, selection, last_revisions, min(last_revisions.values()))
+    replaced_at = {}
+    for revision, stored_key in reversed(ordered):
+        is_last = revision == last_revisions[stored_key]
+        if not is_last and source.change_before(stored_key, later[stored_key]) != revision:
+            later |= next_changes(source, selection, {stored_key: revision}, revision)
+        replaced_at[revision, stored_key] = later.get(stored_key)
+        later[stored_key] = revision
+    return replaced_at
+
+
 def _find_positions(
     source: HistorySource, selection: Selection, query: ChangesQuery
 ) -> Page[Position]:
     low, high = query.bounds
-    identity = query.key_ranges, query.descending
+    identity = query.key_ranges, query.descending, "all" if query.with_expiring else "permanent"
     page = source.windows.take(identity, low, high, query.limit)
     if page is None and low < high:
         max_bytes = 0 if query.position is None else windows.WINDOW_BYTES
@@ -112,9 +134,17 @@ def _find_positions(
             Window(low, high, query.limit + 1, max_bytes, descending=query.descending)
             for _ in range(2)
         )
-        window = source.race(
-            _scan(source, selection, scanned), _follow(source, selection, followed)
-        )
+        if query.with_expiring:
+            window = source.race(
+                _scan(source, selection, scanned), _follow(source, selection, followed)
+            )
+        elif selection.has_all_keys:  # The chains would include those of all locks.
+            window = source.finish(_scan_permanent(source, selection, scanned))
+        else:
+            window = source.race(
+                _scan_permanent(source, selection, scanned),
+                _follow_permanent(source, selection, followed),
+            )
         page = window.take(low, high, query.limit)
         if len(window.positions) > query.limit + 1:
             source.windows.add(identity, window)
@@ -130,6 +160,38 @@ def _follow(source: HistorySource, selection: Selection, window: Window) -> Sear
             revision = source.change_before(stored_key, revision)
             yield
         yield
+    return window
+
+
+def _follow_permanent(
+    source: HistorySource, selection: Selection, window: Window
+) -> Search[Window]:
+    """Like ``_follow``, for the changes of permanent keys."""
+    for stored_key, last_change in selection.last_changes(source, b""):
+        revision = last_change
+        written = source.get(stored_key) if revision >= window.low[0] else None
+        while revision >= window.low[0]:
+            previous = source.change(stored_key, revision).previous
+            if is_permanent(written) or is_permanent(previous):
+                window.add((revision, stored_key))
+            revision, written = source.change_before(stored_key, revision), previous
+            yield
+        yield
+    return window
+
+
+def _scan_permanent(source: HistorySource, selection: Selection, window: Window) -> Search[Window]:
+    """Like ``_scan``, for the changes of permanent keys."""
+    end, end_key = window.high
+    span = Span(window.low[0] - 1, end if end_key else end - 1)
+    for part in parts_to_search(source, span, descending=window.descending):
+        for step in permanent_positions(source, selection, part):
+            for position in step:
+                window.add(position)
+            yield
+        if window.has_enough or source.is_overdue:
+            window.end_at(((part.since if window.descending else part.until) + 1, b""))
+            break
     return window
 
 

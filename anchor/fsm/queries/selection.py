@@ -42,6 +42,7 @@ class Selection:
             for start, end in key_ranges
         ]
         self._bounds = [bound for stored_range in self._ranges for bound in stored_range]
+        self.has_all_keys = self._bounds == [KEY_PREFIX, END_OF_KEYS]
         bounds = self._bounds or [KEY_PREFIX, KEY_PREFIX]
         self._prefix = _shared_prefix(bounds[0], bounds[-1])
 

@@ -117,6 +117,10 @@ class HistorySource:
             self._pause_at = self.cost + TURN_COST
             self.is_overdue = self._pause()
 
+    def finish(self, search: Search[_T]) -> _T:
+        """Return the result of a search that has no competitor."""
+        return self.race(search, search)
+
     def race(self, scan: Search[_T], chains: Search[_T]) -> _T:
         """Advance two searches in turns, and return the result of the first to finish."""
         lead = 0  # how much more than their share the chains have cost

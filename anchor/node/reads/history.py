@@ -123,13 +123,9 @@ class HistoryView:
             unread = since if request.descending else max(since, cursor.position[0] - 1)
             self._check(unread, oldest)
             self._check(until, 0)
-        with_values = request.with_values or not request.with_expiring
-        options = request.limit, with_values, request.descending, cursor and cursor.position
-        items, resume = read_changes(
-            source, ChangesQuery(request.key_ranges, since, until, *options)
-        )
-        if not request.with_expiring:
-            items = list(permanent_changes(items, with_values=request.with_values))
+        options = request.limit, request.with_values, request.descending, cursor and cursor.position
+        query = ChangesQuery(request.key_ranges, since, until, *options, request.with_expiring)
+        items, resume = read_changes(source, query)
         return HistoryPage(items, since, until, resume and Cursor(since, until, resume))
 
     def differences(self, request: HistoryRequest) -> HistoryPage[Difference]:

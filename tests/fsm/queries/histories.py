@@ -1,22 +1,34 @@
 """Builds histories with the real state machine, and reads all pages of a query."""
 
 from bisect import bisect_left
+from itertools import pairwise
 
 from anchor.fsm import (
     LIMITS_GRACE_SUFFIX,
+    CloseSession,
+    Compact,
+    DeleteRange,
+    Lifetime,
+    OpenSession,
+    Put,
     StateMachine,
+    Transaction,
+    Write,
     clock_suffix,
     encode_batch,
     encode_command,
     revisions_suffix,
+    session_id,
     wall_suffix,
 )
 from anchor.fsm.attribution import encode_author, encode_authors
 from anchor.fsm.queries import HistorySource, WindowCache
 from anchor.raft.entry import Entry, EntryKind
+from anchor.security.permissions import prefix_range, single_key_range
 from tests.fsm.stores import DictStore
 
 ALL = ((b"", None),)
+KEYS = [b"a", b"a\0", b"a/1", b"a/10", b"a/2", b"a\xff", b"a\xff\xff", b"b", b"b/1", b"k", b"\xff"]
 START_SECONDS = 1_772_357_400  # 2026-03-01T09:30:00Z
 
 
@@ -71,6 +83,44 @@ class History:
 
     def view(self):
         return CountingStore(dict(self.store.records))
+
+
+def random_command(rng, revision):
+    key, number = rng.choice(KEYS), rng.randint(1, 2)
+    value = rng.choice((b"", b"1", b"ka/1"))
+    lifetime = rng.choice((None, None, Lifetime(1000), Lifetime(session=session_id(number))))
+    puts = tuple(Put(each, value, lifetime) for each in rng.sample(KEYS, 5))
+    commands = {
+        OpenSession(rng.choice((1000, 9000)), 1 + rng.getrandbits(60), 10, number): 4,
+        Transaction(success=puts): 4,
+        Write(key, value, lifetime=lifetime): 8,
+        Write(key, None): 2,
+        CloseSession(number): 1,
+        Transaction(success=(DeleteRange(key, b"b/2"),)): 1,
+        Compact(max(0, revision - rng.randint(0, 40))): 0.3,
+    }
+    return rng.choices(list(commands), list(commands.values()))[0]
+
+
+def random_ranges(rng):
+    key = rng.choice(KEYS)
+    bounds = sorted(rng.sample([*KEYS, b"a/", b"a/1\0\0", b"c"], 4))
+    several = tuple(pairwise(bounds))[::2]
+    all_singly = tuple(single_key_range(each) for each in KEYS if each != b"a")
+    return rng.choice(
+        (ALL, (), (single_key_range(key),), (prefix_range(key),), several, all_singly)
+    )
+
+
+def run_one(position):
+    def race(_source, *searches):
+        try:
+            while True:
+                next(searches[position])
+        except StopIteration as stop:
+            return stop.value
+
+    return race
 
 
 def pages(read, store, query, pause=bool):

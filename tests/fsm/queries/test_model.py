@@ -1,24 +1,16 @@
 """Queries of random histories agree with the changes that a watch saw as they were made."""
 
 import random
-from itertools import pairwise
 
 import pytest
 
 from anchor.fsm import (
-    CloseSession,
     Compact,
-    DeleteRange,
-    Lifetime,
-    OpenSession,
-    Put,
     RevokedChanges,
-    Transaction,
     Write,
     decode_value,
     has_expired,
     no_history_suffix,
-    session_id,
 )
 from anchor.fsm.queries import (
     ChangesQuery,
@@ -29,44 +21,22 @@ from anchor.fsm.queries import (
     source,
     window,
 )
-from anchor.security.permissions import contains_key, prefix_range, single_key_range
+from anchor.security.permissions import contains_key
 from tests.fsm.purging import purging_all_sessions
-from tests.fsm.queries.histories import ALL, History, read_all
+from tests.fsm.queries.histories import (
+    KEYS,
+    History,
+    random_command,
+    random_ranges,
+    read_all,
+    run_one,
+)
 from tests.fsm.separation import misplaced_bodies
 from tests.fsm.stores import stamp_of
 from tests.scale import scaled
 from tests.seeds import FIRST_SEED
 
 pytestmark = pytest.mark.system
-
-KEYS = [b"a", b"a\0", b"a/1", b"a/10", b"a/2", b"a\xff", b"a\xff\xff", b"b", b"b/1", b"k", b"\xff"]
-
-
-def random_command(rng, revision):
-    key, number = rng.choice(KEYS), rng.randint(1, 2)
-    value = rng.choice((b"", b"1", b"ka/1"))
-    lifetime = rng.choice((None, None, Lifetime(1000), Lifetime(session=session_id(number))))
-    puts = tuple(Put(each, value, lifetime) for each in rng.sample(KEYS, 5))
-    commands = {
-        OpenSession(rng.choice((1000, 9000)), 1 + rng.getrandbits(60), 10, number): 4,
-        Transaction(success=puts): 4,
-        Write(key, value, lifetime=lifetime): 8,
-        Write(key, None): 2,
-        CloseSession(number): 1,
-        Transaction(success=(DeleteRange(key, b"b/2"),)): 1,
-        Compact(max(0, revision - rng.randint(0, 40))): 0.3,
-    }
-    return rng.choices(list(commands), list(commands.values()))[0]
-
-
-def random_ranges(rng):
-    key = rng.choice(KEYS)
-    bounds = sorted(rng.sample([*KEYS, b"a/", b"a/1\0\0", b"c"], 4))
-    several = tuple(pairwise(bounds))[::2]
-    all_singly = tuple(single_key_range(each) for each in KEYS if each != b"a")
-    return rng.choice(
-        (ALL, (), (single_key_range(key),), (prefix_range(key),), several, all_singly)
-    )
 
 
 def entry_of(stored):
@@ -146,17 +116,6 @@ def check_queries(rng, history, model):
     query = DifferencesQuery(query.key_ranges, old, new, query.limit)
     found = read_all(read_differences, store, query, pause)
     assert [(each.key, *map(entry_of, each[1:])) for each in found] == model.diff(query), query
-
-
-def run_one(position):
-    def race(_source, *searches):
-        try:
-            while True:
-                next(searches[position])
-        except StopIteration as stop:
-            return stop.value
-
-    return race
 
 
 @pytest.mark.parametrize("search", ["scan", "chains", "both"])

@@ -1,0 +1,121 @@
+"""Finds the changes that write or replace a permanent key, which has neither a TTL nor a lease.
+
+A search passes over the spans of the skip index (:mod:`anchor.fsm.mvcc.skip_index`), and reads the
+revisions between them in order. The history does not say what a put wrote, but the key's next
+change does. For a lock that follows soon, so even history without an index takes a single pass.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from anchor.fsm.encoding.records import HISTORY_PREFIX, expires
+from anchor.fsm.mvcc.records import history_key, last_revision_of
+from anchor.fsm.mvcc.skip_index import SPAN_PREFIX, Span, decode_span, span_key
+from anchor.fsm.queries.selection import next_changes
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from anchor.fsm.queries.selection import Selection
+    from anchor.fsm.queries.source import HistoryRecord, HistorySource
+    from anchor.fsm.queries.window import Position
+
+FIRST_PART_REVISIONS, MAX_PART_REVISIONS = 8, 2048
+"""The parts of a search double in length, because many searches end after a few revisions."""
+
+MAX_PENDING_PUTS = 500
+"""With more puts that await their key's next change, a search looks those changes up."""
+
+_CHANGE_COST = 5  # in the microseconds of ``HistorySource.charge``
+
+
+def is_permanent(record: bytes | None) -> bool:
+    """Return whether a key with this record exists and does not expire."""
+    return record is not None and not expires(record)
+
+
+def parts_to_search(source: HistorySource, span: Span, *, descending: bool) -> Iterator[Span]:
+    """Yield short parts of a span, which together have all its changes of permanent keys."""
+    (since, until), length = span, FIRST_PART_REVISIONS
+    while since < until:
+        revision = until if descending else since + 1
+        skipped = _next_skipped(source, revision)
+        if skipped.since < revision:
+            part, length = skipped, FIRST_PART_REVISIONS
+        else:
+            if descending:
+                part = _after_last_skipped(source, max(since, until - length), until)
+            else:
+                part = Span(since, min(until, since + length, skipped.since))
+            yield part
+            length = min(2 * length, MAX_PART_REVISIONS)
+        since, until = (since, part.since) if descending else (part.until, until)
+
+
+def _next_skipped(source: HistorySource, revision: int) -> Span:
+    """Return the first indexed span that reaches a revision, or an empty one at the very end."""
+    found = source.first(SPAN_PREFIX, span_key(revision))
+    if found is not None and (span := decode_span(found[1])).until >= revision:
+        return span
+    return Span(source.revision, source.revision)
+
+
+def _after_last_skipped(source: HistorySource, since: int, until: int) -> Span:
+    while (skipped := _next_skipped(source, since + 1)).until < until:
+        since = skipped.until
+    return Span(since, until)
+
+
+def permanent_positions(
+    source: HistorySource, selection: Selection, part: Span
+) -> Iterator[list[Position]]:
+    """Yield the changes of permanent keys in some revisions, a few at a time and in any order."""
+    puts: dict[bytes, int] = {}  # the revisions of those that may have written a permanent key
+    for record in _records(source, selection, part):
+        if record is None:
+            yield []
+            continue
+        for step in selection.changes_in(record, part.since + 1, part.until):
+            found = []
+            for revision, stored_key in step:
+                is_deletion, previous = record.change(stored_key, revision)
+                put_at = puts.pop(stored_key, None)
+                if is_permanent(previous):
+                    found += [(each, stored_key) for each in (put_at, revision) if each]
+                elif not is_deletion:
+                    puts[stored_key] = revision
+                source.charge(_CHANGE_COST)
+            yield found
+            if len(puts) > MAX_PENDING_PUTS:
+                yield from _permanent_puts(source, selection, puts, record.first)
+                puts = {}
+    if puts:
+        yield from _permanent_puts(source, selection, puts, part.until + 1)
+
+
+def _records(
+    source: HistorySource, selection: Selection, part: Span
+) -> Iterator[HistoryRecord | None]:
+    """Yield the records of some revisions, or None for those that are of no interest."""
+    items, last = source.iterate(HISTORY_PREFIX, history_key(part.since + 1)), part.since
+    while last < part.until and (item := next(items, None)):
+        key, stored = item
+        last = last_revision_of(key)
+        yield source.decode(key, stored) if selection.may_be_in(stored) else None
+
+
+def _permanent_puts(
+    source: HistorySource, selection: Selection, puts: dict[bytes, int], start: int
+) -> Iterator[list[Position]]:
+    """Look up what some puts wrote. No record lists their keys again before revision ``start``.
+
+    If a large session deleted a key meanwhile, it has no record then, so it counts as expiring.
+    """
+    later = next_changes(source, selection, puts, start)
+    for stored_key, revision in puts.items():
+        if stored_key in later:
+            written = source.change(stored_key, later[stored_key]).previous
+        else:
+            written = source.get(stored_key)
+        yield [(revision, stored_key)] if is_permanent(written) else []
