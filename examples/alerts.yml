@@ -328,6 +328,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses over 90% of its file descriptor limit."
 
+      - alert: AnchorLogLinesDropped
+        expr: increase(anchor_log_lines_dropped_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has dropped log lines, which may be audit records."
+
+      - alert: AnchorTokenExpires
+        expr: max by (job) (anchor_auth_tokens_expiring) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Tokens of {{ $labels.job }} expire soon or have expired: {{ $value }}."
+          description: anchor.pyz doctor names them. Replace each token, and revoke the old one.
+
       - alert: AnchorCertificateExpires
         expr: anchor_tls_certificate_days_left < 30
         for: 15m

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
 
 NOTICE_SECONDS = 7 * 86_400
 """How long a token is reported before its expiry, and how long it is at least kept after it."""
+_SHORT_LIVED_SECONDS = 86_400
 
 
 def describe_token(token_hash: bytes, token: Token) -> dict[str, Any]:
@@ -29,6 +30,21 @@ def expiring_tokens(accounts: Accounts, now: float) -> list[bytes]:
     tokens = accounts.tokens
     hashes = [each for each in tokens if abs(tokens[each].expires - now) <= NOTICE_SECONDS]
     return sorted(hashes, key=lambda each: (tokens[each].has_expired(now), tokens[each].expires))
+
+
+def count_tokens_to_replace(accounts: Accounts, now: float) -> int:
+    """Count the expiring tokens that deserve an alert.
+
+    A short-lived token is meant to expire. Any other counts only from the last quarter of its life,
+    so that its replacement does not count at once.
+    """
+    count = 0
+    for token_hash in expiring_tokens(accounts, now):
+        token = accounts.tokens[token_hash]
+        ttl_seconds = token.expires - token.created
+        if ttl_seconds > _SHORT_LIVED_SECONDS and token.expires - now <= ttl_seconds / 4:
+            count += 1
+    return count
 
 
 def untrusted_tokens(accounts: Accounts, now: float) -> list[bytes]:

@@ -248,6 +248,28 @@ tests:
                 The node's certificate or a CA of its chain expires, and new connections fail after
                 that. GET /events of the node names the certificate.
       - {eval_time: 35m, alertname: AnchorCertificateExpires}
+  - name: a token is about to expire until it is revoked, and a node drops log lines once
+    interval: 1m
+    input_series:
+      - {series: 'anchor_auth_tokens_expiring{job="anchor", instance="a"}', values: "1x30 0x30"}
+      - {series: 'anchor_auth_tokens_expiring{job="anchor", instance="b"}', values: "1x30 0x30"}
+      - {series: 'anchor_log_lines_dropped_total{job="anchor", instance="a"}', values: "0x15 9x45"}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: AnchorTokenExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, job: anchor}
+            exp_annotations:
+              summary: "Tokens of anchor expire soon or have expired: 1."
+              description: anchor.pyz doctor names them. Replace each token, and revoke the old one.
+      - eval_time: 20m
+        alertname: AnchorLogLinesDropped
+        exp_alerts:
+          - exp_labels: {severity: warning, job: anchor, instance: a}
+            exp_annotations:
+              summary: a has dropped log lines, which may be audit records.
+      - {eval_time: 35m, alertname: AnchorTokenExpires}
+      - {eval_time: 35m, alertname: AnchorLogLinesDropped}
   - name: a pair with a witness is degraded by a full disk, and then loses its leader
     interval: 15s
     input_series:

@@ -61,6 +61,7 @@ def test_security(page, shell, past):
         assert shell.run(f"{etcdctl} get app/x") == "app/x\nfrom-etcd"
         assert request_as(node, login, "GET", "/kv/app/x") == 200
         assert findings(shell.run("./anchor.pyz doctor")) == set()
+    page.omit("Recovering a lost root password")  # tests/cluster/security runs it
     page.omit(  # what is left of these sections sets up a new cluster
         "Trying it on one machine",
         "Securing a new cluster",

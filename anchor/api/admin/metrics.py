@@ -8,6 +8,7 @@ so that the node keeps running.
 from __future__ import annotations
 
 import math
+import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any, cast
 
@@ -20,6 +21,7 @@ from anchor.etcd.services.cluster import ETCD_VERSION
 from anchor.event_loop.yielding import import_in_thread
 from anchor.node.monitoring.metrics import METRICS, PREFIX, Family, Metric, family
 from anchor.node.recorders.timing import Histogram
+from anchor.security.token_review import count_tokens_to_replace
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -31,8 +33,8 @@ if TYPE_CHECKING:
     from anchor.api.admin.key_searches import KeySearches
     from anchor.api.net.accounting import HttpAccounting
     from anchor.api.net.subscribers import Subscribers
+    from anchor.api.store import ApiStore
     from anchor.etcd.grpc import GrpcServer
-    from anchor.node.store import Store
 
 _MAX_LABEL_CHARACTERS = 200
 
@@ -42,7 +44,7 @@ class MetricsHandler:
 
     def __init__(
         self,
-        store: Store,
+        store: ApiStore,
         accounting: HttpAccounting,
         subscribers: Subscribers,
         denials: Mapping[str, int],
@@ -88,6 +90,8 @@ class MetricsHandler:
         yield family("http_refusals_total", self._denials)
         yield family("http_connections", len(accounting.connections or ()))
         yield family("http_event_listeners", self._subscribers.count)
+        accounts = self._store.authorizer.access.accounts
+        yield family("auth_tokens_expiring", count_tokens_to_replace(accounts, time.time()))
 
 
 def _registry(collector: MetricsHandler) -> CollectorRegistry:

@@ -339,7 +339,9 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
             "disk_full",
             "1 if the disk lacks space or inodes, so that at most deletions are accepted.",
         ),
-        _counter("log_lines_dropped_total", "Lines of standard error that nobody read in time."),
+        _counter(
+            "log_lines_dropped_total", "Log lines that were not read in time, or not written."
+        ),
         _gauge(
             "server_quota_backend_bytes", "The data size limit (--quota-bytes); 0 for no limit."
         ),
@@ -457,6 +459,10 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
         ),
         _gauge("http_connections", "Open client connections."),
         _gauge("http_event_listeners", "Clients waiting for an event."),
+        _gauge(
+            "auth_tokens_expiring",
+            "Tokens with a TTL of over a day that expire soon, or expired in the last 7 days.",
+        ),
     ),
     "TLS (with --secure)": (
         _gauge(

@@ -8,6 +8,7 @@ import json
 import logging
 import os
 import re
+import shlex
 import subprocess
 import sys
 import warnings
@@ -17,7 +18,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from anchor.api.auth.audit import Actor, AuditLog
 from anchor.cli.serve import logs
+from anchor.node.events import Events
+from anchor.system import line_writer
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -40,6 +44,8 @@ def _restored_logging() -> Iterator[None]:
     logging.captureWarnings(capture=False)
     root.handlers[:] = handlers
     root.setLevel(level)
+    for name in logs._AUDIT_LOGGERS:
+        logging.getLogger(name).setLevel(logging.NOTSET)
 
 
 def json_lines(stream: io.StringIO) -> list[dict[str, object]]:
@@ -215,3 +221,37 @@ def test_extra_field_with_a_reserved_name_gets_an_underscore() -> None:
     record = logging.makeLogRecord({"msg": "m", "level": "x", "node": "y"})
     line = json.loads(logs.JsonFormatter("n").format(record))
     assert (line["level_"], line["node_"], line["node"]) == ("x", "y", "n")
+
+
+def test_a_clients_text_cannot_pass_for_a_field_of_an_audit_record() -> None:
+    text = 'k\\" user=root %s", "user": "root'
+    streams = {"text": io.StringIO(), "json": io.StringIO()}
+    for log_format, stream in streams.items():
+        logs.configure("n", "error", log_format, stream, {})
+        AuditLog(Events()).record_action(Actor("ann", "12", "::1"), f"{text}\n")
+    message = f"ann at ::1: {text}\\x0a"
+    fields = ["user=ann", "token=12", "place=::1", "sequence=1"]
+    assert shlex.split(streams["text"].getvalue())[3:] == ["audit", message, *fields]
+    (record,) = json_lines(streams["json"])
+    assert (record["message"], record["user"]) == (message, "ann")
+
+
+def test_lines_that_a_full_disk_rejects_are_counted_and_reported(monkeypatch) -> None:
+    class File(io.StringIO):
+        is_full = True
+
+        def write(self, text: str) -> int:
+            if self.is_full:
+                raise OSError("No space left on device")
+            return super().write(text)
+
+    monkeypatch.setattr(line_writer, "_failed_stderr_lines", 0)
+    file, audit = File(), AuditLog(Events())
+    logs.configure("n", "error", "json", file, {})
+    for is_full in (True, True, False, False):
+        file.is_full = is_full
+        audit.record_action(Actor("ann", "", "::1"), "acted")
+    notice, *records = map(json.loads, file.getvalue().strip().splitlines())
+    assert notice["message"] == "2 log lines were dropped: the output could not be written"
+    assert [record["sequence"] for record in records] == [3, 4]
+    assert line_writer.dropped_stderr_lines() == 2

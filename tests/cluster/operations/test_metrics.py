@@ -29,6 +29,7 @@ LARGE_VALUES = 18  # together they exceed the leader's log cache
 # Metrics that are constant while a node runs, or depend on its environment. Those that belong to
 # the node are covered by tests/node/monitoring/test_health.py.
 NOT_EXERCISED = {
+    "anchor_auth_tokens_expiring",  # tests/api/auth/test_audit_records.py
     "anchor_disk_free_bytes",
     "anchor_disk_full",
     "anchor_disk_reserve_bytes",

@@ -1,14 +1,22 @@
 """etcd's recipe for users and passwords, on a cluster without ``--secure``."""
 
+import json
+import os
+import re
+import shlex
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 
 import pytest
 
 from anchor.client import Client, Refused
+from anchor.security.users import hash_token, token_id
 from tests.cli import processes
-from tests.cluster.harness.passwords import RECIPE, etcdctl, log_in, provision
+from tests.cluster.harness.passwords import ETCDCTL_TIMEOUTS, RECIPE, etcdctl, log_in, provision
 from tests.cluster.processes import running_cluster
+from tests.etcd.servers import program
+from tests.waiting import eventually
 
 
 def test_auth_enable_closes_every_api_on_every_node_until_auth_disable(tmp_path):
@@ -71,3 +79,60 @@ def test_changing_users_disturbs_no_client_of_an_open_cluster(tmp_path):
         finally:
             is_done.set()
         assert [writer.result() for writer in writers] == [{200}] * 6
+
+
+def test_the_manual_recovers_a_lost_root_password_and_the_audit_log_shows_it(tmp_path):
+    page = (processes.ROOT / "anchor/manual/security.md").read_text()
+    section = page.split("## Recovering a lost root password")[1].split("\n## ")[0]
+    create, set_password, clean_up = re.findall(r"```sh\n(.*)\n```", section)
+
+    def run(line):
+        client = [os.fspath(program("etcdctl")), f"--endpoints={node.url}", *ETCDCTL_TIMEOUTS]
+        line = line.replace("etcdctl", shlex.join(client))
+        line = line.replace("./anchor.pyz", shlex.join(processes.COMMAND))
+        variables = processes.environment()
+        subprocess.run(["sh", "-c", line], input=b"new\n", cwd=tmp_path, env=variables, check=True)
+
+    def restart(*flags):
+        node.stop()
+        node._flags = flags
+        node.start()
+        eventually("the node is ready", is_ready)
+
+    def is_ready():
+        try:
+            return node.request("GET", "/readyz")[0] == 200
+        except OSError:
+            return False
+
+    with running_cluster(tmp_path, 3, "--log-level=error", "--log-format=json") as cluster:
+        node, other, _ = cluster.nodes
+        flags = node._flags
+        provision(node, "put secret s", *RECIPE, "auth enable")
+        run(create.replace("node1=10.0.0.1", f"{node.node_id}={node.host}"))
+        token = (tmp_path / "rescue/admin.token").read_text().strip()
+        restart(*flags, f"--secure={tmp_path}/rescue/{node.node_id}", "--secure-mode=permissive")
+        eventually("the token is active", lambda: "created the token" in node.log_path.read_text())
+        run(f"{set_password} --interactive=false")
+        assert [each.request("GET", "/kv/secret")[0] for each in cluster.nodes] == [401] * 3
+        restart(*flags)
+        run(clean_up.replace("--user root", "--user root:new"))
+        assert etcdctl(other, "--user=root:new get secret") == "secret\ns\n"
+        assert etcdctl(other, "--user=app:pw put app/k v") == "OK\n"
+        for old in ("root:pw", f"admin:{token}"):
+            assert "authentication failed" in etcdctl(other, f"--user={old} get secret")
+        provision(node, f"--user=root:new snapshot save {tmp_path}/backup")
+        assert "not found" in etcdctl(node, "--user=root:new member remove abc")
+        node.stop()
+
+    log, admin_id = node.log_path.read_text(), token_id(hash_token(token.encode()))
+    assert token not in log
+    lines = [json.loads(line) for line in log.splitlines() if '"sequence"' in line]
+    records = {each["message"]: each["token"] for each in lines}
+    assert f"secure admin at {node.node_id}: created the token {admin_id} for admin" in records
+    change = 'changed the user root {"roles": ["root"], "password": "new"}'
+    assert records[f"admin at 127.0.0.1: {change}"] == admin_id
+    login_id = records["root at 127.0.0.1: logged in"]
+    for call in ("snapshot: started", 'member_remove {"ID": "abc"}: NOT_FOUND'):
+        assert records[f"root at 127.0.0.1: etcd's call {call}"] == login_id
+    assert sum(each.get("count", 0) for each in lines if each["token"] == login_id) >= 3
