@@ -10,9 +10,9 @@ STATE = (
         "index-apart-from-data",
         "a batch's changes and the applied index are written separately (pitfall 16)",
         "fsm/machine.py",
-        "self._store.write({**changes, **self._sessions.changes(), **applied_record})",
+        "self._store.write({**changes, **self._sessions.changes(), **applied_records})",
         "self._store.write({**changes, **self._sessions.changes()})\n"
-        "        self._store.write(applied_record)",
+        "        self._store.write(applied_records)",
         Simulated(plans.CRASHING_LEADERS, "state machines differ"),
     ),
     Mutant(
