@@ -15,6 +15,8 @@ history records in order. Chains are fast for a few keys, and a scan for a short
 or for keys that change often. Which case applies is not known in advance, so both take turns until
 one has the answer (``HistorySource.race``). That costs a small multiple of the better one.
 
+A scan for permanent keys alone skips the revisions of locks (:mod:`anchor.fsm.queries.permanent`).
+
 Either way passes more changes than a page holds. The nearest are kept for the following pages
 (:class:`WindowCache`), so that paging does not repeat the search each time.
 """
