@@ -10,7 +10,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.fsm.encoding.records import HISTORY_PREFIX
-from anchor.fsm.mvcc.records import decode_changes, history_key, last_revision_of, revoked_session
+from anchor.fsm.mvcc.records import (
+    decode_changes,
+    history_key,
+    last_revision_of,
+    revoked_session,
+    single_change,
+)
 from anchor.fsm.mvcc.revocations import attached_keys
 from anchor.fsm.mvcc.weighted_keys import WeightedKeys
 
@@ -31,6 +37,8 @@ _KEY_OVERHEAD_BYTES = 160  # of the Python objects
 class ChangedKeys:
     """The stored keys with ``prefix`` that changed after ``revision``, up to ``read_to``.
 
+    A key that was created and deleted again is dropped, so that past locks take no memory.
+
     The keys of large sessions that have ended are not listed, as they may not fit in memory.
     ``revoked`` has the ID and the final revision of each such session with keys in the prefix.
     """
@@ -50,17 +58,25 @@ class ChangedKeys:
         """Read more of the history. Return whether it has reached the end of the store's."""
         read_changes = read_bytes = 0
         for key, record in store.iterate(HISTORY_PREFIX, history_key(self.read_to + 1)):
-            if session := revoked_session(record):
+            last = last_revision_of(key)
+            if single := single_change(record):
+                stored_key, weight = single
+                if stored_key.startswith(self.prefix):
+                    self._add(stored_key, last, weight)
+                read_changes += 1
+            elif session := revoked_session(record):
                 if next(attached_keys(store, session, self.prefix), None) is not None:
-                    self.revoked.append((session, last_revision_of(key)))
-                self.read_to = last_revision_of(key)
+                    self.revoked.append((session, last))
+                self.read_to = last
                 return False  # A view supports only one iteration at a time.
-            changes = decode_changes(record, with_previous=False)
-            for revision, stored_key, is_deletion, previous in changes:
-                if revision > self.revision and stored_key.startswith(self.prefix):
-                    self._add(stored_key, revision, is_deletion - (previous is None))
-            self.read_to = last_revision_of(key)
-            read_changes, read_bytes = read_changes + len(changes), read_bytes + len(record)
+            else:
+                changes = decode_changes(record, with_previous=False)
+                for revision, stored_key, is_deletion, previous in changes:
+                    if revision > self.revision and stored_key.startswith(self.prefix):
+                        self._add(stored_key, revision, is_deletion - (previous is None))
+                read_changes += len(changes)
+            self.read_to = last
+            read_bytes += len(record)
             if read_changes >= STEP_CHANGES or read_bytes >= STEP_BYTES:
                 return False
         return True
@@ -70,6 +86,10 @@ class ChangedKeys:
             self.first_changes[stored_key] = -revision if weight < 0 else revision
             self._keys.put(stored_key, weight)
             self.size_bytes += len(stored_key) + _KEY_OVERHEAD_BYTES
+        elif weight > 0 and self.first_changes[stored_key] < 0:
+            del self.first_changes[stored_key]
+            self._keys.remove(stored_key)
+            self.size_bytes -= len(stored_key) + _KEY_OVERHEAD_BYTES
         elif weight:
             self._keys.add_to_floor(stored_key, weight)
 

@@ -291,11 +291,16 @@ class KeysAtRevision:
             if pending is not None and pending[ITEM_KEY] == key:
                 yield from self._old_item(*pending)
                 pending = next(changed, None)
-            else:
+            elif self._changed.read_to <= self._newest or self._is_old(record):
                 yield key, record
+            else:  # Another reader has seen the deletion of this new key, and dropped it.
+                self._on_change(key)
         while pending is not None:
             yield from self._old_item(*pending)
             pending = next(changed, None)
+
+    def _is_old(self, record: bytes) -> bool:
+        return mod_revision_of(record) <= self._changed.revision
 
     def _changed_keys(self, prefix: bytes, start: bytes) -> Iterator[tuple[bytes, int]]:
         """Yield the changed keys in order, with the revisions of their first later changes."""
@@ -313,7 +318,7 @@ class KeysAtRevision:
     def _listed_keys(self, prefix: bytes, start: bytes) -> Iterator[tuple[bytes, int]]:
         first_changes = self._changed.first_changes
         for stored_key in self._changed.keys(prefix, start):
-            if (revision := abs(first_changes[stored_key])) <= self._newest:
+            if 0 < (revision := abs(first_changes.get(stored_key, 0))) <= self._newest:
                 yield stored_key, revision
             else:
                 self._on_change(stored_key)
@@ -323,7 +328,7 @@ class KeysAtRevision:
         is_new = self._changed.first_changes.get(stored_key) == -revision
         history = self._history
         record = None if is_new else history.previous(history.change(stored_key, revision))
-        if record is not None:
+        if record is not None and self._is_old(record):
             yield stored_key, record
 
 

@@ -228,6 +228,21 @@ def decode_changes(record: bytes, *, with_previous: bool = True) -> list[StoredC
     return changes
 
 
+def single_change(record: bytes) -> tuple[bytes, int] | None:
+    """Return the stored key of a record's only change, or None if it has not exactly one.
+
+    The key comes with its net deletions: 1, or 0 for an update, or -1 for a creation. Locks write
+    such records, and ``tests.benchmarks.history --locks`` measures a pass over them.
+    """
+    keys_at = _HEADER_OF_ONE.size
+    if len(record) < keys_at:
+        return None
+    number, _, _, _, count, key_bytes, previous_bytes, offset = _HEADER_OF_ONE.unpack_from(record)
+    if count != 1 or not FORMAT <= number <= _STAMPED_REFERRING:
+        return None
+    return record[keys_at : keys_at + key_bytes], offset % 2 - (not previous_bytes)
+
+
 def decode_previous(stored: bytes) -> bytes:
     """Return a previous record, given its bytes in a history record."""
     return decode_stub(stored) if stored and stored[0] == STUB_FORMAT else stored

@@ -2,20 +2,24 @@
 
 A search finds the keys that changed between the two. Those that were changed back are then dropped.
 The positions of keys all have revision 0, so that they sort by key.
+
+A scan has no result until it has read all changes, so the chains end a page whose time is up. That
+advances the query on any node. The node that has the unfinished scan resumes it for the next page,
+and gives it the larger share of the time, so that a query takes little more than one pass.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.fsm.encoding.records import HISTORY_PREFIX, KEY_PREFIX, decode_value
-from anchor.fsm.mvcc.records import history_key, last_revision_of, revoked_session
+from anchor.fsm.encoding.records import HISTORY_PREFIX, KEY_PREFIX, decode_value, unpack_header
+from anchor.fsm.mvcc.records import history_key, last_revision_of, revoked_session, single_change
 from anchor.fsm.queries import window as windows
 from anchor.fsm.queries.selection import Selection, next_changes, record_before
-from anchor.fsm.queries.window import Page, Window, following, in_batches
+from anchor.fsm.queries.window import DiffScan, Page, Window, following, in_batches
 
 if TYPE_CHECKING:
-    from anchor.fsm.queries.source import HistorySource, Search
+    from anchor.fsm.queries.source import HistoryRecord, HistorySource, Search
     from anchor.fsm.queries.window import Position
     from anchor.fsm.transaction import KeyRange
 
@@ -57,7 +61,7 @@ def read_differences(source: HistorySource, query: DifferencesQuery) -> Page[Dif
             for stored_key in keys:
                 if len(differences) == query.limit or size_bytes >= windows.PAGE_BYTES:
                     return Page(differences, (0, stored_key))
-                old = record_before(source, stored_key, after_old[stored_key])
+                old = record_before(source, stored_key, after_old.get(stored_key))
                 new = record_before(source, stored_key, after_new.get(stored_key))
                 if _content(old) != _content(new):
                     differences.append(Difference(stored_key[len(KEY_PREFIX) :], old, new))
@@ -80,18 +84,21 @@ def _find_positions(
 ) -> Page[Position]:
     low, identity = query.position or _START, query[:3]
     page = source.windows.take(identity, low, _END, query.limit)
-    if page is None:
-        max_bytes = 0 if query.position is None else windows.WINDOW_BYTES
-        followed, scanned = (
-            Window(low, _END, query.limit + 1, max_bytes, descending=False) for _ in range(2)
+    while page is None:  # The window of a resumed scan may shrink until it ends before ``low``.
+        scan = source.windows.resume(identity, low) or DiffScan(
+            Window(low, _END, query.limit + 1, windows.WINDOW_BYTES, descending=False), query.old
         )
-        window = source.race(
-            _scan(source, selection, query, scanned), _follow(source, selection, query, followed)
-        )
+        followed = Window(low, _END, query.limit + 1, 0, descending=False)
+        scanning = _scan(source, selection, query, scan)
+        chains = _follow(source, selection, query, followed)
+        window = source.race(*((chains, scanning) if scan.is_preferred else (scanning, chains)))
         page = window.take(low, _END, query.limit)
-        if len(window.positions) > query.limit + 1:
+        if window is followed and followed.high < _END:
+            scan.is_preferred = not followed.has_enough
+            source.windows.suspend(identity, scan)
+        elif scan.is_preferred or len(window.positions) > query.limit + 1:
             source.windows.add(identity, window)
-    return page or Page([], None)
+    return page
 
 
 def _follow(
@@ -100,10 +107,10 @@ def _follow(
     """Fill the window from the keys in order, until it has a page or the time is up."""
     for stored_key, last_change in selection.last_changes(source, window.low[1]):
         revision = last_change
-        while revision > query.new:
+        while revision > query.new and not source.is_overdue:
             revision = source.change_before(stored_key, revision)
             yield
-        if revision > query.old:
+        if revision > query.old and not _came_and_went(source, query, stored_key, revision):
             window.add((0, stored_key))
         if window.has_enough or source.is_overdue:
             window.end_at(following((0, stored_key)))
@@ -113,25 +120,54 @@ def _follow(
     return window
 
 
+def _came_and_went(
+    source: HistorySource, query: DifferencesQuery, stored_key: bytes, revision: int
+) -> bool:
+    """Return whether a change deletes a key whose first change in the query has created it."""
+    is_deletion, previous, _ = source.change(stored_key, revision)
+    if not is_deletion or revision > query.new:
+        return False
+    _, _, _, created_at, _ = unpack_header(previous or b"")
+    return created_at > query.old and source.change_before(stored_key, created_at) <= query.old
+
+
 def _scan(
-    source: HistorySource, selection: Selection, query: DifferencesQuery, window: Window
+    source: HistorySource, selection: Selection, query: DifferencesQuery, scan: DiffScan
 ) -> Search[Window]:
-    """Fill the window from all history records between the two revisions."""
-    for key, stored in source.iterate(HISTORY_PREFIX, history_key(query.old + 1)):
+    """Complete the scan with the remaining history records between the two revisions."""
+    new = query.new
+    for key, stored in source.iterate(HISTORY_PREFIX, history_key(scan.read_to + 1)):
         last = last_revision_of(key)
-        if (session := revoked_session(stored)) and last <= query.new:
-            for stored_key in selection.attached_to(source, session, window.low[1]):
-                if (0, stored_key) >= window.high:
+        if last <= new and (single := single_change(stored)):
+            if single[0] in selection:
+                scan.add(*single)
+        elif last <= new and (session := revoked_session(stored)):
+            for stored_key in selection.attached_to(source, session, scan.window.low[1]):
+                if (0, stored_key) >= scan.window.high:
                     break
-                window.add((0, stored_key))
+                scan.add(stored_key, 1)
                 yield
         elif selection.may_be_in(stored):
-            for step in selection.changes_in(source.decode(key, stored), query.old + 1, query.new):
-                for _, stored_key in step:
-                    window.add((0, stored_key))
-                source.charge(len(step))
-                yield
-        if last >= query.new:
+            yield from _scan_record(source, selection, query, scan, source.decode(key, stored))
+        scan.read_to = last
+        if last >= new:
             break
         yield
-    return window
+    yield from scan.finish()
+    return scan.window
+
+
+def _scan_record(
+    source: HistorySource,
+    selection: Selection,
+    query: DifferencesQuery,
+    scan: DiffScan,
+    record: HistoryRecord,
+) -> Search[None]:
+    for step in selection.changes_in(record, query.old + 1, query.new):
+        for revision, stored_key in step:
+            if scan.window.low <= (0, stored_key) < scan.window.high:
+                is_deletion, previous = record.change(stored_key, revision)
+                scan.add(stored_key, is_deletion - (previous is None))
+                source.charge(_KEY_COST // 2)
+        yield

@@ -46,6 +46,9 @@ class Selection:
         bounds = self._bounds or [KEY_PREFIX, KEY_PREFIX]
         self._prefix = _shared_prefix(bounds[0], bounds[-1])
 
+    def __contains__(self, stored_key: bytes) -> bool:
+        return bisect_right(self._bounds, stored_key) % 2 == 1
+
     def may_be_in(self, record: bytes) -> bool:
         """Return False if a history record certainly lists none of the keys."""
         return len(record) > _MAX_SEARCHED_BYTES or self._prefix in record

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import OrderedDict
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeAlias, TypeVar
 
 if TYPE_CHECKING:
@@ -91,11 +92,51 @@ class Window:
         return Page(taken, resume)
 
 
+class DiffScan:
+    """Collects the keys that may differ after the changes up to revision ``read_to``.
+
+    A new key waits outside the window, and is dropped if it is deleted again. The changes after
+    ``read_to`` may be added twice, so a scan can be interrupted anywhere.
+    """
+
+    def __init__(self, window: Window, read_to: int) -> None:
+        self.window, self.read_to = window, read_to
+        self.is_preferred = False  # over following the chains
+        self._created: OrderedDict[bytes, None] = OrderedDict()
+        self._free_bytes = WINDOW_BYTES
+
+    def add(self, stored_key: bytes, net_deletions: int) -> None:
+        """Add a deletion (1), an update (0) or a creation (-1)."""
+        if stored_key in self._created:
+            if net_deletions > 0:
+                del self._created[stored_key]
+                self._free_bytes += _POSITION_BYTES + len(stored_key)
+        elif net_deletions >= 0:
+            self.window.add((0, stored_key))
+        else:
+            self._created[stored_key] = None
+            self._free_bytes -= _POSITION_BYTES + len(stored_key)
+            while self._free_bytes < 0:
+                self._admit_oldest()
+
+    def finish(self) -> Iterator[None]:
+        """Move the remaining new keys into the window, yielding after each."""
+        while self._created:
+            self._admit_oldest()
+            yield
+
+    def _admit_oldest(self) -> None:
+        stored_key, _ = self._created.popitem(last=False)
+        self._free_bytes += _POSITION_BYTES + len(stored_key)
+        self.window.add((0, stored_key))
+
+
 class WindowCache:
     """The latest windows with more than one page. The history is immutable, so they stay valid."""
 
     def __init__(self) -> None:
         self._windows: list[tuple[Hashable, Window]] = []
+        self._scans: dict[Hashable, DiffScan] = {}
         self._was_used = False
 
     def take(
@@ -112,10 +153,21 @@ class WindowCache:
         """Keep a window in place of the one that was added first."""
         self._windows = [(query, window), *self._windows[: MAX_CACHED_WINDOWS - 1]]
 
+    def suspend(self, query: Hashable, scan: DiffScan) -> None:
+        """Keep an unfinished scan for the query's next page."""
+        self._scans[query] = scan
+        if len(self._scans) > MAX_CACHED_WINDOWS:
+            del self._scans[next(iter(self._scans))]
+
+    def resume(self, query: Hashable, low: Position) -> DiffScan | None:
+        """Remove and return the query's unfinished scan, if its window includes ``low``."""
+        scan = self._scans.pop(query, None)
+        return scan if scan and scan.window.low <= low < scan.window.high else None
+
     def discard_unused(self) -> None:
         """Free the windows unless the cache was used since the last call."""
         if not self._was_used:
-            self._windows = []
+            self._windows, self._scans = [], {}
         self._was_used = False
 
 
