@@ -14,7 +14,7 @@ from __future__ import annotations
 import json
 import logging
 import re
-from collections import Counter
+from collections import Counter, OrderedDict
 from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias
 
 import gevent
@@ -34,10 +34,11 @@ SUMMARY_INTERVAL_SECONDS = 60.0
 MAX_DENIAL_GROUPS = 32
 """Distinct denial groups per interval. Further denials are grouped as "others"."""
 MAX_REPEAT_BYTES = 4 << 20
-"""The memory for counting logins and reads. When it is full, the counts are written early."""
+"""The memory for counting logins and reads. When it is full, the oldest count is written early."""
 PART_CHARACTERS = 3000
 """A longer message takes several lines, because journald breaks a line at 48 KiB."""
 _REPEAT_OVERHEAD_BYTES = 400
+_BATCH_GROUPS, _BATCH_PAUSE_SECONDS = 20, 0.005
 _MAX_DENIAL_CHARACTERS = 300
 _CONTROL_CHARACTERS = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 _TOKEN = re.compile(rf"({TOKEN_PREFIX})[\w-]{{32,}}|(login_[^\s:]{{1,800}}:)[0-9a-f]{{32,}}")
@@ -86,7 +87,7 @@ class AuditLog:
         self._events = events
         self._call_later = call_later
         self._suppressed: dict[_DenialGroup, int] = {}  # denials not logged yet, by group
-        self._repeats: dict[tuple[_Kind, Actor, str], int] = {}  # likewise, logins and reads
+        self._repeats: OrderedDict[tuple[_Kind, Actor, str], int] = OrderedDict()  # likewise
         self._repeat_bytes = 0
         self._has_timer = False
         self._sequence = 0
@@ -132,8 +133,13 @@ class AuditLog:
         self.record_denial("wrong_password", "to log in", user)
 
     def flush(self) -> None:
-        """Write all pending counts. An active group of denials stays suppressed."""
-        self._flush_repeats()
+        """Write all pending counts, because the node is stopping."""
+        self._summarize_denials()
+        while self._repeats:
+            self._close_oldest_group()
+
+    def _summarize_denials(self) -> None:
+        """Log the suppressed counts. A group that is still active stays suppressed for a minute."""
         self._suppressed, suppressed = {}, self._suppressed
         for group, count in suppressed.items():
             if count:
@@ -145,18 +151,25 @@ class AuditLog:
         if group in self._repeats:
             self._repeats[group] += 1
             return
-        if self._repeat_bytes >= MAX_REPEAT_BYTES:
-            self._flush_repeats()
+        while self._repeat_bytes >= MAX_REPEAT_BYTES:
+            self._close_oldest_group()
         self._repeats[group] = 0
         self._repeat_bytes += len(action) + _REPEAT_OVERHEAD_BYTES
         self._start_timer()
         self._write(kind, actor, action, count=1)
 
-    def _flush_repeats(self) -> None:
-        repeats, self._repeats, self._repeat_bytes = self._repeats, {}, 0
-        for (kind, actor, action), count in repeats.items():
-            if count:
-                self._write(kind, actor, f"{action}: {count} more in the last minute", count=count)
+    def _close_oldest_group(self) -> None:
+        (kind, actor, action), count = self._repeats.popitem(last=False)
+        self._repeat_bytes -= len(action) + _REPEAT_OVERHEAD_BYTES
+        if count:
+            self._write(kind, actor, f"{action}: {count} more in the last minute", count=count)
+
+    def _summarize_repeats(self, groups: int) -> None:
+        """Close this many groups in batches, because thousands of lines would stall the node."""
+        for _ in range(min(groups, _BATCH_GROUPS, len(self._repeats))):
+            self._close_oldest_group()
+        if groups > _BATCH_GROUPS:
+            self._call_later(_BATCH_PAUSE_SECONDS, self._summarize_repeats, groups - _BATCH_GROUPS)
 
     def _start_timer(self) -> None:
         if not self._has_timer:
@@ -165,7 +178,8 @@ class AuditLog:
 
     def _log_summary(self) -> None:
         self._has_timer = False
-        self.flush()
+        self._summarize_denials()
+        self._summarize_repeats(len(self._repeats))
         if self._suppressed:
             self._start_timer()
 

@@ -13,9 +13,8 @@ from anchor.security.access_policy import AUDITED_REQUIREMENTS, CALL_REQUIREMENT
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from google.protobuf.message import Message
-
     from anchor.api.auth.authorizer import Authorizer
+    from anchor.etcd.gateway import AnyMessage
     from anchor.etcd.service import EtcdService
 
 _MEMBER_IDS = frozenset({"ID", "targetID"})
@@ -39,7 +38,7 @@ def _call_streaming(
 
 
 def _call_unary(
-    authorizer: Authorizer, name: str, method: Callable[..., object], request: Message
+    authorizer: Authorizer, name: str, method: Callable[..., object], request: AnyMessage
 ) -> object:
     if authorizer.access.is_open:
         return method(request)
@@ -55,7 +54,7 @@ def _call_unary(
     return response
 
 
-def _arguments(request: Message) -> dict[str, object]:
+def _arguments(request: AnyMessage) -> dict[str, object]:
     """Return the fields that are set, without passwords. Member IDs look as in etcdctl."""
     arguments: dict[str, object] = {}
     for field, value in request.ListFields():

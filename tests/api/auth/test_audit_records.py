@@ -112,6 +112,18 @@ def test_reads_beyond_the_memory_limit_are_all_counted_and_are_no_events(records
     assert (sum(each.count for each in records()), timers, events.after(0)) == (300, [], [])
 
 
+def test_the_counts_of_many_keys_are_written_in_small_batches(records):
+    timers = []
+    log = audit.AuditLog(Events(), lambda _seconds, *call: timers.append(call))
+    for number in range(220):
+        log.record_read(f"the key {number // 2}")
+    for function, *arguments in timers:
+        before = len(records())
+        function(*arguments)
+        assert len(records()) - before <= 20
+    assert len(records()) == 220
+
+
 @pytest.mark.parametrize(
     ("ttl_days", "days_left", "count"),
     [(90, 8, 0), (90, 6, 1), (90, -1, 1), (90, -8, 0), (7, 6, 0), (7, 1, 1), (1, 0.1, 0)],
