@@ -56,7 +56,11 @@ def carry_out(  # noqa: PLR0913 - the parts of a command
         return _fail_with_conflicts(checker, wording, _UNCHANGED, lists_all=request.is_dry_run)
     print(wording.heading)
     listed = MAX_PREVIEWED_KEYS if needs_confirmation else 0
-    totals = print_preview(plan, len(plan) if request.is_dry_run else listed)
+    # Values may be secrets, and the output of an unattended command is usually logged.
+    is_attended = "--yes" not in request.switches and sys.stdin is not None and sys.stdin.isatty()
+    totals = print_preview(
+        plan, len(plan) if request.is_dry_run else listed, with_values=is_attended
+    )
     sys.stdout.flush()
     if not totals.keys:
         print(f"Nothing to {request.subcommand}.")
@@ -142,7 +146,7 @@ def show_origin(change: HistoryChange) -> str:
     return printable(f" ({local_time}{author}{message})")
 
 
-def print_preview(plan: Plan, max_listed: int) -> Totals:
+def print_preview(plan: Plan, max_listed: int, *, with_values: bool) -> Totals:
     """List the first pending steps, and summarize all."""
     actions: Counter[str] = Counter()
     count = size_bytes = transactions = 0
@@ -152,7 +156,8 @@ def print_preview(plan: Plan, max_listed: int) -> Totals:
             actions[step.action] += 1
             count, size_bytes = count + 1, size_bytes + step.size_bytes
             if count <= max_listed:
-                print(f"  {step.action}  {show_key(step.key)}  {step.description}")
+                values = f"  {step.description}" if with_values else ""
+                print(f"  {step.action}  {show_key(step.key)}{values}")
     if count > max_listed > 0:
         print(f"  and {count - max_listed} more; --dry-run lists all")
     if count:

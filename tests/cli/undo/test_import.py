@@ -211,3 +211,26 @@ def test_a_copy_skips_the_locks_of_an_export(anchor, client, app, tmp_path):
     (file := tmp_path / "export").write_text(etcd_export("old/k", "old/lock/1f", lease=31))
     assert anchor("import", file, "--strip-prefix", "old/", "--prefix", app).code == 0
     assert state(client, app) == {b"k": b"2"}
+
+
+@pytest.mark.parametrize(
+    ("switches", "has_terminal"),
+    [(["--yes"], False), (["--yes"], True), (["--dry-run"], False), ([], False)],
+)
+@pytest.mark.parametrize("subcommand", ["import", "undo", "revert"])
+def test_an_unattended_command_prints_keys_but_no_values(
+    anchor, client, app, tmp_path, subcommand, switches, has_terminal
+):
+    client.put(app + "password", "hunter1")
+    first = newest(client)
+    client.put(app + "extra", "hunter2")
+    client.put(app + "password", "hunter3")
+    (tmp_path / "password").write_text("hunter4")
+    words = {
+        "import": [tmp_path, "--prefix", app, "--prune"],
+        "undo": [f"{first + 1}-{newest(client)}"],
+        "revert": [app, "--to", first],
+    }[subcommand]
+    result = anchor(subcommand, *words, *switches, answer=(lambda: b"") if has_terminal else None)
+    assert {f"  update  {app}password", f"  delete  {app}extra"} <= set(result.out.splitlines())
+    assert "hunter" not in result.out + result.err

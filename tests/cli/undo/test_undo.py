@@ -72,15 +72,18 @@ def test_usage_error_says_what_to_write(words, advice):
 
 def test_inverse_is_one_new_revision_that_can_be_undone_too(anchor, client, app, mistake):
     after = state(client, app)
+    preview = anchor("undo", mistake, "--dry-run", answer=lambda: b"")
+    values = [line.split("  ")[-1] for line in preview.out.splitlines()[1:5]]
+    assert values == ["'off' -> 'on'", "'new'", "''", "(2 B, binary)"]
     result = anchor("undo", mistake, "--yes")
     heading, *lines = result.out.splitlines()
     assert heading.startswith(f"Undo revision {mistake} (20")
     assert heading.endswith(", by 127.0.0.1: Tidy\\x1b up)")
     assert lines == [
-        f"  update  {app}changed  'off' -> 'on'",
-        f"  delete  {app}created  'new'",
-        f"  create  {app}deleted  ''",
-        f"  create  {app}\\xff\\n  (2 B, binary)",
+        f"  update  {app}changed",
+        f"  delete  {app}created",
+        f"  create  {app}deleted",
+        f"  create  {app}\\xff\\n",
         "4 keys in one transaction: 2 to create, 1 to update, 1 to delete.",
         f"Changed 4 keys at revision {mistake + 1}.",
     ]
