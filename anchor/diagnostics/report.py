@@ -41,7 +41,7 @@ class Reporter:
         settings: Settings,
         credentials: Credentials | None,
         launch: Mapping[str, Any],
-        history: Callable[[], object],
+        history: Callable[[], Mapping[str, object]],
     ) -> None:
         self._history = history
         self._node = node
@@ -77,7 +77,7 @@ class Reporter:
             "is_permissive": settings.is_permissive,
             "is_auth_enabled": AUTH_ENABLED in node.state.access_records.access(),
             "alarms": sorted({alarm.kind for alarm in node.space.alarms}),
-            "history": self._history(),
+            **self._history(),
             "limits": [use._asdict() for use in node.limits.uses()],
             "overload": (overload := node.limits.overload()) and overload._asdict(),
             "rounding_client": node.limits.rounding_client(),

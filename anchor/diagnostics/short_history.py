@@ -1,4 +1,4 @@
-"""Finds out whether a size limit has cut the history short, and which key fills it.
+"""Finds out how far back the history reaches, and what fills one that a size limit cuts short.
 
 Writes keep no counters for this. Each history record has the total size of those before it, so a
 binary search finds the change at any byte offset. Evenly spaced offsets then sample the keys in
@@ -8,6 +8,7 @@ proportion to their bytes, with a bounded number of reads.
 from __future__ import annotations
 
 import random
+import re
 import time
 from collections import Counter
 from contextlib import closing
@@ -38,24 +39,38 @@ if TYPE_CHECKING:
 
 SAMPLES = 32
 SAMPLING_SECONDS = 1.0  # on a slow disk, fewer samples must do
-MIN_KEY_SHARE = 0.2  # a key with less is not the cause
+MIN_KEY_SHARE = 0.2  # a key or prefix with less is not the cause
 FULL_SHARE = 0.9  # of a limit, for the size and for the age
 
 # Records are removed whole, so a full history can be this far below its limit, or half of it.
 _LARGE_RECORD_BYTES = 4 << 20
 
+_SEGMENT = re.compile(rb"[/:]*[^/:]*[/:]?")
+_MAX_SEGMENTS = 16
 
-def describe_short_history(node: Node, deps: NodeDependencies) -> dict[str, object] | None:
+
+def describe_history(node: Node, deps: NodeDependencies) -> dict[str, object]:
+    """Return a report's fields about the history. Blocks the greenlet."""
+    seconds = _history_seconds(node)
+    return {
+        "history_reach": {"seconds": seconds, "is_complete": deps.machine.compacted == 1},
+        "history": None if seconds is None else _describe_short_history(node, deps, seconds),
+    }
+
+
+def _describe_short_history(
+    node: Node, deps: NodeDependencies, seconds: float
+) -> dict[str, object] | None:
     """Return the ``history`` field of a report, or None if the history is not cut short.
 
-    A history that a client has compacted is short on purpose. Blocks the greenlet.
+    A history that a client has compacted is short on purpose.
     """
     machine, limits = deps.machine, deps.history
     room_bytes = history_room_bytes(node.space)
     limit_bytes = min(limits.kept_bytes or room_bytes, room_bytes)
     size_bytes = machine.history_bytes()
     full_bytes = max(limit_bytes / 2, FULL_SHARE * limit_bytes - _LARGE_RECORD_BYTES)
-    if not machine.trimmed_history()[0]:
+    if not machine.trimmed_history()[0] or 1000 * seconds >= FULL_SHARE * limits.kept_ms:
         return None
     machine.flush()
     with closing(StateView(deps.directory.state, lambda _: yield_fairly())) as view:
@@ -64,21 +79,39 @@ def describe_short_history(node: Node, deps: NodeDependencies) -> dict[str, obje
         newest_bytes = len(_record_at(view, last)[1])
         if size_bytes + newest_bytes < full_bytes:
             return None
-        seconds = _history_seconds(node)
-        if seconds is None or 1000 * seconds >= FULL_SHARE * limits.kept_ms:
-            return None
         keys = _sample_keys(view, min(first, last), last)
-    key, count = max(keys.items(), key=lambda item: item[1], default=(b"", 0))
-    share = count / max(1, keys.total())
-    is_cause = share >= MIN_KEY_SHARE and key.startswith(KEY_PREFIX)
+    name, share = busiest_prefix(keys)
     return {
         "seconds": seconds,
         "wanted_seconds": limits.kept_ms / 1000,
         "limit_bytes": limit_bytes,
         "is_disk_low": limit_bytes != limits.kept_bytes,
-        "key": key.removeprefix(KEY_PREFIX).hex() if is_cause else None,
-        "share": share if is_cause else None,
+        # A prefix is in "key" too, because earlier releases hide only that field from a caller.
+        "key": name.hex() if name else None,
+        "is_prefix": name not in keys,
+        "share": share if name else None,
     }
+
+
+def busiest_prefix(keys: Counter[bytes]) -> tuple[bytes, float]:
+    """Return the prefix or key with the most samples and its share, or b"" if none stands out.
+
+    A prefix grows by one segment as long as it keeps more than half of its samples.
+    """
+    prefix, share = b"", 0.0
+    for _ in range(_MAX_SEGMENTS):
+        children: Counter[bytes] = Counter()
+        for key, count in keys.items():
+            if key and key.startswith(prefix) and (segment := _SEGMENT.match(key, len(prefix))):
+                children[key[: segment.end()]] += count
+        child, count = max(children.items(), key=lambda item: item[1], default=(b"", 0))
+        child_share = count / max(1, keys.total())
+        if child_share < MIN_KEY_SHARE or child_share <= share / 2:
+            break
+        prefix, share = child, child_share
+        if not prefix.endswith((b"/", b":")):
+            break
+    return prefix, share
 
 
 def hide_unreadable_key(history: dict[str, Any] | None, may_read: Callable[[bytes], bool]) -> None:
@@ -99,7 +132,7 @@ def _history_seconds(node: Node) -> float | None:
 
 
 def _sample_keys(view: StateView, first: int, last: int) -> Counter[bytes]:
-    """Count the stored keys at evenly spaced bytes of these revisions' records."""
+    """Count the keys at evenly spaced bytes of these revisions' records. Unknown ones are b""."""
     keys: Counter[bytes] = Counter()
     oldest, newest = _record_at(view, first)[1], _record_at(view, last)[1]
     if not oldest or not newest:
@@ -112,7 +145,8 @@ def _sample_keys(view: StateView, first: int, last: int) -> Counter[bytes]:
         record = _record_with(view, offset, first, last)
         changes = [] if revoked_session(record) else decode_changes(record)
         sizes = [len(each.stored_key) + len(each.previous or b"") for each in changes]
-        keys[random.choices(changes, sizes)[0].stored_key if changes else b""] += 1  # noqa: S311
+        stored_key = random.choices(changes, sizes)[0].stored_key if changes else b""  # noqa: S311
+        keys[stored_key[len(KEY_PREFIX) :] if stored_key.startswith(KEY_PREFIX) else b""] += 1
         if time.monotonic() > deadline and keys.total() >= SAMPLES // 4:
             break
     return keys

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from anchor.conventions.points import Point
 from anchor.diagnostics.report import TOPIC, Reporter
-from anchor.diagnostics.short_history import describe_short_history
+from anchor.diagnostics.short_history import describe_history
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NodeError
 
@@ -32,7 +32,7 @@ def register_topics(
     deps: NodeDependencies,
 ) -> None:
     """``launch`` tells ``doctor`` how the node was started: see :mod:`anchor.cli.parse.launch`."""
-    history = partial(describe_short_history, node, deps)
+    history = partial(describe_history, node, deps)
     reporter = Reporter(node, deps.transport, settings, credentials, launch, history)
     node.inspection.register(TOPIC, reporter)
     node.inspection.register("bench", lambda _: room(node.space, node.store, deps.history))

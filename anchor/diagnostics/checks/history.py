@@ -1,4 +1,4 @@
-"""Checks that the history reaches as far back as ``--history`` says, and the size of revisions."""
+"""Checks how far back the history reaches, and the size of revisions."""
 
 from __future__ import annotations
 
@@ -13,21 +13,23 @@ from anchor.diagnostics.findings import Finding, Fix, Result, passed
 if TYPE_CHECKING:
     from anchor.diagnostics.findings import Cluster
 
+_ENOUGH_SECONDS = 7 * 86_400
 _SHOWN_KEY_CHARACTERS = 200
 _MAX_HISTORY_MIB = 1 << 20  # the most that --history-bytes accepts
 
 
 def check_history(cluster: Cluster) -> list[Finding]:
-    """Warn if a size limit removes changes early, and name the key that fills the history."""
+    """Warn if a size limit cuts the history to under a week, and name the prefix that fills it."""
     # The leader's --history-bytes applies, but any member's disk can be the limit.
     short = {
         member_id: history
         for member_id in cluster.leader_last()
         if (history := cluster.documents[member_id].get("history"))
+        and history["seconds"] < _ENOUGH_SECONDS
         and (history["is_disk_low"] or cluster.leader_id in {member_id, None})
     }
     if not short:
-        return passed("no size limit cuts the history short")
+        return passed(_reach(cluster))
     member_id = min(short, key=lambda i: short[i]["limit_bytes"])
     history, deployment = short[member_id], deployment_of(cluster, member_id)
     limit = f"the free disk space of {member_id}" if history["is_disk_low"] else "--history-bytes"
@@ -67,11 +69,20 @@ def check_revisions(cluster: Cluster) -> list[Finding]:
     return problems or passed(summary)
 
 
+def _reach(cluster: Cluster) -> str:
+    reach = cluster.local.get("history_reach")
+    if not reach or reach["seconds"] is None:
+        return "the history has no change with a time yet"
+    summary = f"the history reaches back {format_duration(reach['seconds'])}"
+    return f"{summary}, to the cluster's first change" if reach["is_complete"] else summary
+
+
 def _cause(history: dict[str, Any]) -> str:
     if history["share"] is None:
         return ""
-    key = "a key that you may not read"
+    kind = "prefix" if history.get("is_prefix") else "key"
+    key = f"a {kind} that you may not read"
     if history["key"] is not None:
         text = bytes.fromhex(history["key"]).decode(errors="backslashreplace")
-        key = f"the key '{printable(text, _SHOWN_KEY_CHARACTERS)}'"
+        key = f"the {kind} '{printable(text, _SHOWN_KEY_CHARACTERS)}'"
     return f", and about {history['share']:.0%} of the history are changes of {key}"

@@ -26,7 +26,7 @@ def test_the_key_with_the_most_bytes_is_named(tmp_path, value_bytes, writes):
     with running_cluster(tmp_path, 1, LIMIT) as cluster:
         (node,) = cluster.nodes
         put(node, "hot", value_bytes)
-        wait_for(node, "history", "pass")
+        wait_for(node, "history", "pass", "to the cluster's first change")
         for _ in range(writes):
             for _ in range(3):
                 put(node, "frequent", 10)
@@ -47,23 +47,27 @@ def test_no_key_is_blamed_for_an_even_load_and_a_compaction_is_no_problem(tmp_pa
         assert "key" not in wait_for(node, "history", "warn")["message"]
         body = json.dumps({"revision": node.status()["revision"]})
         assert node.request("POST", "/compact", body)[0] == 200
-        wait_for(node, "history", "pass")
+        assert "first change" not in wait_for(node, "history", "pass", "reaches back")["message"]
 
 
-def test_only_a_caller_who_may_read_the_key_learns_it(tmp_path):
+@pytest.mark.parametrize(
+    ("key", "kind", "name"),
+    [("secret/hot", "key", "secret/hot"), ("secret/locks/{}", "prefix", "secret/locks/")],
+)
+def test_only_a_caller_who_may_read_the_key_learns_it(tmp_path, key, kind, name):
     create_pki(tmp_path / "pki", "node1", "node2")
     with running_secure_cluster(tmp_path / "pki", 2, LIMIT) as cluster:
         leader = cluster.leader()
         owner = new_token(leader, "owner", "secret/", sees_state=True)["token"]
         other = new_token(leader, "other", "public/", sees_state=True)["token"]
-        for _ in range(30):
-            put(leader, "secret/hot", 50_000)
+        for number in range(60):
+            put(leader, key.format(number // 2), 50_000)
         cluster.wait_until_caught_up()
         for node in cluster.nodes:
             node.token = owner
-            wait_for(node, "history", "warn", "the key 'secret/hot'")
+            wait_for(node, "history", "warn", f"the {kind} '{name}'")
             node.token = other
-            wait_for(node, "history", "warn", "a key that you may not read")
+            wait_for(node, "history", "warn", f"a {kind} that you may not read")
             body = node.request("GET", "/doctor?reports=true")[2].decode()
             assert "secret/" not in body
             assert b"secret/".hex() not in body
