@@ -25,7 +25,13 @@ from anchor.fsm.bodies import (
     encode_stub,
     is_large,
 )
-from anchor.fsm.encoding.records import APPLIED_KEY, CONFIGURATION_KEY, HISTORY_PREFIX, KEY_PREFIX
+from anchor.fsm.encoding.records import (
+    APPLIED_KEY,
+    CONFIGURATION_KEY,
+    HISTORY_PREFIX,
+    KEY_PREFIX,
+    TOMBSTONE_PREFIX,
+)
 from anchor.fsm.store import ChangesWithGaps
 from anchor.fsm.transaction import prefix_end
 from anchor.settings import SHARED_VALUES_PROTOCOL
@@ -59,7 +65,7 @@ class RocksState:
         self._cache = StateCache()
         self._rocks = rocks.open_state(path, self._cache.cache, create=create, read_only=read_only)
         self._open_blob_files(read_only=read_only)
-        self._cache.resize(self.key_count())
+        self._cache.resize(self._records_to_cache())
         self._write_options = rocks.without_wal()
         self._write_lock = RLock()  # orders ``write`` and ``write_again``
         self._live_limit: tuple[int, int] | None = None  # live and written bytes before relocating
@@ -230,7 +236,7 @@ class RocksState:
         rocks.flush(self._rocks, self.path)
         self._flushed_bytes = written_bytes
         point("flush.after")
-        self._cache.resize(self.key_count())
+        self._cache.resize(self._records_to_cache())
 
     def checkpoint(self, path: Path, linker: TableLinker) -> None:
         """Create ``path`` as a hard-linked copy of all flushed data."""
@@ -291,6 +297,17 @@ class RocksState:
     def key_count(self) -> int:
         """Estimate the number of records, too high while keys are overwritten. Non-blocking."""
         return rocks.measure(self._rocks, "estimate-num-keys")
+
+    def _records_to_cache(self) -> int:
+        """Return ``key_count`` without the tables that hold nothing but history."""
+        records = total = self.key_count()
+        tables = self._rocks.live_files()
+        for table in tables:
+            if table["start_key"] >= TOMBSTONE_PREFIX and table["end_key"][:1] <= HISTORY_PREFIX:
+                # Like RocksDB, assume the average for a table whose statistics it has not loaded.
+                entries = table["num_entries"] or total // len(tables)
+                records -= entries - 2 * table["num_deletions"]
+        return min(records, total)
 
     def is_within(self, size_bytes: int) -> bool:
         """Return whether all records total at most ``size_bytes``. Blocks while it scans."""
@@ -394,7 +411,7 @@ class StateCache:
     The cache matters for small records, where a miss verifies and decompresses a whole block. A
     large record has its own block and is read almost as fast from the page cache, whose memory the
     kernel can reclaim. A few hundred large records would fill this cache, so their size does not
-    count.
+    count. Neither does the history, whose millions of records are rarely read twice.
     """
 
     def __init__(self) -> None:

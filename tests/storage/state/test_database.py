@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.fsm import StateMachine, Write
+from anchor.fsm.mvcc.records import history_key, tombstone_key
 from anchor.storage import CorruptionError, RocksState, StorageError, rocksdb_files
 from anchor.storage.state import database
 from anchor.system import cgroup_limits
@@ -184,6 +185,21 @@ def test_missing_state_is_not_created_by_opening(tmp_path: Path) -> None:
     with pytest.raises(StorageError):
         RocksState(tmp_path / "state")
     assert not (tmp_path / "state" / "CURRENT").exists()
+
+
+def test_cache_does_not_grow_with_the_history(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(database, "_MIN_BYTES", 1000)
+    monkeypatch.setattr(database, "_MEMORY_SHARE", 2**60)
+    state = RocksState(tmp_path / "state", create=True)
+    state.write({b"k%d" % number: b"" for number in range(100)})
+    state.flush()
+    for revision in range(500):
+        state.write({history_key(revision): b"", tombstone_key(b"klock", revision): b""})
+    state.flush()
+    assert _cache_capacity(state) == 12_800
+    state.close()
 
 
 def test_cache_capacity_follows_the_record_count_and_not_their_size(
