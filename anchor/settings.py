@@ -161,7 +161,7 @@ class Settings:
     snapshot_bytes: int = 64 << 20
     snapshot_rate: int = 0  # bytes per second; 0: no limit
     quota_bytes: int = 0
-    history_ms: int = 24 * 3_600_000
+    history_ms: int = 90 * 86_400_000
     history_bytes: int = 1 << 30
     watch_progress_ms: int = WATCH_PROGRESS_MS
     slow_threshold_ms: int = SLOW_THRESHOLD_MS  # 0: off

@@ -41,6 +41,12 @@ _PROTOCOLS_5_AND_6 = tuple(
     for request, paths in (_PLANS | _WITH_ALL_FLAGS).items()
     for path in paths
 )
+_LONGER_HISTORY = "The default history is 90 days, because locks displaced the changes of settings."
+_HISTORY = tuple(
+    Correction(request, _LONGER_HISTORY, f"/plan/{path}/history_ms")
+    for request, paths in (_PLANS | _WITH_ALL_FLAGS).items()
+    for path in paths
+)
 
 INTERFACE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "ada5cf3": tuple(
@@ -52,17 +58,11 @@ INTERFACE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         for request, paths in _PLANS.items()
         for path in paths
     ),
-    "48be48a": tuple(
-        Correction(request, reason, f"/plan/{path}/{setting}")
-        for setting, reason in (
-            ("stay_at_protocol", _UNPINNED),
-            ("history_ms", "The default history is 24 hours instead of 10 minutes."),
-        )
-        for request, paths in (_PLANS | _WITH_ALL_FLAGS).items()
-        for path in paths
-    ),
-    "bc17e58": _PROTOCOLS_5_AND_6,
-    "6a110e1": _PROTOCOLS_5_AND_6,
+    "48be48a": (*_PROTOCOLS_5_AND_6, *_HISTORY),
+    "bc17e58": (*_PROTOCOLS_5_AND_6, *_HISTORY),
+    "6a110e1": (*_PROTOCOLS_5_AND_6, *_HISTORY),
+    "1d8676c": _HISTORY,
+    "dd3d6ee": _HISTORY,
 }
 """Corrections of ``anchor.client`` signatures and command-line parsing, by release."""
 

@@ -169,7 +169,7 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "number"),
     Option("history", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
            "how long old revisions stay available to reads and watches; at least 10000 changes "
-           "are kept (default 24h)", "number", missing_unit_warning(range(100_000), "ms", "s")),
+           "are kept (default 90d)", "number", missing_unit_warning(range(100_000), "ms", "s")),
     Option("history-bytes", "SIZE", value_types.byte_count(1 << 20, 1 << 40), _TIMING,
            "maximum size of that MVCC history (default 1GiB)", "number"),
     Option("watch-progress-interval", "TIME", value_types.milliseconds(100, 86_400_000), _TIMING,

@@ -34,6 +34,8 @@ _UNREPORTED_PROTOCOL = 6  # the newest of 0.4.0, whose report does not state it
 def check_settings(cluster: Cluster) -> list[Finding]:
     """Warn about each member whose settings differ from those that the cluster should have."""
     models = {name: model for name in SHARED_SETTINGS if (model := _model_for(cluster, name))}
+    if len({document["status"]["version"] for document in cluster.documents.values()}) > 1:
+        models.pop("history", None)  # The defaults differ, and the advice would pin the old one.
     problems = []
     for member_id in cluster.leader_last():
         changes, differences = {}, []

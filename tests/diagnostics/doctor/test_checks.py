@@ -172,6 +172,13 @@ def test_the_advised_protocol_is_one_that_every_member_supports():
     assert finding_at(6).result is Result.PASS
 
 
+def test_an_upgraded_member_is_not_told_to_keep_the_old_default_history():
+    changes = {"*.launch.settings.history": "1d", "node2.launch.settings.history": "90d"}
+    assert {name for name, _ in problems(changes)} == {"settings"}
+    upgrading = changes | {"node2.status.version": "99.0.0"}
+    assert {name for name, _ in problems(upgrading)} == {"versions"}
+
+
 def test_a_late_report_is_no_clock_skew():
     reports = reports_with({"node2.received_at": 1003.0, "node2.responded_at": 1003.0})
     reports[1] = reports[1]._replace(round_trip_seconds=3.2)
