@@ -32,14 +32,14 @@ if TYPE_CHECKING:
     from anchor.fsm import KeyRange
     from anchor.node.store import Store
 
-_SHARED_PARAMETERS = ("key", "prefix", "readable", "limit", "after")
+_SHARED_PARAMETERS = ("key", "prefix", "readable", "expiring", "limit", "after")
 _HEADERS = b"Content-Type: application/json\r\nCache-Control: no-store\r\n"
 _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 
 def list_changes(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
     """Return a page of changes; raises Problem or NodeError."""
-    names = *_SHARED_PARAMETERS, "since", "until", "values", "order", "expiring"
+    names = *_SHARED_PARAMETERS, "since", "until", "values", "order"
     query = _Query(store, limits, req, names)
     descending = parse_choice(query.parameters, "order", b"asc", b"desc")
     kind = DESCENDING if descending else ASCENDING
@@ -48,7 +48,6 @@ def list_changes(store: Store, limits: Limits, req: falcon.Request, resp: falcon
         end=query.points.get("until"),
         with_values=parse_choice(query.parameters, "values", b"false", b"true"),
         descending=descending,
-        with_expiring=not parse_choice(query.parameters, "expiring", b"true", b"false"),
     )
     page = store.reads.history_changes(request, query.consistency, limits.request_timeout)
     cursor = page.cursor and encode_cursor(kind, page.cursor)
@@ -106,6 +105,7 @@ def _request(parameters: dict[str, bytes], kind: bytes, limits: Limits) -> Histo
         limit=parse_limit(parameters),
         cursor=decode_cursor(kind, after) if after else None,
         readable_only=parse_choice(parameters, "readable", b"false", b"true"),
+        with_expiring=not parse_choice(parameters, "expiring", b"true", b"false"),
     )
 
 

@@ -110,6 +110,7 @@ _DIFF = operation(
     (
         parameter("query", "from", common.point("The earlier point."), "1h"),
         query("to", common.point("The later point, by default the present.")),
+        query("expiring", flag("Includes the keys with a TTL or lease.", default=True)),
         *_SELECTION,
     ),
 )

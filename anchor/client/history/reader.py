@@ -7,6 +7,7 @@ and a reader that is abandoned needs no cleanup.
 from __future__ import annotations
 
 from collections import deque
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeAlias, TypeVar
 from urllib.parse import urlencode
 
@@ -26,6 +27,9 @@ T = TypeVar("T")
 Call: TypeAlias = "Callable[[Request], Awaitable[Response]]"
 
 _MAX_PAGE_ITEMS = 1000
+
+search_listener: ContextVar[Callable[[bool], object]] = ContextVar("search_listener", default=bool)
+"""Is told after each page whether the node is still searching for the next item."""
 
 
 class Extent(NamedTuple):
@@ -104,6 +108,7 @@ class PageReader(Generic[T]):
         if not isinstance(cursor, str | None) or cursor in {"", self._cursor}:
             raise not_anchor(response)
         self._extent, self._page, self._cursor = self._extent or extent, page, cursor
+        search_listener.get()(not page and cursor is not None)
 
 
 class DiffReader(PageReader[Difference]):
@@ -116,7 +121,7 @@ class LogReader(PageReader[HistoryChange]):
     """Reads ``/history``: all changes, or the newest ``limit``.
 
     To yield the newest changes oldest first without holding them all, it first counts backward to
-    find the oldest of them.
+    find the oldest of them. A single page without values is kept, which saves the second search.
     """
 
     _PATH, _FIELDS = "/history", ("since", "until", "changes")
@@ -142,10 +147,17 @@ class LogReader(PageReader[HistoryChange]):
     async def _narrow(self, limit: int) -> None:
         overrides = {"order": "desc", "limit": min(limit, _MAX_PAGE_ITEMS), "values": None}
         backward = LogReader(self._call, self._query | overrides)
-        oldest = None
+        is_kept = limit <= _MAX_PAGE_ITEMS and "values" not in self._query
+        oldest, kept = None, deque[HistoryChange](maxlen=limit if is_kept else 0)
         for _ in range(limit):
             if (oldest := await backward.next()) is None:
                 break
+            kept.appendleft(oldest)
+        if is_kept:
+            since = backward.extent.from_revision if oldest is None else oldest.revision - 1
+            self._extent = backward.extent._replace(from_revision=since)
+            self._page, self._cursor = kept, None
+            return
         self._query["until"] = backward.extent.to_revision
         if oldest is not None:
             self._first = oldest.revision, oldest.key

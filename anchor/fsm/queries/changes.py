@@ -126,7 +126,7 @@ def _find_positions(
     source: HistorySource, selection: Selection, query: ChangesQuery
 ) -> Page[Position]:
     low, high = query.bounds
-    identity = query.key_ranges, query.descending, "all" if query.with_expiring else "permanent"
+    identity = query.key_ranges, query.descending, query.with_expiring
     page = source.windows.take(identity, low, high, query.limit)
     if page is None and low < high:
         max_bytes = 0 if query.position is None else windows.WINDOW_BYTES

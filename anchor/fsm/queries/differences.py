@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.fsm.encoding.records import HISTORY_PREFIX, KEY_PREFIX, decode_value, unpack_header
 from anchor.fsm.mvcc.records import history_key, last_revision_of, revoked_session, single_change
 from anchor.fsm.queries import window as windows
+from anchor.fsm.queries.permanent import is_permanent, unskipped_records
 from anchor.fsm.queries.selection import Selection, next_changes, record_before
 from anchor.fsm.queries.window import DiffScan, Page, Window, following, in_batches
 
@@ -35,6 +36,7 @@ class DifferencesQuery(NamedTuple):
     new: int
     limit: int = 1000
     position: Position | None = None
+    with_expiring: bool = True
 
 
 class Difference(NamedTuple):
@@ -63,7 +65,8 @@ def read_differences(source: HistorySource, query: DifferencesQuery) -> Page[Dif
                     return Page(differences, (0, stored_key))
                 old = record_before(source, stored_key, after_old.get(stored_key))
                 new = record_before(source, stored_key, after_new.get(stored_key))
-                if _content(old) != _content(new):
+                is_selected = query.with_expiring or is_permanent(old) or is_permanent(new)
+                if is_selected and _content(old) != _content(new):
                     differences.append(Difference(stored_key[len(KEY_PREFIX) :], old, new))
                     size_bytes += len(stored_key) + len(old or b"") + len(new or b"")
                 source.charge(_KEY_COST)
@@ -82,7 +85,7 @@ def _content(record: bytes | None) -> tuple[bytes, tuple[int, bytes] | None] | N
 def _find_positions(
     source: HistorySource, selection: Selection, query: DifferencesQuery
 ) -> Page[Position]:
-    low, identity = query.position or _START, query[:3]
+    low, identity = query.position or _START, (*query[:3], query.with_expiring)
     page = source.windows.take(identity, low, _END, query.limit)
     while page is None:  # The window of a resumed scan may shrink until it ends before ``low``.
         scan = source.windows.resume(identity, low) or DiffScan(
@@ -136,7 +139,12 @@ def _scan(
 ) -> Search[Window]:
     """Complete the scan with the remaining history records between the two revisions."""
     new = query.new
-    for key, stored in source.iterate(HISTORY_PREFIX, history_key(scan.read_to + 1)):
+    records = (
+        source.iterate(HISTORY_PREFIX, history_key(scan.read_to + 1))
+        if query.with_expiring
+        else unskipped_records(source, scan.read_to)
+    )
+    for key, stored in records:
         last = last_revision_of(key)
         if last <= new and (single := single_change(stored)):
             if single[0] in selection:

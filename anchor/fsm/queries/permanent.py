@@ -13,13 +13,15 @@ from anchor.fsm.encoding.records import HISTORY_PREFIX, expires
 from anchor.fsm.mvcc.records import history_key, last_revision_of
 from anchor.fsm.mvcc.skip_index import SPAN_PREFIX, Span, decode_span, span_key
 from anchor.fsm.queries.selection import next_changes
+from anchor.fsm.store import ITEM_KEY
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from anchor.fsm.queries.selection import Selection
-    from anchor.fsm.queries.source import HistoryRecord, HistorySource
+    from anchor.fsm.queries.source import HistorySource
     from anchor.fsm.queries.window import Position
+    from anchor.fsm.store import Items
 
 FIRST_PART_REVISIONS, MAX_PART_REVISIONS = 8, 2048
 """The parts of a search double in length, because many searches end after a few revisions."""
@@ -72,10 +74,11 @@ def permanent_positions(
 ) -> Iterator[list[Position]]:
     """Yield the changes of permanent keys in some revisions, a few at a time and in any order."""
     puts: dict[bytes, int] = {}  # the revisions of those that may have written a permanent key
-    for record in _records(source, selection, part):
-        if record is None:
-            yield []
+    for key, stored in _records(source, part):
+        yield []
+        if not selection.may_be_in(stored):
             continue
+        record = source.decode(key, stored)
         for step in selection.changes_in(record, part.since + 1, part.until):
             found = []
             for revision, stored_key in step:
@@ -94,15 +97,19 @@ def permanent_positions(
         yield from _permanent_puts(source, selection, puts, part.until + 1)
 
 
-def _records(
-    source: HistorySource, selection: Selection, part: Span
-) -> Iterator[HistoryRecord | None]:
-    """Yield the records of some revisions, or None for those that are of no interest."""
-    items, last = source.iterate(HISTORY_PREFIX, history_key(part.since + 1)), part.since
-    while last < part.until and (item := next(items, None)):
-        key, stored = item
-        last = last_revision_of(key)
-        yield source.decode(key, stored) if selection.may_be_in(stored) else None
+def unskipped_records(source: HistorySource, since: int) -> Items:
+    """Yield the history records after a revision, except those in the spans of the index."""
+    while since < source.revision:
+        skipped = _next_skipped(source, since + 1)
+        yield from _records(source, Span(since, skipped.since))
+        since = skipped.until
+
+
+def _records(source: HistorySource, span: Span) -> Items:
+    items, last = source.iterate(HISTORY_PREFIX, history_key(span.since + 1)), span.since
+    while last < span.until and (item := next(items, None)):
+        last = last_revision_of(item[ITEM_KEY])
+        yield item
 
 
 def _permanent_puts(

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-PAGE_SECONDS = 1.0
-"""After this long, a search ends its page with what it has found."""
+PAGE_SECONDS = 0.5
+"""After this long, a search ends its page with what it has found. Clients hedge after 1 s."""
 
 
 class Cursor(NamedTuple):
@@ -135,8 +135,8 @@ class HistoryView:
             old, new = self._range(request, source.compacted, may_clamp=self._was_empty)
         else:
             old, new = (self._check(each, source.compacted) for each in cursor[:2])
-        position = cursor and cursor.position
-        query = DifferencesQuery(request.key_ranges, old, new, request.limit, position)
+        options = request.limit, cursor and cursor.position, request.with_expiring
+        query = DifferencesQuery(request.key_ranges, old, new, *options)
         items, resume = read_differences(source, query)
         return HistoryPage(items, old, new, resume and Cursor(old, new, resume))
 

@@ -8,6 +8,7 @@ import pytest
 from anchor.cli.undo.plan import differences, is_skipped
 from anchor.client import Key
 from tests.cli.undo.keys import agreeing_after, at_batch, load, newest, state
+from tests.client.fakes import Act, FakeNode, json_reply, problem
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -65,7 +66,11 @@ def test_deletion_after_the_preview_is_a_conflict(anchor, client, app, point):
     assert client.get(app + "changed") == b"off"
 
 
-def test_expiring_keys_are_skipped_and_may_change_meanwhile(anchor, client, app):
+@pytest.mark.parametrize(("counted_revisions", "skipped"), [(2000, "4 keys"), (1, "1 key")])
+def test_expiring_keys_are_skipped_and_may_change_meanwhile(
+    anchor, client, app, monkeypatch, counted_revisions, skipped
+):
+    monkeypatch.setattr("anchor.cli.commands.changes.undo.MAX_COUNTED_REVISIONS", counted_revisions)
     client.put(app + "gone", "1", ttl=3600)
     client.put(app + "renewed", "1", ttl=3600)
     client.put(app + "claimed", "1")
@@ -86,8 +91,24 @@ def test_expiring_keys_are_skipped_and_may_change_meanwhile(anchor, client, app)
         ]
         result = anchor("revert", app, "--to", point, "--yes", before_write=heartbeat)
         assert state(client, app) == before | {b"overwritten": b"1", b"renewed": b"3"}
-    assert (result.code, "Skipped 4 keys with a TTL or lease." in result.out) == (0, True)
+    assert (result.code, f"Skipped {skipped} with a TTL or lease." in result.out) == (0, True)
     assert not client.entry(app + "overwritten").expires
+
+
+def test_long_range_is_reverted_on_a_node_that_cannot_omit_expiring_keys(anchor):
+    page = {"from": 2, "to": 9000, "restricted": False, "next": None, "differences": []}
+
+    def respond(seen):
+        if seen.target.startswith("/revision"):
+            return json_reply({"revision": 2 if seen.target.endswith("=2") else 9000})
+        if seen.target.startswith("/diff"):
+            return problem(400, "bad_request") if "expiring" in seen.target else json_reply(page)
+        return Act.SERVE
+
+    with FakeNode(respond) as node:
+        result = anchor("revert", "--all", "--to", 2, "--dry-run", endpoints=node.endpoint)
+    assert result.code == 0, result
+    assert ["expiring=false" in each.target for each in node.seen[-2:]] == [True, False]
 
 
 def test_prefix_that_is_too_large_for_a_condition_is_reverted(anchor, client, app):

@@ -33,6 +33,13 @@ def test_a_page_that_is_malformed_or_never_ends_is_an_error(reply):
         list(client.log())
 
 
+def test_the_newest_changes_take_one_search():
+    with FakeNode([page(7, cursor="x"), page(4, 3)]) as node, Client(node.endpoint) as client:
+        log = client.log(limit=2)
+        assert [each.revision for each in log] == [4, 7]
+        assert (log.from_revision, log.to_revision, len(node.seen)) == (3, 9, 2)
+
+
 def test_an_old_node_is_passed_over():
     with FakeNode(problem(404, "not_found")) as old, FakeNode(page(2)) as new:
         with Client([old.endpoint, new.endpoint], sessions=False) as client:

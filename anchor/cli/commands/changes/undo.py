@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from contextlib import closing
+from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.cli.options import value_types
@@ -45,6 +46,7 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
     from anchor.client.entries import Difference
+    from anchor.client.iterators import History
 
 
 def _run_id(text: str) -> str:
@@ -64,6 +66,12 @@ REVERT_OPTIONS = (
     *ARCHIVE_OPTIONS,
 )
 ALL_SWITCH = switch("all", "all keys, instead of those with PREFIX")
+
+MAX_COUNTED_REVISIONS = 2000
+"""Over more revisions, a preview does not count the expiring keys that it skips.
+
+That would take a pass over every lock that came and went.
+"""
 
 _MAX_PREFIX_LENGTH = 200  # keeps a default message within its limit
 _RESTRICTED_LINE = "\nOnly the keys that you may read are included; others may have changed too."
@@ -103,7 +111,7 @@ def undo(client: Client, request: RunSubcommand) -> int:
             log = client.log(prefix, since=before, until=last, values=True, readable=True)
             is_restricted, changed = log.restricted, own.read(log)
         else:
-            diff = client.diff(prefix, from_=before, to=last, readable=True)
+            diff = _diff(client, prefix, before, last, readable=True)
             is_restricted, changed = diff.restricted, diff
         if problem := _fill(plan, changed):
             return fail(subject, problem, ERROR)
@@ -132,7 +140,7 @@ def revert(client: Client, request: RunSubcommand) -> int:
     prefix, point = prefix_of(request), request.options["to"]
     if (archive := archive_in(request.options)) is None:
         revision = client.revision_at(point)
-        changed = client.diff(prefix, from_=revision)
+        changed = _diff(client, prefix, revision, client.revision_at("now"))
         return _revert_to(client, request, revision, changed, changed.to_revision)
     from anchor.cli.archive.source import open_archive_source  # noqa: PLC0415 - loads RocksDB
 
@@ -140,6 +148,20 @@ def revert(client: Client, request: RunSubcommand) -> int:
         revision, entries = source.items(prefix, point)
         items = client.items(prefix)
         return _revert_to(client, request, revision, differences(entries, items), items.revision)
+
+
+def _diff(
+    client: Client, prefix: bytes, old: int, new: int, *, readable: bool = False
+) -> History[Difference]:
+    """Return the differences that a plan needs. Raises ClientError."""
+    diff = partial(client.diff, prefix, from_=old, to=new, readable=readable)
+    if new - old > MAX_COUNTED_REVISIONS:
+        try:
+            return diff(expiring=False)
+        except Refused as error:
+            if error.code != "bad_request":  # Nodes up to 0.6.0 do not know the parameter.
+                raise
+    return diff()
 
 
 def _own_timeline(client: Client) -> str:

@@ -92,6 +92,7 @@ class Factories(Operations[WatchT], Generic[WatchT, ItemsT, LogT, DiffT, LockT, 
         key: str | bytes | None = None,
         from_: PointLike,
         to: PointLike | None = None,
+        expiring: bool = True,
         readable: bool = False,
         consistency: str | None = None,
         timeout: float | None = None,
@@ -101,7 +102,9 @@ class Factories(Operations[WatchT], Generic[WatchT, ItemsT, LogT, DiffT, LockT, 
         ``to`` is the present by default. The other arguments are those of ``log``.
         """
         call = self.page_reads(consistency, timeout)
-        keys = selection(prefix, key, readable=readable)
+        keys = selection(prefix, key, readable=readable) | (
+            {} if expiring else {"expiring": "false"}
+        )
         return self._make_diff(diff_reader(call, keys, from_, to))
 
     def lock(
