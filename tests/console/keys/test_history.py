@@ -7,6 +7,7 @@ import re
 import pytest
 from playwright.sync_api import expect
 
+from tests.cluster.processes import running_cluster
 from tests.console.keys.store import (
     delete,
     ends_of,
@@ -174,3 +175,21 @@ def test_expiring_keys_can_be_hidden(tabs, cluster):
     page.get_by_label("Hide expiring keys").check()
     expect(page.locator(".history-entry")).to_contain_text(["hide/kept"])
     expect(page.locator(".history-entry")).to_have_count(1)
+
+
+def test_the_timeline_says_where_an_incomplete_history_begins(tabs, tmp_path):
+    with running_cluster(
+        tmp_path, 1, f"--backup-to={tmp_path / 'backups'}", "--backup-continuous"
+    ) as cluster:
+        (node,) = cluster.nodes
+        *_, last = (put(node, key) for key in ("gone/a", "kept/a", "kept/b"))
+        put(node, "kept/c")
+        page = tabs.open(node, "history")
+        timeline = page.locator(".history-scroll")
+        expect(timeline).to_contain_text("No older changes.")
+        send(node, "POST", "/compact", b'{"revision": %d}' % last)
+        for prefix, shown in (("gone/", "No matching changes"), ("kept/", "kept/c")):
+            go(page, f"history?prefix={prefix}")
+            for text in (shown, f"The history begins at revision {last} (", "--archive"):
+                expect(timeline).to_contain_text(text)
+        page.close()

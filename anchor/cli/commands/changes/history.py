@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 from bisect import bisect_left
 from collections import Counter
+from dataclasses import replace
 from difflib import SequenceMatcher
+from itertools import groupby
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.api.http.key_json import bytes_field, metadata_fields
 from anchor.cli.archive import open_source
+from anchor.cli.commands.changes.history_start import note_archive, note_history_start
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
@@ -25,6 +29,8 @@ from anchor.cli.remote.history import (
 )
 from anchor.cli.terminal.errors import print_note
 from anchor.cli.terminal.output import OK
+from anchor.client import Compacted
+from anchor.client.iterators import History
 from anchor.conventions.points import format_time
 from anchor.conventions.text import counted, printable
 from anchor.reports.lines import Style, show_key
@@ -56,13 +62,20 @@ def log(client: Client, plan: RunSubcommand) -> int:
     with_expiring = "--no-expiring" not in plan.switches
     query = LogQuery(prefix_of(plan), is_exact, since, until, limit, with_values, with_expiring)
     with open_source(client, plan) as source:
-        changes = source.log(query)
+        try:
+            changes = source.log(query)
+        except Compacted:
+            note_archive(client)
+            raise
+        lists_all = with_values or _BENCH_NAME in query.prefix
         if plan.as_json:
             write_json_lines(map(change_fields, changes))
-        elif not write_log(changes) and sys.stdout.isatty():
+        elif not write_log(changes if lists_all else fold_bench(changes)) and sys.stdout.isatty():
             print_note(
                 "no changes in this period" if since else "no changes in the retained history"
             )
+    if isinstance(changes, History):  # from the cluster, not from an archive
+        note_history_start(client, changes.from_revision, plan.consistency)
     return OK
 
 
@@ -108,7 +121,7 @@ SUBCOMMANDS = {
         switches=(
             EXACT_SWITCH,
             switch("values", "also show how each value changed"),
-            switch("no-expiring", "hide the keys with a TTL or lease, such as those of bench"),
+            switch("no-expiring", "hide the keys with a TTL or lease, such as those of locks"),
         ),
         check=_check, is_read=True, has_prefix=True,
     ),
@@ -129,6 +142,29 @@ _BATCH_CHANGES, _BATCH_BYTES = 1000, 1 << 20
 """Columns are aligned within a batch, and only grow from one batch to the next."""
 
 _TYPE_STYLES = {"put": Style.ADDED, "delete": Style.REMOVED, "expire": Style.FAINT}
+
+_BENCH_NAME = b"anchor-bench-"
+_BENCH_KEY = re.compile(rb"(?s)(.*%b[0-9a-f]{12}/)[0-9]+" % _BENCH_NAME)
+
+
+def fold_bench(changes: Iterable[HistoryChange]) -> Iterator[HistoryChange]:
+    """Replace consecutive, similar changes to a load test's keys with one that counts them."""
+
+    def similarity(change: HistoryChange) -> tuple[bytes, object] | None:
+        match = _BENCH_KEY.fullmatch(change.key)
+        return (match[1], (change.type, change.author, change.message)) if match else None
+
+    for shared, group in groupby(changes, similarity):
+        if shared is None:
+            yield from group
+        else:
+            yield _folded(shared[0], group)
+
+
+def _folded(prefix: bytes, changes: Iterator[HistoryChange]) -> HistoryChange:
+    first, count = next(changes), 1 + sum(1 for _ in changes)
+    message = f"{count:,} changes below this prefix"
+    return first if count == 1 else replace(first, key=prefix, message=message)
 
 
 def write_log(changes: Iterable[HistoryChange]) -> int:

@@ -36,7 +36,7 @@ export function mount(root, context) {
     const hadFocus = root.contains(document.activeElement) && document.activeElement;
     root.classList.toggle("has-revision", revision !== null);
     timeline.fill(JSON.stringify(filter), (partSignal) =>
-      showTimeline(list, filter, { params, navigate, signal: partSignal }));
+      showTimeline(list, filter, { user, params, navigate, signal: partSignal }));
     timeline.part.select(revision);
     pane.fill(JSON.stringify([revision, filter.scope]), (partSignal) => {
       if (revision === null) return showNothing(detail);

@@ -10,12 +10,13 @@ import { formatCount, sentence } from "../../lib/format.js";
 import { spell } from "../../lib/keys.js";
 import { href } from "../../lib/links.js";
 import { readRevisions, withNewer } from "./revisions.js";
+import { describeStart } from "./start.js";
 
 const DAY = new Intl.DateTimeFormat("en-US", { dateStyle: "full" });
 const CLOCK = new Intl.DateTimeFormat("en-US", { timeStyle: "medium", hourCycle: "h23" });
 
 /** Show the revisions that match a Filter in `container`. */
-export function showTimeline(container, filter, { params, navigate, signal }) {
+export function showTimeline(container, filter, { user, params, navigate, signal }) {
   const scroller = h(".history-scroll", { onkeydown: moveFocus });
   const catchUp = button("Show newer changes", {
     kind: "primary",
@@ -30,6 +31,7 @@ export function showTimeline(container, filter, { params, navigate, signal }) {
   });
   let [page, latest] = [null, null]; // as it is shown, and as it was last read
   let [failure, selected, isOwnChange] = [null, null, false];
+  let start = ""; // describes the history as it was when its oldest changes were read
 
   async function load() {
     const isWanted = isOwnChange;
@@ -39,6 +41,7 @@ export function showTimeline(container, filter, { params, navigate, signal }) {
       latest = null; // the history has moved on while the tab was hidden
       return readRevisions(filter, null, signal);
     });
+    if (!latest) start = await describeStart(user, signal);
     [latest, failure] = [latest ? withNewer(latest, newer) : newer, null];
     const isInUse = scroller.scrollTop > 0 ||
       scroller.querySelector(".history-entry:is(:hover, :focus-visible)");
@@ -74,8 +77,8 @@ export function showTimeline(container, filter, { params, navigate, signal }) {
       { onclick });
     const warning = failure?.status > 0 && `Not up to date. ${sentence(failure.message)}`;
     patch(scroller, warning && h(".history-warning", { key: "warning" }, notice("warn", warning)),
-      items.length ? items : nothingFound(filter, next),
-      items.length > 0 && h("footer", { key: "end" }, next || "The retained history starts here."));
+      items.length ? items : nothingFound(filter, next, start),
+      items.length > 0 && h("footer", { key: "end" }, next || start || "No older changes."));
   }
 
   container.replaceChildren(catchUp, scroller);
@@ -113,13 +116,13 @@ function entry({ revision, time, author, message, sample, count, isPartial }, pr
     hidden > 0 && h("span.small.muted", more));
 }
 
-function nothingFound({ name, text, type, until }, next) {
-  if (!(name || text || type || until || next)) {
+function nothingFound({ name, text, type, until }, next, start) {
+  if (!(name || text || type || until || next || start)) {
     const explanation = "Every write appears here, with its time and author, and can be undone.";
     return emptyState({ icon: "history", title: "No changes yet", text: explanation });
   }
   const where = next ? "None of the changes that were read" : "Nothing in the retained history";
-  const explanation = `${where} matches the filters.`;
+  const explanation = `${where} matches the filters. ${start}`.trim();
   return emptyState({ icon: "search", title: "No matching changes", text: explanation }, next);
 }
 
