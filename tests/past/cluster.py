@@ -52,7 +52,12 @@ GRANTS = {
     "shop": ["--read=shop/", "--read=common/", "--read=files/", *read_write("rollouts/shop/")],
     "jobs": read_write("nightly/", "scheduler/", "cleanup.ticks", "report"),
     "mail": read_write("services/mail/", "instance-states/services/mail/"),
-    "prometheus": ["--state", "--read=services/", "--read=instance-states/services/"],
+    "prometheus": [
+        "--state",
+        "--read=services/",
+        "--read=instance-states/services/",
+        "--read=rollouts/",
+    ],
 }
 
 

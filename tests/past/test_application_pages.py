@@ -183,6 +183,10 @@ def test_python(page, shell, admin):
     with shell.running(page.program("client.watch")) as output:
         eventually("it sees a change", lambda: admin.put("app/w", "1") and "app/w" in output())
     assert "b'on' 1" in shell.run(page.program("client.config"))
+    admin.put("app/workers", "4")
+    admin.put("app/workers", "0")
+    assert re.search("b'4' .*must be positive", shell.run(page.program("validate=check")))
+    admin.delete("app/workers")
 
     shell.log_in_with("web", "services/web/", "instance-states/services/web/")
     register = page.take("uwsgi").partition("uwsgi")[0]  # test_prefork.py runs uWSGI itself
