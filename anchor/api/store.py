@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from anchor.api.auth.audited_reads import AuditedWatches, ReadAuditor
 from anchor.api.auth.authorized_admin import authorized_admin
 from anchor.api.auth.authorized_reads import AuthorizedReads
 from anchor.api.auth.authorized_requests import AuthorizedRequests
@@ -20,6 +21,8 @@ from anchor.security.access_policy import AccessPolicy
 from anchor.security.permissions import NO_PERMISSIONS
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from anchor.api.auth.certificate_monitor import CertificateMonitor
     from anchor.node.requests.request import SubmitAs
     from anchor.security.access_policy import Policy
@@ -40,8 +43,12 @@ def with_authorization(
     policy: Policy,
     timeout_seconds: float,
     certificate: CertificateMonitor | None = None,
+    audited_prefixes: Sequence[bytes] = (),
 ) -> ApiStore:
-    """Wrap a store in authorization, and add the certificate to its status and metrics."""
+    """Wrap a store in authorization, and add the certificate to its status and metrics.
+
+    Reads below ``audited_prefixes`` are recorded in the audit log.
+    """
 
     def is_other_member(node_id: str) -> bool:
         return node_id != store.state.member_id and node_id in member_ids(store)
@@ -49,18 +56,25 @@ def with_authorization(
     access = AccessPolicy(store.state.access_records, policy, is_other_member)
     authorizer = Authorizer(store, access, timeout_seconds)
     ownership = SessionOwnership(store, authorizer)
-    requests = AuthorizedRequests(store, authorizer, ownership)
+    auditor = ReadAuditor(store, authorizer, audited_prefixes) if audited_prefixes else None
+    source = auditor.store if auditor else store
+    watches = (
+        AuditedWatches(store, authorizer, auditor)
+        if auditor
+        else AuthorizedWatches(store, authorizer)
+    )
+    requests = AuthorizedRequests(source, authorizer, ownership)
     admin = authorized_admin(store.admin, authorizer, certificate)
     store.admin.inspection.register("status", lambda _parameters: admin.status())
     return ApiStore(
         submit=requests.submit,
-        reads=AuthorizedReads(store.reads, authorizer, ownership),
-        watches=AuthorizedWatches(store, authorizer),
+        reads=AuthorizedReads(source.reads, authorizer, ownership),
+        watches=watches,
         admin=admin,
         state=store.state,
         authorizer=authorizer,
         user_admin=UserAdmin(store, access, timeout_seconds, authorizer.audit),
-        submit_as=requests.submit_as,
+        submit_as=auditor.with_caller(requests.submit_as) if auditor else requests.submit_as,
     )
 
 

@@ -17,6 +17,7 @@ import gevent
 
 from anchor.api.admin import service_counts
 from anchor.api.store import caller_permissions
+from anchor.event_loop.request_trace import client_address
 from anchor.event_loop.yielding import import_in_thread
 from anchor.node.consistency import Consistency
 from anchor.node.reads.history import HistoryRequest
@@ -90,11 +91,12 @@ class _Search:
     def refresh(self) -> gevent.Greenlet[..., None]:
         if self._update is None or self._update.ready():
             self.is_current = False
-            self._update = gevent.spawn(self._update_as, current_caller.get())
+            self._update = gevent.spawn(self._update_as, current_caller.get(), client_address.get())
         return self._update
 
-    def _update_as(self, caller: Caller) -> None:
+    def _update_as(self, caller: Caller, address: str) -> None:
         current_caller.set(caller)
+        client_address.set(address)
         with suppress(NodeError):
             revision = self.store.state.revision
             if self._may_have_changed(revision):

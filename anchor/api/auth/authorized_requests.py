@@ -66,7 +66,7 @@ def _spawn(task: Callable[[], None]) -> None:
 
 
 @lru_cache(maxsize=1024)
-def _context_template(caller: Caller, host: str) -> Context:
+def context_template(caller: Caller, host: str) -> Context:
     """Build the context of a client once, because copying it is several times as fast."""
     context = Context()
     context.run(current_caller.set, caller)
@@ -142,7 +142,7 @@ class AuthorizedRequests:
             command, keys, timeout_seconds, _, requester = request
             author = author_tag(caller.name, message)
             request = make_tuple(type(request), (command, keys, timeout_seconds, author, requester))
-        context = _context_template(caller, host).copy()  # It cannot be entered twice at once.
+        context = context_template(caller, host).copy()  # It cannot be entered twice at once.
         if self._is_known_allowed(caller, request):
             self._forward(context, request, on_done)
         else:
@@ -162,7 +162,7 @@ class AuthorizedRequests:
         if version == self._records.access_version and type(outcome) is not PermissionsChanged:
             on_done(outcome)
         else:
-            context = _context_template(self._access.caller(token), host).copy()
+            context = context_template(self._access.caller(token), host).copy()
             context.run(self._recheck, request, on_done, version, outcome)
 
     def _is_known_allowed(self, caller: Caller, request: Request) -> bool:

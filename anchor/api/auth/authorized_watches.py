@@ -81,14 +81,14 @@ class AuthorizedWatches(WatchHub):
     ) -> bool:
         """Subscribe if the caller may read the whole watched range; else raise NodeError."""
         caller = current_caller.get()
-        if self.checks_permissions:
+        if not self._authorizer.access.is_open:
             if caller is NO_CALLER:  # on the event loop: the watcher retries on its own greenlet
                 return False
             self._authorizer.check_reads(watched_range(scope, encoder))
         is_synced = self._watches.subscribe(watcher, scope, encoder, revision)
         if is_synced:
             self._forget(watcher)
-            allowed_by = caller.permissions if self.checks_permissions else None
+            allowed_by = None if self._authorizer.access.is_open else caller.permissions
             held = self._by_caller.setdefault(caller, _CallerWatches(allowed_by))
             if held.allowed_by != allowed_by:
                 held.allowed_by = None
@@ -105,6 +105,8 @@ class AuthorizedWatches(WatchHub):
     def authorize_watch(self, scope: WatchScope, encoder: WatchFormat) -> None:
         """Raise NodeError unless the caller may read the whole watched range."""
         self._authorizer.check_reads(watched_range(scope, encoder))
+
+    authorize_previous = authorize_watch
 
     def unsubscribe(self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat) -> None:
         self._forget(watcher)
@@ -136,7 +138,7 @@ class AuthorizedWatches(WatchHub):
         self, revision: int, scope: WatchScope
     ) -> tuple[list[Change] | RevokedChanges, int]:
         """Read history for a caller that ``subscribe`` has just authorized."""
-        if current_caller.get() is NO_CALLER and self.checks_permissions:
+        if current_caller.get() is NO_CALLER and not self._authorizer.access.is_open:
             raise Unauthenticated("the caller is not authenticated")
         return self._watches.changes_after(revision, scope)
 

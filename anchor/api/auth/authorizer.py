@@ -159,7 +159,7 @@ class Authorizer:
             permissions = self.permissions()
             if permissions is None or not allows(permissions, key_range):
                 self._confirm_or_deny(
-                    allows, f"{action} {_describe_range(key_range)}{reason}", key_range
+                    allows, f"{action} {describe_range(key_range)}{reason}", key_range
                 )
 
     def check_authenticated(self) -> None:
@@ -221,7 +221,7 @@ class Authorizer:
         self._store.read(b"", Consistency.LINEARIZABLE, self._timeout)
 
 
-def _describe_range(key_range: KeyRange) -> str:
+def describe_range(key_range: KeyRange) -> str:
     """Describe a key range for an error message."""
     start, end = key_range
     start_text = start.decode(errors="backslashreplace")

@@ -225,7 +225,7 @@ class KvService:
     def _check_previous(self, request: pb.PutRequest | pb.DeleteRangeRequest) -> None:
         """Raise a NodeError unless the caller may read the previous values, as a watch would."""
         range_end = request.range_end if isinstance(request, pb.DeleteRangeRequest) else b""
-        self._store.watches.authorize_watch(*scope_to_authorize(request.key, range_end))
+        self._store.watches.authorize_previous(*scope_to_authorize(request.key, range_end))
 
     def delete_range(
         self, request: pb.DeleteRangeRequest

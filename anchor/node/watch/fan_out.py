@@ -259,6 +259,9 @@ class WatchHub:
         self.count += 1
         return True
 
+    def authorize_previous(self, scope: WatchScope, encoder: WatchFormat) -> None:
+        """Like ``authorize_watch``, for a write that returns the previous values of these keys."""
+
     def authorize_watch(self, scope: WatchScope, encoder: WatchFormat) -> None:
         """Raise a NodeError if the caller may not watch these keys. This class allows all."""
 

@@ -41,14 +41,18 @@ IN_BOTH_MODES = {"params": [Policy(), AFTER_AUTH_ENABLE], "ids": ["secure", "aut
 class SecuredApp:
     """An application with authorization and a test client. Each user's token is its name."""
 
-    def __init__(self, store: NodeStore, policy: Policy | None = None) -> None:
+    def __init__(
+        self, store: NodeStore, policy: Policy | None = None, audited: tuple[bytes, ...] = ()
+    ) -> None:
         self.store = store
         store.commit(encode_put(b"app/k", b"v"))
         set_access(store, *(each for user in USERS.items() for each in user_records(*user)))
         if policy is AFTER_AUTH_ENABLE:
             root = User(roles=("root",), password="none$matches")  # noqa: S106 - no password
             set_access(store, (USER + b"root", root.encode()), (AUTH_ENABLED, b"{}"))
-        self.authorized_store = with_authorization(self.store, policy or Policy(), 1.0)
+        self.authorized_store = with_authorization(
+            self.store, policy or Policy(), 1.0, None, audited
+        )
         self.client = TestClient(create_app(self.authorized_store, Limits(request_timeout=60.0)))
         self.authorizer, self.user_admin = (
             self.authorized_store.authorizer,

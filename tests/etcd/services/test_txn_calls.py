@@ -6,106 +6,39 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from contextlib import closing, contextmanager, suppress
+from contextlib import suppress
 from functools import partial
-from itertools import count, product
-from types import SimpleNamespace
+from itertools import product
 
 import gevent
 import pytest
-from gevent import socket
 
-from anchor.api.auth.authorizer import authorize_grpc_call
 from anchor.api.store import with_authorization
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.grpc import GrpcServer
 from anchor.etcd.methods import METHODS
-from anchor.etcd.service import EtcdService
 from anchor.etcd.services import short_responses
-from anchor.etcd.services.fast_path import FastPathService
 from anchor.fsm import SetAccess, Write, encode_command
 from anchor.node.consistency import Consistency
 from anchor.security.access_policy import CALL_REQUIREMENTS, Policy, Requirement, current_caller
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import USER, Token, User, hash_token, token_record_name
 from tests.etcd.compatibility.random_requests import RequestGenerator
-from tests.etcd.grpc.accounting import discarding
+from tests.etcd.grpc.in_process import PATHS, grpc_client
 from tests.etcd.grpc.raw_client import (
-    DATA,
-    END_HEADERS,
-    END_STREAM,
-    HEADERS,
     WINDOW,
-    RawClient,
     frame,
 )
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, running_node
 from tests.etcd.services.support import delete, put, update
 
-PATHS = {method.request_type: path for path, method in METHODS.items() if not method.is_streaming}
 KEY_REQUESTS = pb.RangeRequest, pb.PutRequest, pb.DeleteRangeRequest, pb.TxnRequest
 APP = (prefix_range(b"app/"),)
 
 
-class Client(RawClient):
-    """A client of a gRPC server in this process. ``greenlets`` counts the calls that got one."""
-
-    def __init__(self, server, port):
-        super().__init__(SimpleNamespace(port=port))
-        self.sock = socket.socket(fileno=self.sock.detach())
-        self.greenlets, self._stream_ids = 0, count(1, 2)
-        self.server, run_in_worker = server, server.run_in_worker
-
-        def counted(*arguments):
-            self.greenlets += 1
-            run_in_worker(*arguments)
-
-        server.run_in_worker = counted
-
-    def call(self, request, **metadata):
-        stream_id, wire = next(self._stream_ids), request.SerializeToString()
-        self.send(
-            frame(HEADERS, END_HEADERS, stream_id, self.block(PATHS[type(request)], **metadata))
-            + frame(DATA, END_STREAM, stream_id, len(wire).to_bytes(5, "big") + wire)
-        )
-        with gevent.Timeout(TIMEOUT_SECONDS):
-            fields, data = self.read_response(stream_id)
-        if fields["grpc-status"] != "0":
-            raise EtcdError(Code(int(fields["grpc-status"])), fields["grpc-message"])
-        response_type = getattr(pb, type(request).__name__.replace("Request", "Response"))
-        return response_type.FromString(data[5:])
-
-
-@contextmanager
 def connected(node_store, *, is_secure=False):
     store = with_authorization(node_store, Policy(is_secure=is_secure), TIMEOUT_SECONDS)
-    server = GrpcServer(
-        EtcdService(store, TIMEOUT_SECONDS, user_admin=store.user_admin),
-        store,
-        discarding(),
-        partial(authorize_grpc_call, store.authorizer),
-        FastPathService(store, TIMEOUT_SECONDS, 1 << 20, store.submit_as),
-    )
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        client = Client(server, listener.getsockname()[1])
-        accepted, _ = listener.accept()
-    accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    accepted.setblocking(False)
-    served = SimpleNamespace(
-        socket=accepted,
-        user="",
-        host="127.0.0.1",
-        mark_idle=lambda: None,
-        mark_busy=lambda: None,
-        flush_soon=lambda writer: gevent.get_hub().loop.run_callback(writer.flush),
-    )
-    serving = gevent.spawn(server.serve_connection, served, b"")
-    with closing(accepted):
-        with client:
-            yield client
-        serving.get(timeout=TIMEOUT_SECONDS)
-    assert server.resources.unreserved_request_bytes == 0
+    return grpc_client(store)
 
 
 @pytest.fixture(autouse=True)
