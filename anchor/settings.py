@@ -193,6 +193,8 @@ class Settings:
     """Whether the node also accepts plaintext connections."""
     allow_origins: tuple[str, ...] = ()
     """Origins that may send browser requests, such as ``https://a.example``."""
+    audit_reads: tuple[str, ...] = ()
+    """The key prefixes whose reads are recorded in the audit log. ``*`` stands for all keys."""
     no_ui: bool = False
     """Whether the web console is turned off."""
 

@@ -138,6 +138,9 @@ NODE_OPTIONS: tuple[Option, ...] = (
     Option("allow-origin", "URL,...", value_types.origins, _SECURITY,
            "origins allowed to send browser requests (CORS), such as https://tools.example.com; "
            "browsers may also address the node by these host names", "list"),
+    Option("audit-reads", "PREFIX,...", value_types.audited_prefixes, _SECURITY,
+           "log who reads keys with these prefixes, or any key with '*'; use the same value on "
+           "all nodes", "list"),
     Option("no-ui", "", value_types.boolean, _SECURITY,
            "do not serve the web console at /ui/", "switch"),
     Option("election-timeout", "TIME", value_types.milliseconds(50, 600_000), _TIMING,

@@ -125,6 +125,16 @@ def common_names(text: str) -> tuple[str, ...]:
     return names
 
 
+def audited_prefixes(text: str) -> tuple[str, ...]:
+    """Parse key prefixes or ``*``. An empty list or a pattern would silently audit nothing."""
+    prefixes = tuple(dict.fromkeys(_items(text)))
+    if not prefixes or any("*" in prefix and prefix != "*" for prefix in prefixes):
+        raise ValueError(
+            "expected prefixes without wildcards, such as secrets/, or '*' for all keys"
+        )
+    return prefixes
+
+
 def allowed_hosts(text: str) -> tuple[str, ...]:
     """Parse one or more DNS names or IP addresses into the spelling in which they are compared."""
     return tuple(map(canonical_host, certificate_hosts(",".join(common_names(text)))))

@@ -117,6 +117,7 @@ COMMON_SETTINGS = {
     "watch-progress-interval": "watch_progress_ms",
     "slow-threshold": "slow_threshold_ms",
     "allow-origin": "allow_origins",
+    "audit-reads": "audit_reads",
     "no-ui": "no_ui",
     "remove-dead-after": "remove_dead_after_ms",
     "stay-at-protocol": "stay_at_protocol",

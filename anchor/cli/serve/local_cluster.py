@@ -110,6 +110,7 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
         flags["backup-verify-every"] = f"{node.backup_verify_every_ms}ms"
     optional_flags = {
         "allow-origin": ",".join(node.allow_origins),
+        "audit-reads": ",".join(node.audit_reads),
         "no-ui": node.no_ui and "yes",
         "remove-dead-after": node.remove_dead_after_ms and f"{node.remove_dead_after_ms}ms",
         "backup-recipient": ",".join(node.backup_recipients),

@@ -250,7 +250,10 @@ def _with_authorization(
 
         monitor = CertificateMonitor(credentials, node_store.admin.events)
         permanent.spawn(monitor.run)
-    store = with_authorization(node_store, policy, settings.request_timeout_ms / 1000, monitor)
+    audited = [b"" if prefix == "*" else os.fsencode(prefix) for prefix in settings.audit_reads]
+    store = with_authorization(
+        node_store, policy, settings.request_timeout_ms / 1000, monitor, audited
+    )
     reconciler = AccessReconciler(node_store, store.user_admin, lambda: _read_admin_hash(settings))
     store.authorizer.on_unknown_token = reconciler.register_if_admin
     permanent.spawn(reconciler.run)

@@ -405,7 +405,7 @@ def test_child_flags_reproduce_the_planned_settings() -> None:
         "--workers=2", "--allow-origin=https://a.example,http://b.example:8080",
         "--remove-dead-after=2h", "--stay-at-protocol=4", "--log-format=text", "--secure=s",
         "--backup-to=b", "--backup-every=1h", "--backup-keep=2", "--backup-then=cp -t 'a b'",
-        "--backup-continuous", "--no-ui",
+        "--backup-continuous", "--no-ui", "--audit-reads=a/,b/",
         "--witness=https://a.example/w", "--witness-ca=ca", "--witness-token-file=t",
         "--witness-cert=c", "--witness-key=k", "--witness-hosts=b.example:1",
         "--backup-recipient=age1qfqrfdpdcvafd5au00xn2xt46kwn6n7vgkyfh33umnt22cut83vq8rqp4e",
