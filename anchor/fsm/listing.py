@@ -36,8 +36,9 @@ if TYPE_CHECKING:
 class ListQuery(NamedTuple):
     """Selects the keys that start with ``prefix`` and sort after ``after``.
 
-    ``list_keys`` leaves the last two fields to its caller. ``contains`` is a text that each key
+    ``list_keys`` leaves the last three fields to its caller. ``contains`` is a text that each key
     must contain. ``within`` has the ranges to list, which authorization may narrow.
+    ``with_progress`` accepts an empty page while the history is being read.
     """
 
     prefix: bytes = b""
@@ -46,6 +47,7 @@ class ListQuery(NamedTuple):
     with_values: bool = False
     contains: bytes = b""
     within: tuple[KeyRange, ...] | None = None
+    with_progress: bool = False
 
 
 class ListedKey(NamedTuple):
@@ -76,7 +78,7 @@ class IterableStore(Protocol):
 
 def list_keys(store: IterableStore, query: ListQuery) -> Iterator[ListedKey | CommonPrefix]:
     """Yield the matching keys and common prefixes in order. Each item costs a few µs."""
-    prefix, after, delimiter, with_values, _, _ = query
+    prefix, after, delimiter, with_values, _, _, _ = query
     stored_prefix = KEY_PREFIX + prefix
     start: bytes | None = KEY_PREFIX + after + b"\0" if after else b""
     if after and (common := _common_prefix(after, prefix, delimiter)):

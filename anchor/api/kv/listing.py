@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 MAX_PAGE_SIZE = 1000
 _PARAMETERS = (
     "prefix", "after", "limit", "delimiter", "revision", "at", "values", "contains", "readable",
+    "progress",
 )  # fmt: skip
 _LIMIT = re.compile(rb"[1-9][0-9]{0,3}")
 
@@ -47,7 +48,7 @@ def list_keys(store: Store, limits: Limits, query: bytes, consistency: Consisten
         describe_expiry if page.position.as_of else partial(describe_current_expiry, store=store)
     )
     entries = [_encode_entry(listed, describe_expiry_of) for listed in page.keys]
-    response = page_response("entries", f"[{', '.join(entries)}]", page)
+    response = page_response("entries", f"[{', '.join(entries)}]", page, page.progress)
     return response._replace(headers=response.headers + points.header)
 
 
@@ -60,7 +61,8 @@ def _parse_selection(parameters: dict[str, bytes]) -> ListQuery:
     with_values = parse_choice(parameters, "values", b"false", b"true")
     readable_only = parse_choice(parameters, "readable", b"false", b"true")
     within = (prefix_range(prefix),) if readable_only else None
-    return ListQuery(prefix, after, delimiter, with_values, contains, within)
+    with_progress = parse_choice(parameters, "progress", b"false", b"true")
+    return ListQuery(prefix, after, delimiter, with_values, contains, within, with_progress)
 
 
 def _encode_entry(
@@ -86,10 +88,13 @@ def _encode_entry(
     )
 
 
-def page_response(name: str, items_json: str, page: KeyPage | LockPage) -> Response:
+def page_response(
+    name: str, items_json: str, page: KeyPage | LockPage, progress: float | None = None
+) -> Response:
     """Return a page's items under ``name``, with its revision and the key to continue after."""
     next_key, encoding = (None, None) if page.next_after is None else bytes_to_text(page.next_after)
-    cursor = json.dumps({"next": next_key, "next_encoding": encoding}, ensure_ascii=False)
+    more = {} if progress is None else {"progress": progress}
+    cursor = json.dumps({"next": next_key, "next_encoding": encoding, **more}, ensure_ascii=False)
     headers = b"Content-Type: application/json\r\nX-Applied-Index: %d\r\n%b" % (
         page.position.applied_index,
         revision_header(page.position.as_of or page.position.revision),

@@ -121,6 +121,7 @@ _LIST = operation(
         query("delimiter", text("Groups the keys that contain this after the prefix.")),
         query("contains", text("Selects the keys that contain this. Excludes `delimiter`.")),
         query("values", flag("Adds the values. A page then ends after 1 MiB.", default=False)),
+        query("progress", flag("Lets a slow read of the past report its progress.", default=False)),
         common.READABLE,
         _REVISION,
         _AT,
@@ -265,7 +266,15 @@ SCHEMAS = {
         {"prefix": text(), "key_encoding": ENCODING}, "A group of keys, up to the delimiter."
     ),
     "KeyPage": record(
-        {"entries": array({"oneOf": [ref("ListedKey"), ref("CommonPrefix")]}), **common.NEXT_KEY}
+        {
+            "entries": array({"oneOf": [ref("ListedKey"), ref("CommonPrefix")]}),
+            **common.NEXT_KEY,
+            "progress?": {
+                "type": "number",
+                "description": "With `progress=true`, the fraction of the history that the node "
+                "has read so far. The page is then empty; repeat the request on the same node.",
+            },
+        }
     ),
     "PutLine": strict(
         {

@@ -7,12 +7,14 @@ exit code alone.
 from __future__ import annotations
 
 import os
+import time
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from anchor.cli.parse.subcommands import Subcommand, WithoutClient, load
 from anchor.cli.terminal.errors import endpoints_hint, fail, print_note
 from anchor.cli.terminal.output import ERROR, NO_LEADER, NOT_FOUND, UNREACHABLE, describe_error
+from anchor.cli.terminal.progress import StatusLine
 from anchor.client import (
     BadCredentials,
     Client,
@@ -23,6 +25,7 @@ from anchor.client import (
     Unreachable,
 )
 from anchor.client.core.responses import UPGRADING
+from anchor.client.history.reader import search_listener
 from anchor.conventions.effects import Effect
 
 if TYPE_CHECKING:
@@ -54,7 +57,7 @@ def _run_with_client(
     subject = " ".join((plan.subcommand, *plan.operands[:1]))
     with connect(plan, sessions=subcommand.uses_sessions) as client:
         try:
-            with _retrying(client, plan.idempotency_key):
+            with _retrying(client, plan.idempotency_key), _showing_searches():
                 return handler(client, plan)
         except NoLeader as error:
             return fail(subject, f"no leader: {error}", NO_LEADER)
@@ -92,6 +95,25 @@ def _retrying(client: Client, idempotency_key: str) -> Iterator[None]:
             reason = f"a node did not confirm the write, and then: {error.reason}"
             raise CommitUnknown(reason) from None
         raise
+
+
+@contextmanager
+def _showing_searches() -> Iterator[None]:
+    """Show a status line while the pages of a log or a diff are empty."""
+    line, started_at = StatusLine(), time.monotonic()
+
+    def on_page(is_searching: bool) -> None:  # noqa: FBT001 - a callback
+        if is_searching:
+            line.show(f"searching the history  {time.monotonic() - started_at:.0f} s")
+        else:
+            line.erase()
+
+    token = search_listener.set(on_page)
+    try:
+        yield
+    finally:
+        search_listener.reset(token)
+        line.erase()
 
 
 def _is_leaderless(client: Client) -> bool:

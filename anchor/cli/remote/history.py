@@ -7,6 +7,7 @@ import re
 import shlex
 import sys
 from base64 import b64encode
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import urlencode
@@ -17,6 +18,7 @@ from anchor.cli.parse.actions import DEFAULT_ENDPOINTS, RunSubcommand
 from anchor.cli.parse.subcommands import CommandLine, load
 from anchor.cli.remote.routes import reading
 from anchor.cli.terminal.errors import print_note
+from anchor.cli.terminal.progress import StatusLine, progress_bar
 from anchor.cli.terminal.streams import write_unescaped
 from anchor.cli.usage.help import program_name
 from anchor.client import ClientError, Refused
@@ -36,6 +38,8 @@ if TYPE_CHECKING:
     from anchor.reports.lines import Line
 
 RESTRICTED_NOTE = "only the keys that you may read are shown"
+
+_MAX_RESTARTS = 10  # of a pass over the history, after a failover or an eviction from the cache
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +94,7 @@ class ClusterSource:
         """Yield one node's export."""
         # Released servers export at a revision, but cannot resolve a point.
         revision = at and (at.revision or revision_of(self._client, at, self._consistency))
+        await_history(self._client, prefix, revision, self._consistency)
         parameters = {"prefix": prefix, "revision": revision}
         query = urlencode({name: value for name, value in parameters.items() if value})
         headers = {"Accept": "application/x-ndjson", "X-Consistency": self._consistency}
@@ -223,6 +228,33 @@ def readable_values(
                 key = bytes_of(entry["key"], entry["key_encoding"])
                 values[key] = bytes_of(entry["value"], entry["encoding"])
     return values, revision
+
+
+def await_history(client: Client, prefix: bytes, revision: int | None, consistency: str) -> None:
+    """Show progress while a node reads the changes since a revision. Raises ClientError.
+
+    That may take longer than a request's timeout. The node keeps the result for the reads that
+    follow, and those report any refusal. Releases up to 0.6.0 refuse the parameter.
+    """
+    if not revision:
+        return
+    request = page_request(
+        "/kv",
+        consistency,
+        prefix=prefix,
+        revision=revision,
+        limit=1,
+        readable=b"true",
+        progress=b"true",
+    )
+    previous, restarts = 0.0, 0
+    with StatusLine() as line, suppress(Refused):
+        while restarts < _MAX_RESTARTS:
+            progress = json_object(client._call(request, None)).get("progress")  # noqa: SLF001 - not public
+            if not isinstance(progress, float):
+                return
+            line.show(f"reading the history  {progress_bar(progress)}")
+            previous, restarts = progress, restarts + (progress <= previous)
 
 
 def revision_of(client: Client, at: Point | None, consistency: str) -> int | None:

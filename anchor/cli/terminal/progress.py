@@ -29,9 +29,13 @@ class StatusLine:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self.erase()
+
+    def erase(self) -> None:
         """Erase the line."""
         if self._width:
             self._write("\r" + " " * self._width + "\r")
+            self._width = 0
 
     def show(self, line: str) -> None:
         """Replace the line, if the stream is a terminal."""

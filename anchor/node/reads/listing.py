@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.event_loop.yielding import YIELD_INTERVAL_SECONDS, Yielder, yield_to_loop
 from anchor.fsm import KEY_PREFIX, ListedKey, export_entries, list_keys, list_locks
 from anchor.fsm.commands import NUMBER_BYTES
+from anchor.node.reads.history import PAGE_SECONDS
 from anchor.storage import StorageError
 
 if TYPE_CHECKING:
@@ -46,6 +47,7 @@ class KeyPage(NamedTuple):
     keys: list[ListedKey | CommonPrefix]
     next_after: bytes | None
     position: ReadPosition
+    progress: float | None = None  # the fraction of the history that was read, if that is not all
 
 
 def page_of(
@@ -95,6 +97,11 @@ def page_of_keys(
     snapshot: ReadSnapshot, query: ListQuery, limit: int, position: ReadPosition
 ) -> KeyPage:
     """Return a page of the keys that match all fields of a query."""
+    if query.with_progress and position.as_of:
+        deadline = time.monotonic() + PAGE_SECONDS
+        for progress in snapshot.read_changes(position.as_of, query.prefix):
+            if time.monotonic() >= deadline:
+                return KeyPage([], query.after, position, progress)
     keys, pause = snapshot.keys_at(position.as_of, query.prefix), snapshot.pause
     if query.within is not None:
         keys = KeysInRanges(keys, query.within, pause)

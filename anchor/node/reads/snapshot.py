@@ -205,6 +205,17 @@ class ReadSnapshot:
         self._check_revision(revision)
         return self._keys_from_history(KEY_PREFIX + prefix, revision)
 
+    def read_changes(self, revision: int, prefix: bytes) -> Iterator[float]:
+        """Prepare ``keys_at``, and yield the fraction that is done after each step.
+
+        The node keeps the result for later snapshots, even if it is incomplete. Raises a NodeError.
+        """
+        self._check_revision(revision)
+        changed = self._machine.changed_keys.since(revision, KEY_PREFIX + prefix)
+        for _ in KeysAtRevision(self.view, self._history, changed).scan_changes():
+            yield (changed.read_to - revision) / (self.revision - revision)
+            self.pause()
+
     def _check_revision(self, revision: int) -> None:
         if revision < min(self._compacted, self._recent.since):
             raise Compacted(self._compacted)

@@ -87,3 +87,18 @@ def test_the_cursor_of_a_search_is_never_a_hidden_key(
     monkeypatch.setattr(listing, "SEARCH_KEYS", 1)
     page = app.request("some", "GET", "/kv?readable=true&contains=secret").json
     assert (page["entries"], page["next"]) == ([], "a/2")
+
+
+def test_a_slow_listing_of_the_past_reports_progress_only_on_request(
+    app: SecuredApp, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(listing, "PAGE_SECONDS", 0)
+    monkeypatch.setattr("anchor.fsm.mvcc.changed_keys.STEP_CHANGES", 1)
+    revision = write(app, {"delete": "b/Key"})
+    for number in range(4):
+        write(app, {"put": f"b/{number}", "value": ""})
+    target = f"/kv?prefix=b/&revision={revision}&readable=true&progress=true"
+    found = [app.request("some", "GET", target).json for _ in range(5)]
+    assert [page.get("progress") for page in found] == [0.25, 0.5, 0.75, 1.0, None]
+    assert [(len(page["entries"]), page["next"]) for page in found] == [(0, "")] * 4 + [(2, None)]
+    assert pages(app, "some", f"prefix=b/x&revision={revision + 1}") == [["b/x/1", "b/x/2"]]

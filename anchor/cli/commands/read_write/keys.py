@@ -27,6 +27,7 @@ from anchor.cli.remote.history import (
     AT_OPTION,
     REVISION_OPTION,
     arguments_for,
+    await_history,
     history_errors,
     list_pages,
     prefix_of,
@@ -115,8 +116,10 @@ def _get_prefix(client: Client, plan: RunSubcommand) -> int:
     prefix = os.fsencode(plan.operands[0])
     is_text = sys.stdout.isatty() and not plan.as_json
     format_entry = _text_line if is_text else partial(_json_line, with_metadata=plan.as_json)
-    revision, at = plan.options.get("revision"), plan.options.get("at")
-    for entry in client.items(prefix, revision=revision, at=at, consistency=plan.consistency):
+    at = plan.options.get("at")
+    revision = plan.options.get("revision") or revision_of(client, at, plan.consistency)
+    await_history(client, prefix, revision, plan.consistency)
+    for entry in client.items(prefix, revision=revision, consistency=plan.consistency):
         sys.stdout.buffer.write(format_entry(entry))
     sys.stdout.buffer.flush()
     return OK
@@ -275,6 +278,7 @@ def list_keys(client: Client, plan: RunSubcommand) -> int:
     prefix = prefix_of(plan)
     at = plan.options.get("at")
     revision = plan.options.get("revision") or revision_of(client, at, plan.consistency)
+    await_history(client, prefix, revision, plan.consistency)
     for page in list_pages(client, "/kv", prefix, plan.consistency, revision=revision):
         with reading("/kv"):
             keys = [bytes_of(each["key"], each["key_encoding"]) for each in page["entries"]]
