@@ -298,7 +298,7 @@ class _YamlReader:
             raise ValueError(f"{where}: {_TOO_DEEP}")
         if kind == "Alias":
             if event.anchor not in self._anchors:
-                raise ValueError(f"{where}: *{event.anchor} names no complete earlier node")
+                raise ValueError(f"{where}: the alias after * names no complete earlier node")
             self._size += self._anchors[event.anchor][1]
             return self._anchors[event.anchor][0]
         if event.tag:

@@ -71,8 +71,7 @@ def convert_env(chunks: Iterable[bytes], file_name: str, dialect: str) -> Iterat
         match = ASSIGNMENT.match(text)
         try:
             if match is None:
-                shown = printable(text.strip(), 60)
-                raise ValueError(f"expected NAME=value or a # comment, but found {shown}")  # noqa: TRY301 - gets the same prefix
+                raise ValueError("expected NAME=value or a # comment")  # noqa: TRY301 - gets the same prefix
             quote, written = _value(text[match.end() :], lines, dialect, has_comments=has_comments)
             if dialect == "env-expand":
                 value = expander.assign(match["name"], quote, written)

@@ -140,8 +140,7 @@ class IniReader:
         if flag and (self._dialect.flag_value is not None or not delimiter):
             return flag[1], self._dialect.flag_value or ""
         if not (delimiter and name.strip()):
-            found = printable(raw.strip(), 60)
-            raise ValueError(f"expected NAME = value, a [section] or a comment, but found {found}")
+            raise ValueError("expected NAME = value, a [section] or a comment")
         return name.strip(), self._dialect.read_value(self, value)
 
     def _delimiter(self, line: str) -> str:

@@ -191,7 +191,7 @@ def format_error(line: str, number: int) -> ImportFormatError:
     accepted = "`anchor.pyz help importing` lists the accepted formats"
     if "\0" in line:
         return ImportFormatError(f"the file is not text; {accepted}")
-    found = f"line {number} is {printable(line, 60)}"
+    found = f"see line {number}"  # Its text may be a secret.
     for pattern, description in _FIRST_LINES:
         if re.match(pattern, line):
             return ImportFormatError(f"the file looks like {description} ({found})")

@@ -234,3 +234,19 @@ def test_an_unattended_command_prints_keys_but_no_values(
     result = anchor(subcommand, *words, *switches, answer=(lambda: b"") if has_terminal else None)
     assert {f"  update  {app}password", f"  delete  {app}extra"} <= set(result.out.splitlines())
     assert "hunter" not in result.out + result.err
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("a.env", "PW hunter2"),
+        ("a.env", 'PW="hunter2'),
+        ("a.yaml", "pw: *hunter2"),
+        ("a.env", "A=1\nPW hunter2"),
+        ("a.ini", "[a]\n= hunter2"),
+    ],
+)
+def test_a_syntax_error_names_the_line_but_not_its_value(anchor, app, tmp_path, name, text):
+    (tmp_path / name).write_text(text)
+    result = anchor("import", tmp_path / name, "--prefix", app)
+    assert (result.code, "line " in result.err, "hunter" in result.err) == (1, True, False)
