@@ -20,13 +20,13 @@ if TYPE_CHECKING:
 SHARED_SETTINGS = (
     "election-timeout", "heartbeat", "max-value-bytes", "max-sessions", "quota-bytes", "history",
     "history-bytes", "remove-dead-after", "backup-to", "backup-continuous", "backup-recipient",
-    "backup-every", "backup-keep", "backup-verify-every",
+    "backup-every", "backup-keep", "backup-verify-every", "audit-reads",
 )  # fmt: skip
 """The cluster's behaviour would depend on which member leads or serves if these differed."""
 
-ADDED_SETTINGS = frozenset({"backup-verify-every"})
-"""The flags that some release with ``doctor`` lacks. Each has a default, so a member that knows
-it always reports it."""
+ADDED_SETTINGS = frozenset({"backup-verify-every", "audit-reads"})
+"""The flags that some release with ``doctor`` lacks. A member knows one if it reports it, or has
+the version of a member that does."""
 
 _UNREPORTED_PROTOCOL = 6  # the newest of 0.4.0, whose report does not state it
 
@@ -34,14 +34,16 @@ _UNREPORTED_PROTOCOL = 6  # the newest of 0.4.0, whose report does not state it
 def check_settings(cluster: Cluster) -> list[Finding]:
     """Warn about each member whose settings differ from those that the cluster should have."""
     models = {name: model for name in SHARED_SETTINGS if (model := _model_for(cluster, name))}
-    if len({document["status"]["version"] for document in cluster.documents.values()}) > 1:
+    versions = {i: document["status"]["version"] for i, document in cluster.documents.items()}
+    if len(set(versions.values())) > 1:
         models.pop("history", None)  # The defaults differ, and the advice would pin the old one.
     problems = []
     for member_id in cluster.leader_last():
         changes, differences = {}, []
         for name, model in models.items():
             own, wanted = _setting(cluster, member_id, name), _setting(cluster, model, name)
-            is_known = own is not None or name not in ADDED_SETTINGS
+            may_lack = name in ADDED_SETTINGS and versions[member_id] != versions[model]
+            is_known = own is not None or not may_lack
             if is_known and not _are_alike(name, own, wanted):
                 changes[name] = wanted
                 differences.append(

@@ -26,6 +26,11 @@ def install(arguments: str, file: Path, **environ: str) -> RunInstall:
     return parsed
 
 
+def test_audited_prefixes_are_stored_as_a_list(tmp_path: Path) -> None:
+    parsed = install("--id a --audit-reads a/ --audit-reads b/", tmp_path / "none")
+    assert parsed.changes["audit-reads"] == ["a/", "b/"]
+
+
 def test_options_are_stored_as_typed_and_paths_become_absolute(tmp_path: Path) -> None:
     arguments = (
         "--id a --replace --peers b:1,c:1 --election-timeout 2s --port 9001 --learner --backup-to b"

@@ -202,6 +202,13 @@ def test_a_passing_state_is_checked_again(monkeypatch, second):
     assert doctor.examine(inspection, "node1", bool, {}, with_reports=False)["result"] == "pass"
 
 
+def test_a_member_that_audits_no_reads_is_reported():
+    audited = launch_of("--id=a", "--audit-reads=secrets/")
+    found = dict(problems({}, [audited, audited, launch_of("--id=a")]))
+    assert "--audit-reads is unset on node3 but secrets/" in found["settings"].message
+    assert "settings" not in dict(problems({}, [audited] * 3))
+
+
 @pytest.mark.system
 def test_a_restart_command_repeats_all_settings_from_any_source(tmp_path):
     (config := tmp_path / "node.toml").write_text('history = "90m"\nlearner = true\n')
