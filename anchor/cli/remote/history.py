@@ -93,7 +93,7 @@ class ClusterSource:
     def export(self, prefix: bytes, at: Point | None) -> Iterator[bytes]:
         """Yield one node's export."""
         # Released servers export at a revision, but cannot resolve a point.
-        revision = at and (at.revision or revision_of(self._client, at, self._consistency))
+        revision = (at.revision if at else None) or revision_of(self._client, at, self._consistency)
         await_history(self._client, prefix, revision, self._consistency)
         parameters = {"prefix": prefix, "revision": revision}
         query = urlencode({name: value for name, value in parameters.items() if value})
