@@ -243,6 +243,13 @@ def single_change(record: bytes) -> tuple[bytes, int] | None:
     return record[keys_at : keys_at + key_bytes], offset % 2 - (not previous_bytes)
 
 
+def single_previous(record: bytes) -> bytes | None:
+    """Return the previous record of a ``single_change``, which may be a Stub, or None."""
+    _, _, _, _, _, key_bytes, previous_bytes, _ = _HEADER_OF_ONE.unpack_from(record)
+    start = _HEADER_OF_ONE.size + key_bytes
+    return decode_previous(record[start : start + previous_bytes - 1]) if previous_bytes else None
+
+
 def decode_previous(stored: bytes) -> bytes:
     """Return a previous record, given its bytes in a history record."""
     return decode_stub(stored) if stored and stored[0] == STUB_FORMAT else stored

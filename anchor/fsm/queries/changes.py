@@ -134,17 +134,12 @@ def _find_positions(
             Window(low, high, query.limit + 1, max_bytes, descending=query.descending)
             for _ in range(2)
         )
-        if query.with_expiring:
-            window = source.race(
-                _scan(source, selection, scanned), _follow(source, selection, followed)
-            )
-        elif selection.has_all_keys:  # The chains would include those of all locks.
-            window = source.finish(_scan_permanent(source, selection, scanned))
+        scan = (_scan if query.with_expiring else _scan_permanent)(source, selection, scanned)
+        if selection.has_all_keys:  # The chains would include those of all locks.
+            window = source.finish(scan)
         else:
-            window = source.race(
-                _scan_permanent(source, selection, scanned),
-                _follow_permanent(source, selection, followed),
-            )
+            follow = _follow if query.with_expiring else _follow_permanent
+            window = source.race(scan, follow(source, selection, followed))
         page = window.take(low, high, query.limit)
         if len(window.positions) > query.limit + 1:
             source.windows.add(identity, window)
@@ -185,8 +180,8 @@ def _scan_permanent(source: HistorySource, selection: Selection, window: Window)
     end, end_key = window.high
     span = Span(window.low[0] - 1, end if end_key else end - 1)
     for part in parts_to_search(source, span, descending=window.descending):
-        for step in permanent_positions(source, selection, part):
-            for position in step:
+        for position in permanent_positions(source, selection, part):
+            if position is not None:
                 window.add(position)
             yield
         if window.has_enough or source.is_overdue:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.fsm.encoding.records import HISTORY_PREFIX, expires
-from anchor.fsm.mvcc.records import history_key, last_revision_of
+from anchor.fsm.mvcc.records import history_key, last_revision_of, single_change, single_previous
 from anchor.fsm.mvcc.skip_index import SPAN_PREFIX, Span, decode_span, span_key
 from anchor.fsm.queries.selection import next_changes
 from anchor.fsm.store import ITEM_KEY
@@ -71,30 +71,43 @@ def _after_last_skipped(source: HistorySource, since: int, until: int) -> Span:
 
 def permanent_positions(
     source: HistorySource, selection: Selection, part: Span
-) -> Iterator[list[Position]]:
-    """Yield the changes of permanent keys in some revisions, a few at a time and in any order."""
+) -> Iterator[Position | None]:
+    """Yield the changes of permanent keys in any order, and None after each short step."""
     puts: dict[bytes, int] = {}  # the revisions of those that may have written a permanent key
-    for key, stored in _records(source, part):
-        yield []
-        if not selection.may_be_in(stored):
+    for change in _changes(source, selection, part):
+        if change is None:
+            yield None
             continue
-        record = source.decode(key, stored)
-        for step in selection.changes_in(record, part.since + 1, part.until):
-            found = []
-            for revision, stored_key in step:
-                is_deletion, previous = record.change(stored_key, revision)
-                put_at = puts.pop(stored_key, None)
-                if is_permanent(previous):
-                    found += [(each, stored_key) for each in (put_at, revision) if each]
-                elif not is_deletion:
-                    puts[stored_key] = revision
-                source.charge(_CHANGE_COST)
-            yield found
-            if len(puts) > MAX_PENDING_PUTS:
-                yield from _permanent_puts(source, selection, puts, record.first)
-                puts = {}
+        revision, stored_key, is_deletion, previous = change
+        put_at = puts.pop(stored_key, None)
+        if is_permanent(previous):
+            yield from ((each, stored_key) for each in (put_at, revision) if each)
+        elif not is_deletion:
+            puts[stored_key] = revision
+        if len(puts) > MAX_PENDING_PUTS:
+            yield from _permanent_puts(source, selection, puts, revision)
+            puts = {}
     if puts:
         yield from _permanent_puts(source, selection, puts, part.until + 1)
+
+
+def _changes(
+    source: HistorySource, selection: Selection, part: Span
+) -> Iterator[tuple[int, bytes, bool, bytes | None] | None]:
+    """Yield the fields of each selected ``StoredChange``, and None after each short step."""
+    for key, stored in _records(source, part):
+        if single := single_change(stored):
+            stored_key, net_deletions = single
+            if stored_key in selection:
+                yield last_revision_of(key), stored_key, net_deletions > 0, single_previous(stored)
+        elif selection.may_be_in(stored):
+            record = source.decode(key, stored)
+            for step in selection.changes_in(record, part.since + 1, part.until):
+                for revision, stored_key in step:
+                    yield revision, stored_key, *record.change(stored_key, revision)
+                    source.charge(_CHANGE_COST)
+                yield None
+        yield None
 
 
 def unskipped_records(source: HistorySource, since: int) -> Items:
@@ -114,7 +127,7 @@ def _records(source: HistorySource, span: Span) -> Items:
 
 def _permanent_puts(
     source: HistorySource, selection: Selection, puts: dict[bytes, int], start: int
-) -> Iterator[list[Position]]:
+) -> Iterator[Position | None]:
     """Look up what some puts wrote. No record lists their keys again before revision ``start``.
 
     If a large session deleted a key meanwhile, it has no record then, so it counts as expiring.
@@ -125,4 +138,4 @@ def _permanent_puts(
             written = source.change(stored_key, later[stored_key]).previous
         else:
             written = source.get(stored_key)
-        yield [(revision, stored_key)] if is_permanent(written) else []
+        yield (revision, stored_key) if is_permanent(written) else None
