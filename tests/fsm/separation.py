@@ -17,6 +17,7 @@ from anchor.fsm import (
 from anchor.fsm.encoding.records import HEADER_WITH_REVISIONS_BYTES, HISTORY_PREFIX, Stub
 from anchor.fsm.mvcc.recent_changes import RecentChanges
 from anchor.fsm.mvcc.records import decode_changes, referenced_bodies, stamp_trailer, whole_bytes
+from anchor.fsm.mvcc.skip_index import SPAN_PREFIX
 from tests.fsm.stores import DictStore
 
 
@@ -39,8 +40,8 @@ def misplaced_bodies(records):
 
 
 def whole_records(store):
-    """Return all records in a form that does not depend on which of them have stubs."""
-    found = dict(store.iterate(b""))
+    """Return all records in a form that does not depend on stubs or on the skip index."""
+    found = {key: each for key, each in store.iterate(b"") if not key.startswith(SPAN_PREFIX)}
     for key, record in store.iterate(HISTORY_PREFIX):
         changes = [
             each._replace(previous=bodies.with_value(each.stored_key, each.previous, store.get))

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from anchor.fsm import bodies
+from anchor.fsm.mvcc.skip_index import SPAN_PREFIX
 from anchor.fsm.queries import ChangesQuery, HistorySource, read_changes
 
 if TYPE_CHECKING:
@@ -26,6 +27,10 @@ class DictStore:
     writes: int = 0
     fail_writes: bool = False
     separates: bool = False
+
+    def without_spans(self) -> dict[bytes, bytes]:
+        """Return all records but the skip index, which depends on when a member has restarted."""
+        return {key: each for key, each in self.records.items() if not key.startswith(SPAN_PREFIX)}
 
     def get(self, key: bytes) -> bytes | None:
         """Return the record at ``key``."""

@@ -155,4 +155,4 @@ def test_the_limit_matches_the_model_despite_restarts_and_discarded_entries(seed
     machine.flush()
     at_once = DictStore()
     StateMachine(at_once).apply(log)
-    assert at_once.records == store.records
+    assert at_once.without_spans() == store.without_spans()

@@ -110,7 +110,7 @@ def test_no_result_or_read_depends_on_the_progress_of_the_purge(seed, monkeypatc
             assert observe(lazy, stores[2], revision) == observe(at_once, stores[0], revision)
     with purging_all_sessions():
         purge_all(lazy)
-        assert stores[2].records == stores[1].records
+        assert stores[2].without_spans() == stores[1].without_spans()
         check_separated_member(log, seed)
         index = lazy.applied_index
         last = [entry(index + 1, Write(b"z", b"")), entry(index + 2, Compact(2**40))]

@@ -63,8 +63,7 @@ def spans(history):
 
 
 def unindexed(history):
-    items = history.store.records.items()
-    return CountingStore({key: each for key, each in items if not key.startswith(SPAN_PREFIX)})
+    return CountingStore(history.store.without_spans())
 
 
 def settings_log(history, key_ranges=ALL, **options):

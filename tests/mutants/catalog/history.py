@@ -154,7 +154,7 @@ HISTORY = (
         "skipped-history-not-compacted",
         "revisions whose history was not stored remain readable, with wrong results",
         "fsm/apply/history.py",
-        "            self.compacted = kv.revision\n            return",
+        "            self.compacted = self.expiring_since = kv.revision\n            return",
         "            return",
         Tested(
             "tests/fsm/mvcc/test_history_model.py"
