@@ -50,6 +50,9 @@ if TYPE_CHECKING:
     from anchor.node.requests.request import OnDone, Request, SubmitAs
     from anchor.node.watch.fan_out import WatchFormat, WatchScope
 
+MAX_SEPARATE_RANGES = 16
+"""More ranges share one record, because each line to a pipe blocks the event loop for a moment."""
+
 
 def _listed_ranges(query: ListQuery) -> Iterable[KeyRange]:
     requested = (prefix_range(query.prefix),)
@@ -96,10 +99,15 @@ class ReadAuditor:
 
     def record(self, kind: str, key_ranges: Iterable[KeyRange]) -> None:
         """Record the audited parts of these ranges. Never switches greenlets."""
-        for start, end in intersect_ranges(key_ranges, self._audited):
+        descriptions = [
             # The bounds of a range may be far longer than any key.
-            bounded = start[:MAX_KEY_BYTES], end and end[: MAX_KEY_BYTES + 1]
-            self._authorizer.audit.record_read(f"{describe_range(bounded)} ({kind})")
+            describe_range((start[:MAX_KEY_BYTES], end and end[: MAX_KEY_BYTES + 1]))
+            for start, end in intersect_ranges(key_ranges, self._audited)
+        ]
+        if len(descriptions) > MAX_SEPARATE_RANGES:
+            descriptions = [", ".join(descriptions)]
+        for description in descriptions:
+            self._authorizer.audit.record_read(f"{description} ({kind})")
 
     def _submit(self, request: Request, on_done: OnDone) -> None:
         if isinstance(request, Read | Write) and request.key is not None:

@@ -203,6 +203,14 @@ def test_a_cached_range_is_counted_once_for_each_request(app, user, caplog):
     assert reads(caplog, user) == [f"{PREFIX} (get)", f"{PREFIX} (get): 2 more in the last minute"]
 
 
+def test_the_many_keys_of_a_transaction_share_one_record(app, user, caplog):
+    keys = [f"app/{number:03}" for number in range(100)]
+    request = txn(put(b"x"), compare=[pb.Compare(key=key.encode(), version=0) for key in keys])
+    with grpc_client(app.authorized_store) as client:
+        assert client.call(request, authorization="admin").succeeded
+    assert reads(caplog, user) == [", ".join(f"the key {key}" for key in keys) + " (transaction)"]
+
+
 def read_on_fast_path(app, key, host):
     done, request = AsyncResult(), Read(key, Consistency.STALE, 60.0, None)
     assert Context().run(app.authorized_store.submit_as, b"admin", "", host, request, done.set)
