@@ -302,6 +302,9 @@ class _YamlReader:
             self._size += self._anchors[event.anchor][1]
             return self._anchors[event.anchor][0]
         if event.tag:
+            may_be_password = kind == "Scalar" and not event.value
+            if may_be_password and not _CORE_TAG.fullmatch(event.tag):
+                raise ValueError(f"{where}: a value that starts with ! needs quotes")
             self._check_tag(event.tag, where)
         node: Tree
         size_before = self._size

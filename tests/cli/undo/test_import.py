@@ -242,6 +242,7 @@ def test_an_unattended_command_prints_keys_but_no_values(
         ("a.env", "PW hunter2"),
         ("a.env", 'PW="hunter2'),
         ("a.yaml", "pw: *hunter2"),
+        ("a.yaml", "pw: !hunter2"),
         ("a.env", "A=1\nPW hunter2"),
         ("a.ini", "[a]\n= hunter2"),
     ],
