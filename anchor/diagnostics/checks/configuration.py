@@ -94,6 +94,8 @@ def _are_alike(name: str, own: object, wanted: object) -> bool:
     """Compare two values. Each member may have a backup directory of its own."""
     if name == "backup-to" and own and not any(str(v).startswith(S3_SCHEME) for v in (own, wanted)):
         return True
+    if name == "audit-reads" and own:
+        return set(str(own).split(",")) == set(str(wanted).split(","))
     return own == wanted
 
 

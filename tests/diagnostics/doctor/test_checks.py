@@ -209,6 +209,12 @@ def test_a_member_that_audits_no_reads_is_reported():
     assert "settings" not in dict(problems({}, [audited] * 3))
 
 
+@pytest.mark.parametrize(("prefixes", "differs"), [("b/,a/", False), ("a/", True)])
+def test_audited_prefixes_are_compared_in_any_order(prefixes, differs):
+    launches = [launch_of("--id=a", f"--audit-reads={p}") for p in ("a/,b/", "a/,b/", prefixes)]
+    assert ("settings" in dict(problems({}, launches))) == differs
+
+
 @pytest.mark.system
 def test_a_restart_command_repeats_all_settings_from_any_source(tmp_path):
     (config := tmp_path / "node.toml").write_text('history = "90m"\nlearner = true\n')
