@@ -5,9 +5,6 @@ Compactions go through the log and use the leader's limits, so all members keep 
 One command removes a bounded amount. Usually one per sweep is enough. When writers add more, the
 leader proposes as many as the excess needs, as soon as the previous ones are applied. Later writes
 follow them in the log, so writers slow down to the rate at which the members trim.
-
-A client's compaction may leave millions of records to remove, and an erasure waits for that. Those
-commands follow each other without a pause until another entry is proposed, and resume at a sweep.
 """
 
 from __future__ import annotations
@@ -94,10 +91,7 @@ class AutoCompactor:
     def has_fallen_behind(self) -> bool:
         """Return whether the entries applied since the last call leave too much for a sweep."""
         before_bytes, self._checked_work_bytes = self._checked_work_bytes, self._machine.work_bytes
-        if before_bytes == self._checked_work_bytes:
-            return False
-        is_idle = self._raft.last_log_index == self._proposed_index
-        return self._commands_needed() > 1 or (is_idle and self._machine.would_compact(Compact()))
+        return before_bytes != self._checked_work_bytes and self._commands_needed() > 1
 
     def _commands_needed(self) -> int:
         kept_bytes = self.limits.kept_bytes

@@ -11,7 +11,6 @@ from anchor.fsm import (
     MIN_FAST_DIGEST_BYTES,
     UNIQUE_ETAGS_SUFFIX,
     Compact,
-    encode_command,
     encode_put,
     revision_by_clock,
 )
@@ -109,25 +108,6 @@ def test_trimming_keeps_up_with_writers_that_never_pause(monkeypatch: pytest.Mon
     assert max(sizes) < 600_000
     assert 190_000 < leader.machine.history_bytes() < 230_000
     assert converged(world)
-
-
-@pytest.mark.parametrize("is_idle", [True, False])
-def test_compacted_records_are_removed_without_a_pause_unless_clients_write(
-    monkeypatch: pytest.MonkeyPatch, *, is_idle: bool
-) -> None:
-    monkeypatch.setattr(history, "MAX_TRIMMED_RECORDS", 2)
-    world = World()
-    leader = world.elect("n1")
-    for _ in range(20):
-        put(leader, b"a")
-        world.run()
-    leader.write(encode_command(Compact(leader.machine.revision)), None, Client())
-    world.run()
-    leader.sweep(0.0)
-    if not is_idle:
-        put(leader, b"a")
-    world.run()
-    assert leader.machine.would_compact(Compact()) is not is_idle
 
 
 def test_nothing_is_proposed_while_the_last_proposal_is_pending() -> None:
