@@ -189,6 +189,7 @@ def measure_locks(options):
             "revert --all --to 2 --dry-run",
             "diff --from 2",
             "ls --at 2",
+            "ls app/ --at 2",
             f"diff --from {middle}",
             f"ls --at {middle}",
             "export --at 2",

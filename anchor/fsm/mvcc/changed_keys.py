@@ -39,7 +39,7 @@ class ChangedKeys:
 
     A key that was created and deleted again is dropped, so that past locks take no memory.
 
-    The keys of large sessions that have ended are not listed, as they may not fit in memory.
+    ``advance`` does not list the keys of ended large sessions, as they may not fit in memory.
     ``revoked`` has the ID and the final revision of each such session with keys in the prefix.
     """
 
@@ -80,6 +80,13 @@ class ChangedKeys:
             if read_changes >= STEP_CHANGES or read_bytes >= STEP_BYTES:
                 return False
         return True
+
+    def advance_to(self, until: int, changes: list[tuple[int, bytes, int]]) -> None:
+        """Add all changes up to a revision, each as its revision, stored key and net deletions."""
+        for revision, stored_key, weight in sorted(changes):
+            if revision > self.read_to:  # Another reader may have advanced meanwhile.
+                self._add(stored_key, revision, weight)
+        self.read_to = max(self.read_to, until)
 
     def _add(self, stored_key: bytes, revision: int, weight: int) -> None:
         if stored_key not in self.first_changes:

@@ -13,6 +13,7 @@ from anchor.fsm import (
     iterate_with_overlay,
 )
 from anchor.fsm.encoding.records import unpack_header
+from anchor.fsm.queries.old_listing import follow_chains
 from anchor.fsm.reads import Scan, batches_of, stored_batches
 from anchor.fsm.transaction import common_prefix
 from anchor.replica.errors import Compacted
@@ -212,6 +213,7 @@ class ReadSnapshot:
         """
         self._check_revision(revision)
         changed = self._machine.changed_keys.since(revision, KEY_PREFIX + prefix)
+        follow_chains(self.view, changed, self.pause)
         for _ in KeysAtRevision(self.view, self._history, changed).scan_changes():
             yield (changed.read_to - revision) / (self.revision - revision)
             self.pause()
@@ -248,6 +250,7 @@ class ReadSnapshot:
         known = self._history_keys
         if known is None or known[0] != revision or not prefix.startswith(known[1]):
             changed = self._machine.changed_keys.since(revision, prefix)
+            follow_chains(self._views[0], changed, self.pause)
             keys = KeysAtRevision(self._views[0], self._history, changed, self.pause)
             for _ in keys.scan_changes():
                 self.pause()

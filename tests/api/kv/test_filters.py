@@ -102,3 +102,17 @@ def test_a_slow_listing_of_the_past_reports_progress_only_on_request(
     assert [page.get("progress") for page in found] == [0.25, 0.5, 0.75, 1.0, None]
     assert [(len(page["entries"]), page["next"]) for page in found] == [(0, "")] * 4 + [(2, None)]
     assert pages(app, "some", f"prefix=b/x&revision={revision + 1}") == [["b/x/1", "b/x/2"]]
+
+
+@pytest.mark.parametrize("progress", ["true", "false"])
+def test_a_listing_of_the_distant_past_does_not_scan_the_changes_of_other_prefixes(
+    app: SecuredApp, monkeypatch: pytest.MonkeyPatch, progress: str
+) -> None:
+    monkeypatch.setattr("anchor.node.reads.snapshot.MAX_UNDONE_REVISIONS", 0)
+    monkeypatch.setattr("anchor.fsm.queries.old_listing.MIN_REVISIONS", 0)
+    monkeypatch.setattr("anchor.fsm.queries.old_listing.REVISION_COST", 10_000)
+    monkeypatch.delattr("anchor.fsm.ChangedKeys.advance")
+    revision = write(app, {"delete": "b/x/1"}) - 1
+    write(app, {"put": "b/x/3", "value": ""})
+    query = f"prefix=b/x&revision={revision}&progress={progress}"
+    assert pages(app, "some", query) == [["b/x/1", "b/x/2"]]

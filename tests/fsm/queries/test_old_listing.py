@@ -1,0 +1,81 @@
+"""A listing at a distant revision follows the chains of its keys if they are short."""
+
+from collections import deque
+from random import Random
+
+import pytest
+
+from anchor.fsm import (
+    ChangedKeys,
+    HistoryReader,
+    KeysAtRevision,
+    Lifetime,
+    LiveKeys,
+    Write,
+    load_revocations,
+)
+from anchor.fsm.queries import old_listing
+from anchor.fsm.queries.old_listing import follow_chains
+from tests.fsm.purging import purging_all_sessions
+from tests.fsm.queries.histories import KEYS, History, random_command
+
+
+def live(store):
+    return LiveKeys(store, load_revocations(store))
+
+
+def listed(store, changed):
+    view = KeysAtRevision(live(store), HistoryReader(live(store)), changed)
+    deque(view.scan_changes())
+    return list(view.iterate(changed.prefix))
+
+
+def test_a_listing_of_settings_reads_no_locks():
+    history = History()
+    old = history.apply(Write(b"app/a", b"old"))
+    expected = list(history.store.iterate(b"k"))
+    history.apply(Write(b"app/a", b"new"), Write(b"app/b", b""))
+    for number in range(old_listing.MIN_REVISIONS):
+        end = history.apply(Write(b"locks/%d" % number, b"", lifetime=Lifetime(1000)))
+    for since, prefix, read_to, max_reads in (
+        (old, b"kapp/", end, 30),
+        (old, b"k", old, 300),
+        (end - 1, b"kapp/", end - 1, 5),
+    ):
+        store, changed = history.view(), ChangedKeys(since, prefix)
+        follow_chains(store, changed, bool)
+        assert changed.read_to == read_to
+        assert store.reads < max_reads
+        assert (listed(history.store, changed) == expected) == (since == old)
+
+
+def test_changes_that_another_reader_has_added_count_once():
+    changed = ChangedKeys(1, b"k")
+    changed.advance_to(5, [(2, b"ka", 1)])
+    changed.advance_to(4, [(2, b"ka", 1)])
+    assert (changed.read_to, changed.net_deletions(b"k", b"l")) == (5, 1)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_chains_give_the_keys_that_each_revision_had(seed, monkeypatch):
+    monkeypatch.setattr(old_listing, "MIN_REVISIONS", 0)
+    monkeypatch.setattr(old_listing, "REVISION_COST", old_listing.MAX_COST)
+    rng, history, states = Random(seed), History(), {}
+    with purging_all_sessions():
+        for _ in range(80):
+            history.clock_ms += rng.randrange(300)
+            end = history.apply(random_command(rng, history.machine.revision))
+            states[end] = list(live(history.store).iterate(b"k"))
+    for revision in states.keys() - range(history.machine.compacted):
+        changed = ChangedKeys(revision, b"k" + rng.choice((b"", b"a", rng.choice(KEYS))))
+        for _ in range(2):
+            follow_chains(live(history.view()), changed, bool)
+        assert changed.read_to == end
+        found = listed(history.store, changed)
+        assert found == listed(history.store, ChangedKeys(revision, changed.prefix))
+        old, new = (
+            [key for key, _ in states[at] if key.startswith(changed.prefix)]
+            for at in (revision, end)
+        )
+        assert [key for key, _ in found] == old
+        assert changed.net_deletions(b"k", b"l") == len(old) - len(new)
