@@ -48,7 +48,7 @@ class Probation(Generic[Content]):
         return bool(self._earlier) and now < self._end
 
     def extend(self, now: float) -> None:
-        """Start the remaining time anew, because other hosts are still taking the change."""
+        """Restart the remaining time, because other hosts are still taking the change."""
         self._end = now + PROBATION_SECONDS
 
     def fallback(self, now: float) -> Content | None:

@@ -1,6 +1,6 @@
 """Finds syntax errors in a value, and decides which edits need a confirmation.
 
-Only syntax is checked: no tag is resolved and no alias is expanded. What the checker cannot judge,
+Only syntax is checked: no tag is resolved and no alias is expanded. What the checker cannot check,
 such as a value that is nested too deeply, passes. No message quotes a value, which may be a secret.
 """
 
@@ -56,7 +56,7 @@ def is_empty(value: bytes) -> bool:
 
 
 def review_edit(key: str, previous: bytes, value: bytes) -> Review:
-    """Judge the replacement of ``previous``, which is empty for a new key.
+    """Review the replacement of ``previous``, which is empty for a new key.
 
     A value that did not parse before, such as a template, gets no warning. A key without a known
     suffix is JSON if it held a JSON object or array.

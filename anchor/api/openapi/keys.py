@@ -121,7 +121,7 @@ _LIST = operation(
         query("delimiter", text("Groups the keys that contain this after the prefix.")),
         query("contains", text("Selects the keys that contain this. Excludes `delimiter`.")),
         query("values", flag("Adds the values. A page then ends after 1 MiB.", default=False)),
-        query("progress", flag("Lets a slow read of the past report its progress.", default=False)),
+        query("progress", flag("Lets a slow historical read report its progress.", default=False)),
         common.READABLE,
         _REVISION,
         _AT,

@@ -29,7 +29,7 @@ Call: TypeAlias = "Callable[[Request], Awaitable[Response]]"
 _MAX_PAGE_ITEMS = 1000
 
 search_listener: ContextVar[Callable[[bool], object]] = ContextVar("search_listener", default=bool)
-"""Is told after each page whether the node is still searching for the next item."""
+"""Is called after each page with whether the node is still searching for the next item."""
 
 
 class Extent(NamedTuple):

@@ -1,6 +1,6 @@
 """Finds the changes that write or replace a permanent key, which has neither a TTL nor a lease.
 
-A search passes over the spans of the skip index (:mod:`anchor.fsm.mvcc.skip_index`), and reads the
+A search omits the spans of the skip index (:mod:`anchor.fsm.mvcc.skip_index`), and reads the
 revisions between them in order. The history does not say what a put wrote, but the key's next
 change does. For a lock that follows soon, so even history without an index takes a single pass.
 """
