@@ -29,7 +29,6 @@ from anchor.fsm.apply.kv import next_purge_step
 from anchor.fsm.apply.sessions import Sessions
 from anchor.fsm.commands import NUMBER_BYTES
 from anchor.fsm.encoding import records
-from anchor.fsm.encoding.records import AppliedState, Origin
 from anchor.fsm.mvcc import skip_index
 from anchor.fsm.mvcc.changed_keys import ChangedKeys, ChangedKeysCache
 from anchor.fsm.mvcc.key_counts import KeyCounts
@@ -52,7 +51,7 @@ if TYPE_CHECKING:
 
     from anchor.conventions.client_limits import LimitUse
     from anchor.fsm.commands import Compact
-    from anchor.fsm.encoding.records import Expiry
+    from anchor.fsm.encoding.records import AppliedState, Expiry, Origin
     from anchor.fsm.encoding.session_records import AttachedKeys, SessionInfo
     from anchor.fsm.mvcc.records import Change
     from anchor.fsm.store import Changes, StateStore
@@ -84,10 +83,7 @@ def read_position(store: StateStore) -> Position:
 
 
 def _read_applied(store: StateStore) -> AppliedState:
-    record = store.get(records.APPLIED_KEY)
-    if record is None:
-        return AppliedState(0, 0, bytes(records.DIGEST_BYTES))
-    return records.decode_applied(record)
+    return records.applied_or_initial(store.get(records.APPLIED_KEY))
 
 
 def _read_configuration(store: StateStore) -> tuple[int, bytes | None]:

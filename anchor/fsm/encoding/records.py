@@ -268,6 +268,11 @@ def encode_applied(applied: AppliedState) -> bytes:
     return _APPLIED[number].pack(number, *applied[: _APPLIED_FIELDS[number]])
 
 
+def applied_or_initial(record: bytes | None) -> AppliedState:
+    """Decode the applied record, which a store lacks until it has applied an entry."""
+    return AppliedState(0, 0, bytes(DIGEST_BYTES)) if record is None else decode_applied(record)
+
+
 def decode_applied(record: bytes) -> AppliedState:
     """Decode the applied state."""
     number = record[0] if record and record[0] in _APPLIED else FORMAT

@@ -13,7 +13,7 @@ from anchor.fsm.encoding.records import (
     APPLIED_KEY,
     HISTORY_PREFIX,
     TOMBSTONE_PREFIX,
-    decode_applied,
+    applied_or_initial,
     expiry_of,
 )
 from anchor.fsm.errors import MalformedStateError
@@ -79,6 +79,22 @@ class KeyChange(NamedTuple):
     stamp: Stamp
 
 
+class _Meter:
+    """Adds up a query's cost. Cached records refer to it, and so form no reference cycle."""
+
+    def __init__(self, pause: Callable[[], bool]) -> None:
+        self.is_overdue = False
+        self.cost = 0
+        self._pause, self._pause_at = pause, TURN_COST
+
+    def charge(self, cost: int) -> None:
+        """Account for work that was done, and pause if it is time."""
+        self.cost += cost
+        if self.cost >= self._pause_at:
+            self._pause_at = self.cost + TURN_COST
+            self.is_overdue = self._pause()
+
+
 class HistorySource:
     """A store's keys and history. The store must not change while this is used.
 
@@ -93,29 +109,31 @@ class HistorySource:
         windows: WindowCache | None = None,
     ) -> None:
         self.windows = windows or WindowCache()
-        self.is_overdue = False
-        self.cost = 0
-        self._pause, self._pause_at = pause, TURN_COST
+        self._meter = meter = _Meter(pause)
+        self.charge = meter.charge
         revocations = load_revocations(store)
-        self._store = LiveKeys(store, revocations, lambda _: self.charge(RECORD_COST))
+        self._store = LiveKeys(store, revocations, lambda _: meter.charge(RECORD_COST))
         self.unpurged_sessions = [
             (session, each.revision)
             for session, each in revocations.items()
             if not each.is_compacted
         ]
-        applied = decode_applied(store.get(APPLIED_KEY) or b"")
+        applied = applied_or_initial(store.get(APPLIED_KEY))
         self.revision, self.compacted = applied.revision, applied.compacted
         self._records: list[HistoryRecord] = []
         self._limit = CacheLimit(MAX_CACHE_BYTES)
         self._changes: dict[tuple[int, bytes], KeyChange] = {}
         self._cached_bytes = self._changes_bytes = 0
 
-    def charge(self, cost: int) -> None:
-        """Account for work that was done, and pause if it is time."""
-        self.cost += cost
-        if self.cost >= self._pause_at:
-            self._pause_at = self.cost + TURN_COST
-            self.is_overdue = self._pause()
+    @property
+    def cost(self) -> int:
+        """The sum of all charges."""
+        return self._meter.cost
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether the last pause has asked for the end of the page."""
+        return self._meter.is_overdue
 
     def finish(self, search: Search[_T]) -> _T:
         """Return the result of a search that has no competitor."""
@@ -127,7 +145,7 @@ class HistorySource:
         while True:
             search, began = scan if lead >= 0 else chains, self.cost
             try:
-                while self.cost < began + TURN_COST:
+                while self._meter.cost < began + TURN_COST:
                     next(search)
                     self.charge(1)
             except StopIteration as stop:

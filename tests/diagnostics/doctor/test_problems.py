@@ -48,6 +48,16 @@ def managed(cluster):
         cluster.kill_all()
 
 
+def test_a_node_that_has_applied_nothing_can_be_examined(tmp_path):
+    with running_cluster(tmp_path, 2) as cluster:
+        for node in cluster.nodes:
+            node.kill_and_wait()  # before its state is flushed
+        node.start()
+        assert eventually("the node responds", node.status)["applied_index"] == 0
+        assert "quorum" in failing(node)
+        assert node.status()
+
+
 def test_members_that_are_down_and_a_lost_quorum(tmp_path):
     with running_cluster(tmp_path, 3) as cluster:
         one, two, three = cluster.nodes
