@@ -24,7 +24,8 @@ _SECRETS = frozenset({"password", "hashedPassword"})
 def audit_calls(service: EtcdService, authorizer: Authorizer) -> None:
     """Wrap the administrative methods of the service, so that each call is recorded."""
     for name, requirement in CALL_REQUIREMENTS.items():
-        if requirement in AUDITED_REQUIREMENTS or requirement is Requirement.ACCOUNTS:
+        is_audited = requirement in AUDITED_REQUIREMENTS or requirement is Requirement.ACCOUNTS
+        if is_audited and hasattr(service, name):  # The server does not offer the others.
             wrapper = _call_streaming if name == "snapshot" else _call_unary
             setattr(service, name, partial(wrapper, authorizer, name, getattr(service, name)))
 

@@ -54,12 +54,12 @@ def test_command_after_double_dash_keeps_its_own_flags() -> None:
 
 def test_get_ls_and_export_pass_the_revision() -> None:
     page = json_reply({"entries": [], "next": None})
-    script = [Reply(200, b"old"), page, Reply(200, b"")]
+    script = [Reply(200, b"old"), page, page, page, Reply(200, b"")]  # with two polls of progress
     with FakeNode(script) as node:
         at = ("--revision", "1000000007", "--endpoints", node.endpoint)
         assert run("get", "k", *at).stdout == b"old"
         assert run("ls", *at).returncode == run("export", *at).returncode == 0
-    assert [seen.target.partition("revision=")[2] for seen in node.seen] == ["1000000007"] * 3
+    assert ["revision=1000000007" in seen.target for seen in node.seen] == [True] * 5
 
 
 def test_watch_prints_json_lines_and_explains_how_to_resume_after_compaction() -> None:

@@ -79,7 +79,7 @@ def test_a_bundle_has_every_member_and_no_planted_secret(tmp_path, s3_url):
         wait_for(one, "backups", "fail", "on node2")
         wait_for(one, "witness", "warn", "has not been added yet: ")
         assert b"planted-output" in one.request("GET", "/status")[2]
-        assert b"planted-password" in one.request("GET", "/events")[2]
+        assert b"planted-password" not in one.request("GET", "/events")[2]
         assert b"planted" not in one.request("GET", "/doctor?reports=true")[2]
 
         path = tmp_path / "bundle.tar.gz"

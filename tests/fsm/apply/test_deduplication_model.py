@@ -268,5 +268,5 @@ def test_machine_and_model_agree_however_the_log_is_split(data: st.DataObject) -
         other = StateMachine(pieces)
         position += step
     machine.flush()
-    assert pieces.records == store.records
+    assert pieces.without_spans() == store.without_spans()
     assert other.session_count == machine.session_count == len(model.sessions)

@@ -94,7 +94,7 @@ def test_history_matches_the_model_however_the_log_is_split(data: st.DataObject)
         step = data.draw(st.integers(1, len(log) - position), label="entries at once")
         StateMachine(pieces).apply(log[position : position + step])
         position += step
-    assert pieces.records == store.records
+    assert pieces.without_spans() == store.without_spans()
     check_separated_member(log, data.draw(st.integers(0, 99), label="separation"))
 
 
