@@ -91,6 +91,14 @@ def _no_late_summaries() -> Generator[None]:
 
 
 @pytest.fixture(scope="module", autouse=True)
+def _own_umask() -> Generator[None]:
+    """Restore the umask, which nodes and some commands set when they run in this process."""
+    before = os.umask(0o022)
+    yield
+    os.umask(before)
+
+
+@pytest.fixture(scope="module", autouse=True)
 def _own_configuration() -> Generator[None]:
     """Keep a module's variables and default certificates from the clients of later modules.
 

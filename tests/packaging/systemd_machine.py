@@ -23,11 +23,13 @@ if TYPE_CHECKING:
 
 SYSTEMD = Path("/lib/systemd/systemd")
 CGROUPS = (Path("/sys/fs/cgroup/unified"), Path("/sys/fs/cgroup"))
+UMASK = 0o022  # Under a stricter one, only root could enter the root directory of the overlay.
 ENVIRONMENT = {
     "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin",
     "LC_ALL": "C.UTF-8",
     # Without a cache directory, every start of anchor.pyz verifies all unpacked files.
     "XDG_CACHE_HOME": "/var/cache/root",
+    "XDG_CONFIG_HOME": "/root/.machine-config",  # without the default certificates of this host
 }
 
 # Runs as root in the new namespaces. $1 is an empty directory for the overlay.
@@ -105,6 +107,7 @@ class Machine:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
+                umask=UMASK,
             )
         try:
             eventually("systemd has booted", self._is_up)
@@ -137,6 +140,7 @@ class Machine:
         return subprocess.run(
             ["nsenter", f"--target={first}", "--all", "--root", "--wd", *command],
             env=ENVIRONMENT,
+            umask=UMASK,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

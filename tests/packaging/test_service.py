@@ -59,11 +59,13 @@ def booted(tmp_path_factory: pytest.TempPathFactory, pyz: Path) -> Iterator[Mach
 
 @pytest.fixture
 def machine(booted: Machine) -> Iterator[Machine]:
-    """The booted machine. The service and its data are removed after each test."""
+    """The booted machine. The service, its user and its data are removed after each test."""
     yield booted
     print(booted.run("journalctl", "--unit=anchor", "--output=cat").stdout)
     if booted.run("test", "-e", "/usr/local/bin/anchor.pyz").returncode == 0:
         run(booted, "anchor.pyz", "uninstall")
+    if booted.run("id", "anchor").returncode == 0:  # it existed before, or it owns backups
+        run(booted, "userdel", "anchor")
     run(booted, "rm", "-rf", "/var/lib/anchor")
 
 
@@ -195,6 +197,7 @@ def test_backups_need_their_mount_but_the_start_does_not(
     run(machine, "install", "-dm777", "/mnt/my-nas/backups")  # as anchor 0.6.0 left it
     run(machine, "mount", "/mnt/my-nas")
     assert "created /mnt/my-nas/backups" in run(machine, *install)
+    eventually("there is a recent backup", lambda: run(machine, "ls", "/mnt/my-nas/backups"))
 
     mount = r"mnt-my\x2dnas.mount"
     with runtime_unit(machine, "anchor.service.d/a.conf", STOP_NEEDS_MOUNT):
@@ -229,10 +232,9 @@ def test_the_backup_directory_is_created_where_root_has_no_privileges(
 
 
 def test_install_uses_the_groups_of_an_existing_account_and_of_the_unit(
-    machine: Machine, pyz: Path, request: pytest.FixtureRequest
+    machine: Machine, pyz: Path
 ) -> None:
     run(machine, "useradd", "--system", "--no-user-group", "anchor")
-    request.addfinalizer(lambda: machine.run("sh", "-c", "systemctl stop anchor; userdel anchor"))
     run(machine, PYTHON, pyz, "install", "--id=node1")
     run(machine, "install", "-d", "-m2770", "-gbin", "/srv/team", "/srv/team/backups")
     # A file server ignores the capability with which the command reads local files.
