@@ -118,6 +118,7 @@ def test_the_readme_command_installs_only_the_client_and_the_fixtures(pyz, tmp_p
         "security",
         "settings.py",
         "conventions",
+        "system",  # only fsync.py, for the cache of a configuration
     }
     assert missing_imports(new.packages) == set()
 
