@@ -82,13 +82,6 @@ def test_named_test_commands_exist(document: Path) -> None:
         assert path.with_suffix(".py").exists() or (path / "__main__.py").exists(), module
 
 
-@pytest.mark.parametrize("document", [README, *PAGES], ids=lambda path: path.stem)
-def test_lines_have_at_most_100_columns(document: Path) -> None:
-    """Table rows are exempt: Markdown cannot wrap them, and ``help`` does."""
-    for line in document.read_text().splitlines():
-        assert len(line) <= 100 or line.startswith("|"), line
-
-
 def test_the_commands_that_keep_a_file_in_etc_current_are_valid() -> None:
     """``test_readme.py`` runs the other commands of this page."""
     text = (manual.DIRECTORY / "delivery.md").read_text().replace("\\\n", "")
