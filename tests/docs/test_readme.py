@@ -168,8 +168,8 @@ def test_the_commands_of_the_page_on_delivery_work(shell: list[str]) -> None:
     """The hosts of its rollout run at once, with a server and a probe that always succeed."""
     page = README.parent / "anchor/manual/delivery.md"
     check_transcripts(shell, page)
-    blocks = re.findall(r"^```sh\n(.*?)\n```$", page.read_text(), re.MULTILINE | re.DOTALL)
-    *_, hosts, deployment, retry = (block.splitlines() for block in blocks)
+    marked = re.findall(r"<!-- rollout: (\w+) -->\n```sh\n(.*?)```", page.read_text(), re.DOTALL)
+    blocks = {name: block.splitlines() for name, block in marked}
     for name, line in (("restart-and-probe.sh", "true"), ("server", "exec sleep 600")):
         script = f"printf '#!/bin/sh\\n{line}\\n' > {name} && chmod +x {name}"
         subprocess.run([*shell, script], check=True)
@@ -178,12 +178,12 @@ def test_the_commands_of_the_page_on_delivery_work(shell: list[str]) -> None:
         return subprocess.check_output([*shell, line], text=True)
 
     with ExitStack() as stack:
-        for line in hosts:
+        for line in blocks["hosts"]:
             quick = line.replace("--min-uptime 30s", "--min-uptime 0.1s")
             process = stack.enter_context(subprocess.Popen([*shell, f"exec {quick}"]))
             stack.callback(process.terminate)
         listing = "./anchor.pyz rollout rollouts/shop"
         eventually("both hosts have started", lambda: output(listing).count("current") == 2)
-        assert output(" && ".join(deployment)).count("current") == 2
+        assert output(" && ".join(blocks["deploy"])).count("current") == 2
         assert yaml.safe_load(output("cat shop.yaml"))["pool"] == "50"
-        assert output(retry[0]).count("current") == 2
+        assert output(blocks["retry"][0]).count("current") == 2
