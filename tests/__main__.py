@@ -1,6 +1,7 @@
 """Runs the tests on a machine that has only Python; ``.build/interpreters.py`` chooses which.
 
 ``python3 -m tests [--default]``    runs the default tier: no root, and only packages from PyPI
+``python3 -m tests --quick``        checks lint, types, layers, documents and released names
 ``python3 -m tests --coverage``     requires full branch coverage of the pure packages
 ``python3 -m tests --system``       runs the system tier
 ``python3 -m tests --extended``     runs the extended tier
@@ -27,14 +28,8 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING
 
-from build_zipapp import (
-    LOCKS,
-    ROOT,
-    BuildError,
-    create_environment,
-    install,
-    switch_if_needed,
-)
+from build_zipapp import LOCKS, ROOT, BuildError, create_environment, install, switch_if_needed
+from tests import quick
 from tests.branch_coverage import PURE_PACKAGES
 
 if TYPE_CHECKING:
@@ -87,6 +82,11 @@ def environment(steps: "tuple[tuple[str, ...], ...]" = FULL) -> "Path":
     return directory / "bin" / "python"
 
 
+def run_quick_checks(*arguments: str) -> int:
+    """Run the checks of ``tests/quick.py``."""
+    return quick.run_checks(environment(), *arguments)
+
+
 def run_default_tier(*arguments: str) -> int:
     """Run the default tier in the small environment."""
     return run_in_parallel(environment(SMALL), _CORES + 1, "--tier=default", *arguments)
@@ -94,7 +94,9 @@ def run_default_tier(*arguments: str) -> int:
 
 def run_tier(tier: str, extra_workers: int, *arguments: str) -> int:
     """Run a later tier with more workers than cores, because its tests wait for other processes."""
-    selection = f"--tier={tier}", "-m", "not traced and not exclusive"  # other steps run those
+    selection = [f"--tier={tier}", "-m", "not traced and not exclusive"]  # other steps run those
+    if not arguments:  # which may ask for one of these
+        selection += [f"--deselect={test}" for test in quick.TESTS]
     return run_in_parallel(environment(), _CORES + extra_workers, *selection, *arguments)
 
 
@@ -114,6 +116,7 @@ def check_coverage(*arguments: str) -> int:
 
 
 STEPS = {
+    "--quick": run_quick_checks,
     "--default": run_default_tier,
     "--coverage": check_coverage,
     "--system": partial(run_tier, "system", 4),

@@ -55,7 +55,6 @@ FAULTS = {
     ],
     "holders": ["pause of a holder", "kill -9 of a holder", "isolation of a holder"],
 }
-IN_CI = {"crashes", "partitions"}
 # Paced clients write less, and snapshots must still overlap the faults.
 PACED_FLAGS = (*TIMEOUT_FLAGS, "--snapshot-entries", "150")
 
@@ -86,10 +85,7 @@ def run_round(
     return finished
 
 
-@pytest.mark.parametrize(
-    "name",
-    [pytest.param(name, marks=() if name in IN_CI else pytest.mark.extended) for name in FAULTS],
-)
+@pytest.mark.parametrize("name", FAULTS)
 def test_no_lost_write_or_stale_read_with_one_fault_at_a_time(
     hosts: Hosts, name: str, pace: Pace
 ) -> None:

@@ -1,0 +1,46 @@
+"""The checks that need no cluster and fail most often. ``python3 -m tests --quick`` runs them."""
+
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+TESTS = (
+    "tests/cli/test_manual.py",
+    "tests/docs/test_documents.py",
+    "tests/event_loop/test_permanent.py",
+    "tests/mutants/test_catalog.py",
+    "tests/past/test_document.py",
+    "tests/released/test_client_imports.py",
+    "tests/released/test_doctor.py::test_doctor_knows_every_flag_that_a_release_lacks",
+    "tests/released/test_responses.py::test_the_released_interface_is_unchanged",
+    "tests/test_architecture.py",
+)
+_ROOT = Path(__file__).resolve().parent.parent
+
+
+def run_checks(python: Path, *pytest_arguments: str) -> int:
+    """Run all checks, two at a time, and return 1 if any of them failed."""
+    pytest = [python, "-m", "pytest"]
+    commands = {
+        "format": [python, "-m", "ruff", "format", "--check"],
+        "lint": [python, "-m", "ruff", "check"],
+        "layers": [python.with_name("lint-imports")],
+        "generated code": [python, "proto/generate.py", "--check"],
+        "types": [python, "-m", "mypy"],
+        "documents, architecture and released names": [*pytest, "-q", *TESTS, *pytest_arguments],
+        "imports of the tests of all tiers": [*pytest, "--collect-only", "-qq"],
+    }
+    with ThreadPoolExecutor(2) as pool:
+        passed = list(pool.map(_passes, commands, commands.values()))
+    return 0 if all(passed) else 1
+
+
+def _passes(name: str, command: "list[str | Path]") -> bool:
+    """Run a check, and print its output if it failed or skipped a test."""
+    result = subprocess.run(command, cwd=_ROOT, capture_output=True, text=True, check=False)
+    passed = result.returncode == 0
+    details = result.stdout + result.stderr if not passed or "SKIPPED" in result.stdout else ""
+    sys.stdout.write(f"{details}{'ok' if passed else 'FAILED'}: {name}\n")
+    sys.stdout.flush()
+    return passed
