@@ -61,6 +61,10 @@ class Configuration:
     ``had_witness`` is set by the first addition or removal of a witness, and stays set.
     ``next_witness`` is the location of one that the leader has yet to add, during a replacement.
     Raft itself uses neither.
+
+    ``vacancies`` names the voters that were removed automatically and not replaced, oldest first.
+    It is only for diagnostics. Versions up to 0.6.0 drop it when they decode a configuration, so
+    it does not count for equality.
     """
 
     members: Mapping[str, Member] = field(default_factory=dict)
@@ -71,6 +75,7 @@ class Configuration:
     witness: Witness | None = None
     had_witness: bool = False
     next_witness: str = ""
+    vacancies: tuple[str, ...] = field(default=(), compare=False)
 
     @property
     def is_joint(self) -> bool:
@@ -135,6 +140,7 @@ class Configuration:
             target,
             protocol_version=max(self.protocol_version, target.protocol_version),
             had_witness=self.had_witness or target.had_witness or target.witness is not None,
+            vacancies=self._vacancies_after(target),
         )
         target.validate()
         if target.is_joint:
@@ -158,6 +164,13 @@ class Configuration:
             members={i: member for i, member in members.items() if i in remaining},
             voters_outgoing=self.voters,
         )
+
+    def _vacancies_after(self, target: Configuration) -> tuple[str, ...]:
+        """Let each additional voter fill a vacancy: its own, or else the oldest."""
+        absent = tuple(i for i in target.vacancies if i not in target.voters)
+        returned = len(target.vacancies) - len(absent)
+        newcomers = max(0, len(target.voters) - len(self.voters) - returned)
+        return absent[newcomers:]
 
     def leave_joint(self) -> Configuration:
         """Return C_new for this joint configuration, without members that were only outgoing."""
@@ -210,6 +223,8 @@ class Configuration:
             content["had_witness"] = True
         if self.next_witness:
             content["next_witness"] = self.next_witness
+        if self.vacancies:
+            content["vacancies"] = self.vacancies
         return json.dumps(content, sort_keys=True, separators=(",", ":")).encode()
 
     @classmethod
@@ -230,6 +245,7 @@ class Configuration:
                 witness=_parse_witness(content.get("witness")),
                 had_witness=content.get("had_witness") is True,
                 next_witness=_parse_text(content.get("next_witness", "")),
+                vacancies=tuple(map(_parse_text, content.get("vacancies", ()))),
             )
             configuration.validate()
         except (KeyError, TypeError, RecursionError, InvalidConfiguration) as error:
@@ -254,7 +270,7 @@ def _parse_witness(fields: dict[str, object] | None) -> Witness | None:
 
 def _parse_text(text: object) -> str:
     if type(text) is not str:
-        raise TypeError("a witness's ID and location must be strings")
+        raise TypeError("IDs and locations must be strings")
     text.encode()  # raises ValueError for a lone surrogate
     return text
 

@@ -168,7 +168,7 @@ class ChangeCoordinator:
         while not is_done(raft.committed_configuration) or raft.committed_configuration.is_joint:
             try:
                 target = change(raft.configuration)
-                if target != raft.configuration:
+                if target.encode() != raft.configuration.encode():  # == ignores the vacancies
                     raft.propose_configuration(target)
                     self._proposals += 1
                 elif raft.role is not Role.LEADER:

@@ -48,10 +48,16 @@ class MemberRemover:
         self._raft = coordinator.raft
         self._leader_transfer = leader_transfer
 
-    def remove(self, member_id: str, deadline: float, *, forwarded: bool) -> None:
-        """Return once the removal is committed. Raises a NodeError."""
+    def remove(
+        self, member_id: str, deadline: float, *, forwarded: bool, leave_vacancy: bool = False
+    ) -> None:
+        """Return once the removal is committed. Raises a NodeError.
+
+        With ``leave_vacancy``, a leader records that the voter needs a replacement. A later removal
+        of the same ID without it deletes that record.
+        """
         self._coordinator.through_leader(
-            lambda: self._remove_as_leader(member_id, deadline),
+            lambda: self._remove_as_leader(member_id, deadline, leave_vacancy=leave_vacancy),
             lambda leader, seconds: self._forward_to_leader(leader, member_id, seconds),
             deadline,
             forwarded=forwarded,
@@ -62,7 +68,7 @@ class MemberRemover:
         transport = self._coordinator.transport
         call_leader(leader, lambda: transport.remove(leader.address, request, seconds))
 
-    def _remove_as_leader(self, member_id: str, deadline: float) -> None:
+    def _remove_as_leader(self, member_id: str, deadline: float, *, leave_vacancy: bool) -> None:
         self._coordinator.check_not_busy()
         configuration = self._raft.configuration
         self.check(member_id, configuration)
@@ -77,11 +83,18 @@ class MemberRemover:
         def without(configuration: Configuration) -> Configuration:
             self._coordinator.check_not_busy()
             self.check(member_id, configuration)
-            return without_member(configuration, member_id)
+            vacancies = configuration.vacancies
+            if not leave_vacancy:
+                vacancies = tuple(i for i in vacancies if i != member_id)
+            elif member_id in configuration.voters:
+                vacancies += (member_id,)
+            return replace(without_member(configuration, member_id), vacancies=vacancies)
 
-        self._coordinator.commit_change(
-            without, lambda committed: member_id not in committed.members, deadline
-        )
+        def is_done(committed: Configuration) -> bool:
+            must_clear_vacancy = not leave_vacancy and member_id in committed.vacancies
+            return member_id not in committed.members and not must_clear_vacancy
+
+        self._coordinator.commit_change(without, is_done, deadline)
 
     def check(self, member_id: str, configuration: Configuration) -> None:
         """Raise MembershipError if removing this voter would lose the quorum."""
