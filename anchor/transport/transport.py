@@ -205,6 +205,11 @@ class Transport:
         peer = self._peers.get(member_id)
         return peer.link.min_rtt_seconds if peer is not None and peer.link.has_rtt_estimate else 0.0
 
+    def rtt_bound_seconds(self, member_id: str) -> float:
+        """Like ``min_rtt_seconds``, but one sample is enough, so it may be too high."""
+        peer = self._peers.get(member_id)
+        return 0.0 if peer is None else peer.link.min_rtt_seconds
+
     def start_rtt_burst(self, member_id: str) -> None:
         """Measure the round-trip time several times, in the background."""
         if peer := self._peers.get(member_id):

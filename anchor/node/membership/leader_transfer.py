@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from typing import TYPE_CHECKING
 
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from anchor.node.membership.coordinator import ChangeCoordinator
 
 POLL_SECONDS = 0.01
+SAME_SITE_SECONDS = 0.005  # differences between shorter round trips are mostly noise
 
 
 class LeaderTransfer:
@@ -104,20 +106,28 @@ class LeaderTransfer:
         return any(map(self._transport.connected, raft.configuration.voters - {raft.id}))
 
     def _best_candidate(self, among: Collection[str] | None = None) -> str | None:
-        """Return the other connected voter with the highest ``FreeSpace`` level, or None.
-
-        The longest log breaks a tie. ``among`` restricts the choice to these members.
-        """
+        """Return the best other connected voter, or None. ``among`` restricts the choice."""
         raft = self._raft
         candidates = [
-            (progress.free_space, progress.match_index, voter)
-            for voter, progress in raft.progress.items()
+            voter
+            for voter in raft.progress
             if voter in raft.configuration.voters
             and voter != raft.id
             and (among is None or voter in among)
             and self._transport.connected(voter)
         ]
-        return max(candidates)[-1] if candidates else None
+        return max(candidates, key=self._rank, default=None)
+
+    def _rank(self, voter: str) -> tuple[int, int, float, int, str]:
+        """Prefer free disk space, then having all committed entries, then a short round trip.
+
+        Writes pause until the successor has the whole log, so a near voter that lags is no better.
+        Uncommitted entries only break a tie, because under load some are always in flight.
+        """
+        progress = self._raft.progress[voter]
+        committed = min(progress.match_index, self._raft.commit_index)
+        distance = max(SAME_SITE_SECONDS, self._transport.rtt_bound_seconds(voter) or math.inf)
+        return progress.free_space, committed, -distance, progress.match_index, voter
 
     def transfer_as_leader(self, member_id: str, deadline: float) -> None:
         """Transfer leadership to this voter, or to the best one if ``member_id`` is empty.

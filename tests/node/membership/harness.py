@@ -38,12 +38,16 @@ class FakeTransport:
     def __init__(self, world: World) -> None:
         self._world = world
         self.members: list[str] = []
+        self.round_trips: dict[str, float] = {}
 
     def set_members(self, members: Iterable[Member]) -> None:
         self.members = sorted(member.id for member in members)
 
     def connected(self, member_id: str) -> bool:
         return member_id not in self._world.cut
+
+    def rtt_bound_seconds(self, member_id: str) -> float:
+        return self.round_trips.get(member_id, 0.0)
 
     def seconds_since_contact(self, member_id: str) -> float | None:
         return None if member_id in self._world.cut else 0.0
