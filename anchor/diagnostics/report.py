@@ -65,12 +65,14 @@ class Reporter:
             "unready": {each.name: each.reason for each in node.health() if not each.passed},
             "voters": sorted(configuration.voters),
             "voters_outgoing": sorted(configuration.voters_outgoing),
+            "vacancies": list(configuration.vacancies),
             "is_flapping": node.stats.elections.is_flapping,
             "directory": str(settings.directory.absolute()),
             "fsync_seconds": fsync_seconds,
             "disk_stalls": node.replica.disk_stalls,
             "election_timeout_ms": settings.election_timeout_ms,
             "min_round_trip_seconds": self._round_trips(),
+            "far_seconds": node.wan_pipelining.far_seconds,
             "is_pinned": settings.stay_at_protocol < NEWEST_PROTOCOL,
             "newest_protocol": NEWEST_PROTOCOL,
             "host": settings.host,
@@ -120,7 +122,8 @@ class Reporter:
             if (seconds := self._transport.min_rtt_seconds(member_id))
         }
         for member_id, seconds in estimates.items():
-            if ADVISED_ROUND_TRIPS * seconds * 1000 > self._settings.election_timeout_ms:
+            is_too_long = ADVISED_ROUND_TRIPS * seconds * 1000 > self._settings.election_timeout_ms
+            if is_too_long or seconds >= self._node.wan_pipelining.far_seconds:
                 self._transport.start_rtt_burst(member_id)
         return estimates
 

@@ -163,7 +163,7 @@ class Node:
         )
         loop = WorkLoop(self.replica, signal, deps.tick_seconds, self._after_work, self._on_fatal)
         self.loop = loop
-        self._wan_pipelining = WanPipelining(
+        self.wan_pipelining = WanPipelining(
             self.replica, deps.transport, (writes, reads, lease_reads)
         )
         self.forwarding = Forwarding(
@@ -492,7 +492,7 @@ class Node:
             gevent.sleep(pause_seconds)
             lag_seconds = max(0.0, time.monotonic() - due)
             self.stats.timer_fired(lag_seconds)
-            self._wan_pipelining.record_timer_lag(lag_seconds)
+            self.wan_pipelining.record_timer_lag(lag_seconds)
             loop.advance_clock()
             self._leader_probe.poll()
             self._follower_probe.poll()
@@ -507,7 +507,7 @@ class Node:
         if self.stats.sweep():
             self.timeout_advisor.poll(lacks_leader=self.stats.elections.lacks_leader())
             self.replica.trusts_leases = self.timeout_advisor.leases_are_safe
-            self._wan_pipelining.update()
+            self.wan_pipelining.update()
             self.limits.poll()
         self._disk_space.poll()
         self.loop.timeline.update_queue(reclaims_space=self.space.needs_cleanup)

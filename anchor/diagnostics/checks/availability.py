@@ -110,17 +110,44 @@ def check_spare_members(cluster: Cluster) -> list[Finding]:
     elif len(cluster.voters) == 2:
         fix = new_witness(cluster, "Run a third voter on another host, or add a witness. ")
     else:
-        fix = _new_voter(cluster)
+        fix = _new_voter(cluster, "Run three voters, on separate hosts")
     if not down:
         message = f"with {counted(len(cluster.voters), 'voter')}, any failure stops the cluster"
     return [Finding(Result.WARN, message, down, fix)]
 
 
-def _new_voter(cluster: Cluster) -> Fix:
+def check_vacancies(cluster: Cluster) -> list[Finding]:
+    """Warn if ``--remove-dead-after`` has lowered the number of failures that are tolerated.
+
+    Going from four voters to three does not. It happens if a host is replaced before it is deleted.
+    """
+    if not (vacancies := _vacancies(cluster)):
+        return passed("no automatically removed voter awaits a replacement")
+    now, before = len(cluster.voters), len(cluster.voters) + len(vacancies)
+    removal = (
+        f"{listed(vacancies)} {'was' if len(vacancies) == 1 else 'were'} removed automatically"
+    )
+    if not cluster.witness and (now - 1) // 2 == (before - 1) // 2:
+        return passed(f"{removal}, but {now} voters tolerate as many failures as {before}")
+    message = f"{removal} and not replaced, which leaves {now} of {before} voters"
+    advice = (
+        f"To keep the smaller cluster, use 'member remove {vacancies[0]}'. If {vacancies[0]} runs "
+        "again, add it back with 'member add'. Otherwise add a voter in its zone"
+    )
+    return [Finding(Result.WARN, message, vacancies, _new_voter(cluster, advice))]
+
+
+def _vacancies(cluster: Cluster) -> list[str]:
+    """Prefer the leader's list: a member loses its own with a snapshot made by 0.6.0."""
+    document = cluster.documents.get(cluster.leader_id or "", cluster.local)
+    return list(document.get("vacancies", ()))
+
+
+def _new_voter(cluster: Cluster, advice: str) -> Fix:
     stem = re.sub(r"[0-9]+$", "", cluster.node_id)[:60]
     names = (f"{stem}{number}" for number in itertools.count(len(cluster.members) + 1))
-    name = next(name for name in names if name not in cluster.members)
-    advice = "Run three voters, on separate hosts"
+    taken = {*cluster.members, *_vacancies(cluster)}
+    name = next(name for name in names if name not in taken)
     if cluster.local["certificate"]:
         advice += f". Create a certificate for {name} with 'secure add'"
     return Fix(f"{advice}. To start {name}, run", deployment_of(cluster).add_voter(name))

@@ -6,7 +6,7 @@ import itertools
 from typing import TYPE_CHECKING
 
 from anchor.conventions.units import format_duration, format_flag_duration
-from anchor.diagnostics.deployments import deployment_of
+from anchor.diagnostics.deployments import client_command, deployment_of
 from anchor.diagnostics.findings import Finding, Fix, Result, passed
 from anchor.node.monitoring.timeout_advice import (
     ADVISED_ROUND_TRIPS,
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from anchor.diagnostics.findings import Cluster
 
 MAX_SKEW_SECONDS = 1.0  # etcd warns at the same difference
+FAR_LEADER_RATIO = 2  # of the round trips to a majority
 
 
 def slowest_link(cluster: Cluster) -> tuple[float, tuple[str, ...]]:
@@ -68,6 +69,43 @@ def check_round_trips(cluster: Cluster) -> list[Finding]:
     )
     fix = longer_timeout(cluster, "All members need", ADVISED_ROUND_TRIPS * round_trip_ms)
     return [Finding(result, message, link, fix, is_provisional=True)]
+
+
+def check_far_leader(cluster: Cluster) -> list[Finding]:
+    """Warn if another voter would commit writes much sooner than the leader does.
+
+    A busy process also responds late, so the gain must exceed what the voters' load can explain.
+    """
+    leader_id = cluster.leader_id or ""
+    voters = {i: each for i, each in cluster.documents.items() if i in cluster.voters}
+    distances = {i: seconds for i in voters if (seconds := _seconds_to_majority(cluster, i))}
+    thresholds = [each.get("far_seconds", 0.0) for each in voters.values()]  # 0.6.0 reports none
+    if leader_id not in distances or not all(thresholds):
+        return passed("not measured" if len(cluster.voters) > 1 else "there is no other voter")
+    able = [
+        i for i in distances if not (voters[i]["unready"] or voters[i]["status"]["disk"]["full"])
+    ]
+    nearest = min(able, key=distances.__getitem__, default=leader_id)
+    current, best = distances[leader_id], distances[nearest]
+    message = f"the leader, {leader_id}, reaches a majority in {format_duration(current)}"
+    if current < FAR_LEADER_RATIO * best or current - best < max(thresholds):
+        return passed(message)
+    message += f", but {nearest} needs only {format_duration(best)}"
+    command = client_command(cluster, "leader", "transfer", nearest)
+    fix = Fix(f"Every write waits that long. Let {nearest} lead", command)
+    return [Finding(Result.WARN, message, [leader_id], fix, is_provisional=True)]
+
+
+def _seconds_to_majority(cluster: Cluster, voter: str) -> float | None:
+    """Return the round trip to the nearest majority that responds, or None if it is unknown."""
+    times = {i: each["min_round_trip_seconds"] for i, each in cluster.documents.items()}
+    round_trips: list[float] = sorted(
+        max(times[voter].get(other, 0.0), times[other].get(voter, 0.0))
+        for other in cluster.voters
+        if other != voter and other in times
+    )
+    needed = len(cluster.voters) // 2
+    return round_trips[needed - 1] if 0 < needed <= len(round_trips) and all(round_trips) else None
 
 
 def check_clocks(cluster: Cluster) -> list[Finding]:

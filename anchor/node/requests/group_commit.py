@@ -384,11 +384,16 @@ class WanPipelining:
         """Record how late one of this node's timers fired."""
         self._lag_seconds += SMOOTHING * (seconds - self._lag_seconds)
 
+    @property
+    def far_seconds(self) -> float:
+        """The shortest round trip that indicates distance, and not this node's load."""
+        return max(FAR_SECONDS, self._lag_seconds / MAX_LAG_SHARE)
+
     def update(self) -> None:
         """Turn pipelining on or off according to the current round-trip time."""
         round_trip_us = self._round_trip_us(self._replica.raft)
         round_trip_seconds = round_trip_us / 1e6 if round_trip_us < UNKNOWN_US else 0.0
-        is_far = round_trip_seconds >= max(FAR_SECONDS, self._lag_seconds / MAX_LAG_SHARE)
+        is_far = round_trip_seconds >= self.far_seconds
         interval = (
             max(MIN_INTERVAL_SECONDS, round_trip_seconds / TARGET_ROUNDS_IN_FLIGHT)
             if is_far

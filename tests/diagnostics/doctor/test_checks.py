@@ -47,6 +47,11 @@ TOKEN = {
 }
 TOKENS = {"count": 30, "first": [TOKEN]}
 FAILED_ROLLOUT = {"name": "rollouts/it's", "host": "web1:/a", "state": "broken"}
+FAR_LEADER = {
+    "*.far_seconds": 0.02,
+    "node1.min_round_trip_seconds": {"node2": 0.08, "node3": 0.08},
+    "node2.min_round_trip_seconds": {"node3": 0.001},
+}
 PROBLEMS = [
     ("quorum", "FAIL", {"node2": "unreachable", "node3": "unreachable"}),
     ("quorum", "FAIL", {"*.status.leader_id": None}),
@@ -113,6 +118,8 @@ PROBLEMS = [
     ("rollouts", "WARN", {"node1.rollouts.is_truncated": True}),
     ("services", "WARN", {"node1.services.counts": {"web": {"lost": 1}}}),
     ("services", "WARN", {"node1.services.is_current": False}),
+    ("vacancies", "WARN", {"*.vacancies": ["node4", "node5"]}),
+    ("far_leader", "WARN", FAR_LEADER),
 ]
 
 
@@ -154,6 +161,11 @@ def test_every_check_is_also_seen_to_fail_on_a_real_cluster():
         {"node1.status.archive": ARCHIVE, "node2.status.archive": ARCHIVE | {"lag_seconds": 5}},
         {"*.launch.settings.backup-to": "/a", "node2.launch.settings.backup-to": "/b"},
         {"node2.is_pinned": True},
+        {"*.vacancies": ["node4"]},
+        FAR_LEADER | {"node1.far_seconds": 0.1},  # a busy leader
+        FAR_LEADER | {"node1.min_round_trip_seconds": {"node2": 0.015, "node3": 0.08}},
+        FAR_LEADER | {"node1.min_round_trip_seconds": {"node3": 0.08}},
+        FAR_LEADER | {"node2.min_round_trip_seconds": {"node3": 0.05}},
         PAIR | {"*.launch.settings.witness": "/nas/witness"},
     ],
 )

@@ -211,11 +211,11 @@ def test_an_exceeded_quota_and_a_pinned_protocol(tmp_path):
 
 
 @contextmanager
-def distant_pair(tmp_path):
+def distant_node2(tmp_path, size=2, delay="0.105"):
     """Yield a cluster that is not started yet, and the process of the slow link to node2."""
-    cluster = Cluster(tmp_path, 2)
+    cluster = Cluster(tmp_path, size)
     far = cluster.nodes[1]
-    relay = [sys.executable, "-m", "tests.transport.relay", str(far.port), "1000000", "0.105"]
+    relay = [sys.executable, "-m", "tests.transport.relay", str(far.port), "1000000", delay]
     with (
         subprocess.Popen(relay, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as link,
         managed(cluster),
@@ -225,7 +225,7 @@ def distant_pair(tmp_path):
 
 
 def test_a_delay_that_is_over_causes_no_warning_about_round_trips(tmp_path):
-    with distant_pair(tmp_path) as (cluster, link):
+    with distant_node2(tmp_path) as (cluster, link):
         cluster.start()
         wait_for(cluster.nodes[0], "round_trips", "warn")
         link.stdin.write(b"0\n")
@@ -234,8 +234,34 @@ def test_a_delay_that_is_over_causes_no_warning_about_round_trips(tmp_path):
         assert "round_trips" not in failing(cluster.nodes[0])
 
 
+def test_a_far_leader(tmp_path):
+    with distant_node2(tmp_path, 3, "0.08") as (cluster, _):
+        one, _, three = cluster.nodes
+        cluster.start()
+        apply({"command": f"anchor.pyz leader transfer node2 --endpoints {one.url}"}, cluster)
+        apply(wait_for(one, "far_leader", "warn", "the leader, node2,"), cluster)
+        wait_for(one, "far_leader", "pass", "reaches a majority")
+        assert cluster.leader() in (one, three)
+
+
+def test_a_removed_voter_is_reported_until_it_is_replaced(tmp_path):
+    with running_cluster(tmp_path, 3, "--remove-dead-after", "3s") as cluster:
+        one, two, three = cluster.nodes
+        three.kill_and_wait()
+        wait_for(one, "vacancies", "warn", "node3 was removed automatically")
+        for node in (one, two):
+            node.stop()
+            node.start()
+            eventually("the node responds", node.status)
+        wait_for(two, "vacancies", "warn", "2 of 3 voters")
+        four = NodeProcess("node4", free_ports(2), tmp_path / "node4", [one.address])
+        cluster.nodes.append(four)
+        four.start()
+        wait_for(one, "vacancies", "pass", "no automatically removed voter")
+
+
 def test_a_distant_voter_and_settings_that_differ(tmp_path):
-    with distant_pair(tmp_path) as (cluster, _):
+    with distant_node2(tmp_path) as (cluster, _):
         near, far = cluster.nodes
         far._flags += ("--history", "1h", "--remove-dead-after", "36h")
         cluster.start()
