@@ -8,12 +8,13 @@ from urllib.parse import urlencode
 
 from anchor.client.connections import Request
 from anchor.client.core.responses import json_object, parsing
-from anchor.client.entries import bytes_of
+from anchor.client.entries import bytes_of, next_key_in
 from anchor.client.errors import Refused
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
+    from anchor.client.client import Client
     from anchor.client.connections import Response
 
 
@@ -40,6 +41,55 @@ def readable_page(
         if page.get("entries", page.get("locks")) != [] or _may_read_part(call, prefix):
             return response
     return call(request, None)
+
+
+def readable_pages(
+    client: Client,
+    route: str,
+    prefix: bytes,
+    consistency: str,
+    on_restricted: Callable[[], None],
+    **parameters: bytes | int | None,
+) -> Iterator[Response]:
+    """Yield the pages of ``/kv`` or ``/locks``, and call back if the user may read only a part."""
+    call, is_restricted = client._call, False  # noqa: SLF001 - no public method lists a part
+    after: bytes | None = b""
+    while after is not None:
+        request = page_request(route, consistency, prefix=prefix, after=after, **parameters)
+        try:
+            response = (
+                readable_page(call, request, prefix) if is_restricted else call(request, None)
+            )
+        except Refused as error:
+            if is_restricted or error.code != "forbidden":
+                raise
+            response, is_restricted = readable_page(call, request, prefix), True
+            on_restricted()
+        with parsing(response):
+            after = next_key_in(json_object(response))
+        yield response
+
+
+def readable_values(
+    client: Client,
+    prefix: bytes,
+    consistency: str,
+    on_restricted: Callable[[], None],
+    revision: int | None = None,
+) -> tuple[dict[bytes, bytes], int | None]:
+    """Return the keys of ``readable_pages`` with their values, and the last page's revision."""
+    values = {}
+    pages = readable_pages(
+        client, "/kv", prefix, consistency, on_restricted, values=b"true", revision=revision
+    )
+    for response in pages:
+        page = json_object(response)
+        with parsing(response):
+            revision = page.get("revision")
+            for entry in page["entries"]:
+                key = bytes_of(entry["key"], entry["key_encoding"])
+                values[key] = bytes_of(entry["value"], entry["encoding"])
+    return values, revision
 
 
 def _may_read_part(call: Callable[[Request, None], Response], prefix: bytes) -> bool:

@@ -169,6 +169,11 @@ def format_count(number: float | None) -> str:
     return UNKNOWN if number is None else f"{number:,.0f}"
 
 
+def at_revision(text: str, revision: int) -> str:
+    """Append a write's revision if it is known, without separators, as ``undo`` takes it."""
+    return f"{text} at revision {revision}" if revision else text
+
+
 def or_unknown(formatter: Callable[[float], str], number: float | None) -> str:
     """Format a number that a node may not have reported."""
     return UNKNOWN if number is None else formatter(number)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.client import Client, ClientError
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import counted
-from anchor.tui.canvas import Style, format_count
+from anchor.tui.canvas import Style, at_revision
 from anchor.tui.widgets import ConfirmDialog, LineInput
 
 if TYPE_CHECKING:
@@ -35,6 +35,7 @@ class Command:
     summary: str
     operands: tuple[int, int]
     writes: bool = False
+    screen: str = ""  # set if the command only opens this screen
 
     @property
     def name(self) -> str:
@@ -58,7 +59,15 @@ COMMANDS = {
         Command("top", "show what causes load", (0, 0)),
         Command("slow", "show slow requests", (0, 0)),
         Command("bench [PREFIX]", "prepare a load test", (0, 1)),
-        Command("help", "show this page", (0, 0)),
+        Command("cluster", "show the cluster", (0, 0), screen="cluster"),
+        Command("node", "show the selected node", (0, 0), screen="node"),
+        Command("events", "show the events", (0, 0), screen="events"),
+        Command("keys", "show the keys", (0, 0), screen="keys"),
+        Command("locks", "show the locks", (0, 0), screen="locks"),
+        Command("diagnose", "show the diagnostics", (0, 0), screen="diagnostics"),
+        Command("services", "show services, rollouts", (0, 0), screen="services"),
+        Command("rollouts", "the same as :services", (0, 0), screen="services"),
+        Command("help", "show this page", (0, 0), screen="help"),
         Command("quit", "exit", (0, 0)),
     )
 }
@@ -111,7 +120,9 @@ class CommandRunner:
         except CommandError as error:
             self._context.notify(str(error), Style.WARN)
             return
-        if name in DIAGNOSTICS:
+        if screen := COMMANDS[name].screen:
+            self._context.show(screen)
+        elif name in DIAGNOSTICS:
             self._show_diagnostic(name, _bytes(operands[0]) if operands else None)
         elif not COMMANDS[name].writes or self._context.may_write():
             getattr(self, f"_{name.replace(' ', '_')}")(*operands)
@@ -128,7 +139,7 @@ class CommandRunner:
     def _put(self, key: str, value: str) -> None:
         self._submit(
             lambda client: client.put(_bytes(key), _bytes(value)),
-            lambda index: f"{key} is stored at index {format_count(index)}",
+            lambda index: at_revision(f"{key} is stored", index.revision),
         )
 
     def _del(self, key: str) -> None:
@@ -173,9 +184,6 @@ class CommandRunner:
         self._submit(lambda client: self._save_backup(file, client.endpoints), str)
 
     # ----------------------------------------------------------------- the dashboard
-
-    def _help(self) -> None:
-        self._context.show("help")
 
     def _quit(self) -> None:
         self._quit_dashboard()

@@ -16,6 +16,7 @@ from anchor.tui.views.keys import KeysView
 from anchor.tui.views.locks import LocksView
 from anchor.tui.views.nodes import ClusterView, NodeView
 from anchor.tui.views.overview import HEALTH_STYLES, summary_line
+from anchor.tui.views.services import ServicesView
 from anchor.tui.widgets import ConfirmDialog
 
 if TYPE_CHECKING:
@@ -37,7 +38,7 @@ PADDED_TABS_MIN_WIDTH = 96
 
 SCREENS = {
     "cluster": "Cluster", "node": "Node", "events": "Events", "keys": "Keys", "help": "Help",
-    "locks": "Locks", "diagnostics": "Diagnose",
+    "locks": "Locks", "diagnostics": "Diagnose", "services": "Services",
 }  # fmt: skip
 """Screen titles in function key order. Add new screens at the end, so that keys never move."""
 
@@ -65,6 +66,7 @@ class Dashboard(ViewContext):
         self._keys_view = KeysView(self)
         self._locks_view = LocksView(self, self._open_key)
         self._diagnostics_view = DiagnosticsView(self, self._open_key)
+        self._services_view = ServicesView(self)
         self._views: dict[str, View] = {
             "cluster": ClusterView(self),
             "node": NodeView(self),
@@ -73,6 +75,7 @@ class Dashboard(ViewContext):
             "help": HelpView(),
             "locks": self._locks_view,
             "diagnostics": self._diagnostics_view,
+            "services": self._services_view,
         }
         self._is_paused = False
         commands = CommandRunner(
@@ -172,6 +175,7 @@ class Dashboard(ViewContext):
         self._poll_now()
         self._keys_view.refresh()
         self._locks_view.refresh()
+        self._services_view.refresh()
         if self._screen == "diagnostics":  # elsewhere, this must not cause a scan of all keys
             self._diagnostics_view.refresh()
 
@@ -214,7 +218,7 @@ class Dashboard(ViewContext):
         """Draw the tabs and, on the right, the time of the data."""
         self._tabs = []
         titles_width = sum(len(f" F1 {title}") for title in SCREENS.values())
-        is_wide = canvas.width >= titles_width + len(" paused")
+        is_wide = canvas.width >= titles_width + (len(" paused") if self._is_paused else 0)
         padding = " " * (canvas.width >= PADDED_TABS_MIN_WIDTH)
         x = 0
         for number, (name, title) in enumerate(SCREENS.items(), 1):

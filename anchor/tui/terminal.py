@@ -185,7 +185,7 @@ _NAMES = {
     Screen.KEY_END: "end",
     Screen.KEY_PAGE_UP: "pageup",
     Screen.KEY_PAGE_DOWN: "pagedown",
-    **{getattr(Screen, f"KEY_F{number}"): f"f{number}" for number in range(1, 8)},
+    **{getattr(Screen, f"KEY_F{number}"): f"f{number}" for number in range(1, 9)},
     8: "backspace",
     10: "enter",
     13: "enter",

@@ -15,7 +15,10 @@ from anchor.client import (
     PreconditionFailed,
     Refused,
 )
+from anchor.client.editing import EditConflictError
+from anchor.client.entries import LogIndex
 from anchor.tui.model.client import KeyState, KeyVersion, LockEntry, LockPage, version_of
+from anchor.tui.model.services import Overview
 from tests.tui.clusters import CLOCK
 from tests.tui.diagnostics import DOCUMENTS
 
@@ -44,6 +47,8 @@ class FakeClient:
         self.lock_entries: list[LockEntry] | None = []
         self.routes: dict[str, Any] = dict(DOCUMENTS)  # a document or an exception for each
         self.requests: list[tuple[str, Any]] = []
+        self.overview = Overview()
+        self.search_keys = 1000  # how many keys one page of a search examines
         self.read_count = 0
         self.membership_calls: list[str] = []
         self.error: Exception | None = None
@@ -62,7 +67,7 @@ class FakeClient:
         entry = Entry(key, raw, created[0], self.index, version, created[1], self.revision)
         self.entries[key] = entry
         self.changes.append(Change(self.revision, key, entry))
-        return self.index
+        return LogIndex(self.index, self.revision)
 
     def administer(self, _method: str, path: str, content: Any = None, **_: object) -> Any:
         self.requests.append((path, content))
@@ -74,9 +79,16 @@ class FakeClient:
     def bench(self, fields: dict[str, Any]) -> Any:
         yield from self.administer("POST", "/bench stream", fields)
 
-    def put_if(self, key: bytes, value: str | bytes, mod_index: int) -> int:
-        self._expect(key, mod_index)
-        return self.put(key, value)
+    def save(self, key: bytes, original: bytes | None, edited: bytes) -> int:
+        current = self.entries[key].value if key in self.entries else None
+        if current != original:
+            raise EditConflictError("conflict", current)
+        return self.put(key, edited).revision
+
+    def services_and_rollouts(self) -> Overview:
+        if self.error is not None:
+            raise self.error
+        return self.overview
 
     def delete(self, key: bytes) -> None:
         if self.entries.pop(key, None):
@@ -135,7 +147,13 @@ class FakeClient:
         if revision < self.oldest_revision:
             raise Compacted("forgotten", self.oldest_revision)
 
-    def browse(self, prefix: bytes, *, after: bytes | None = None, limit: int) -> KeyPage:
+    def browse(
+        self, prefix: bytes, *, after: bytes | None = None, limit: int, contains: bytes = b""
+    ) -> KeyPage:
+        if contains:
+            page = self.keys(prefix, after=after, limit=self.search_keys)
+            found = tuple(each for each in page.entries if contains in each.key)
+            return KeyPage(found, page.next, self.revision)
         return self.keys(prefix, after=after, limit=limit, delimiter=b"/")
 
     def keys(

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-TITLES = ("Cluster", "Node", "Events", "Keys", "Help", "Locks", "Diagnose")
+TITLES = ("Cluster", "Node", "Events", "Keys", "Help", "Locks", "Diagnose", "Services")
 
 
 def sample_keys() -> FakeDashboard:
@@ -26,7 +26,7 @@ def sample_keys() -> FakeDashboard:
 
 
 def check_function_keys() -> None:
-    """F1 to F7 open the screens in the order of the tabs."""
+    """F1 to F8 open the screens in the order of the tabs."""
     for number, title in enumerate(TITLES, 1):
         assert FakeDashboard().type("", f"f{number}").marked()[0] == f"F{number} {title}"
 
@@ -106,7 +106,7 @@ def check_open() -> None:
 
 
 def check_filter() -> None:
-    """Events are filtered by words, and keys by prefix."""
+    """Events are filtered by words, and keys by a part of their name."""
     filtered = FakeDashboard().type("", "f3").type("/node3 snap", "enter").text()
     assert "1 of 7" in filtered
     assert "node2" not in filtered
@@ -156,7 +156,7 @@ def check_diagnostics() -> None:
 
 
 CHECKS: dict[str, Callable[[], None]] = {
-    "F1 … F7": check_function_keys,
+    "F1 … F8": check_function_keys,
     "1 … 9": check_select_by_number,
     "Tab, Shift-Tab": check_cycle_nodes,
     ":": check_prompt,
@@ -185,7 +185,7 @@ def test_key_does_what_the_help_page_says(key: str) -> None:
 
 COMMAND_EXAMPLES = {
     "get": (":get orders/1", "paid"),
-    "put": (":put 'a key' 'a value'", "a key is stored at index 104"),
+    "put": (":put 'a key' 'a value'", "a key is stored at revision 5"),
     "del": (":del motto", "motto is deleted"),
     "ls": (":ls orders/", "KEYS  orders/"),
     "member add": (":member add node4 h:7001", "node4 is a member"),
@@ -197,6 +197,14 @@ COMMAND_EXAMPLES = {
     "top": (":top", "Ranked by requests"),
     "slow": (":slow", "PUT /kv/config/db"),
     "bench": (":bench", "Enter runs it"),
+    "cluster": (":cluster", "voters up"),
+    "node": (":node", "MACHINE"),
+    "events": (":events", "EVENTS"),
+    "keys": (":keys", "KEYS"),
+    "locks": (":locks", "LOCKS"),
+    "diagnose": (":diagnose", "1 failure, 1 warning, 1 passed"),
+    "services": (":services", "SERVICES AND ROLLOUTS"),
+    "rollouts": (":rollouts", "SERVICES AND ROLLOUTS"),
     "help": (":help", "EVERYWHERE"),
     "quit": (":quit", ""),
 }
@@ -241,6 +249,57 @@ def test_read_only_blocks_every_changing_key_and_command() -> None:
         assert "--read-only" in dashboard.type("", "f4").type(key).text()
     assert store.entries[b"motto"].value == b"lose a node"
     assert not store.membership_calls
+
+
+@pytest.mark.parametrize("title", TITLES)
+def test_the_title_of_each_screen_is_a_command_that_opens_it(title: str) -> None:
+    assert title in FakeDashboard().type(f":{title.lower()}", "enter").marked()[0]
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "typed", "warning"),
+    [
+        ("a.json", "{}", "x", "no longer valid JSON: line 1"),
+        ("a.yaml", "a: 1", "[", "no longer valid YAML"),
+        ("a.toml", "a = 1", "[", "no longer valid TOML"),
+        ("port", "80", "x", "no longer a number"),
+        ("flag", "true", "x", "no longer true or false"),
+        ("motto", "text", "ctrl-k", "now empty"),
+    ],
+)
+def test_the_editor_asks_before_it_saves_a_likely_mistake(key, value, typed, warning) -> None:
+    dashboard = FakeDashboard(store=FakeClient(**{key: value})).type("", "f4")
+    assert warning in dashboard.type("e", typed, "ctrl-s").text(80, 24)
+    assert "editing" in dashboard.type("", "esc").text()
+    assert dashboard.store.revision == 2
+    assert "Saved at revision 3" in dashboard.type("", "ctrl-s").type("yes", "enter").text()
+
+
+def test_a_valid_edit_is_saved_at_once_and_an_unchanged_value_is_not_written() -> None:
+    dashboard = FakeDashboard(store=FakeClient(port="80")).type("", "f4")
+    dashboard.store.revision = 1233
+    assert "editing" not in dashboard.type("e", "ctrl-s").text()
+    assert "Saved at revision 1234" in dashboard.type("e80", "ctrl-s").text()
+
+
+def test_a_search_finds_keys_at_any_depth_and_follows_changes() -> None:
+    store = FakeClient(web__db__host="db1", web__db__port="1")
+    dashboard = FakeDashboard(store=store).type("", "f4").type("/host", "enter")
+    assert "web/db/host" in dashboard.marked()[1]
+    assert "port" not in dashboard.text()
+    store.put(b"api/host", "x")
+    assert "api/host" in dashboard.keys_changed("api/host").text()
+    assert "▸ web/" in dashboard.type("", "esc").text()
+
+
+def test_a_long_search_continues_after_empty_pages_and_is_repeated_only_on_request() -> None:
+    store = FakeClient(a="1", b="1", web__host="db1")
+    store.search_keys = 1
+    dashboard = FakeDashboard(store=store).type("", "f4").type("/host", "enter")
+    store.put(b"a/host", "x")
+    text = dashboard.keys_changed().text()
+    assert ("web/host" in text, "a/host" in text) == (True, False)
+    assert "a/host" in dashboard.type("r").text()
 
 
 def test_a_concurrently_changed_value_is_overwritten_only_on_the_second_save() -> None:

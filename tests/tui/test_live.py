@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import Client
+from anchor.conventions import rollouts
 from anchor.tui.live import LiveDashboard
 from anchor.tui.model.client import DashboardClient
 from tests.cluster.processes import running_cluster
@@ -51,6 +52,43 @@ def test_key_changes_and_history_are_shown(tmp_path: Path) -> None:
             client.delete("orders/1", timeout=60.0)
             client.put("zebra", "x", timeout=60.0)
             assert "orders/" not in shows(live, "+ zebra")
+
+
+def test_edits_keep_the_expiry_and_services_are_shown_even_without_a_quorum(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 3) as cluster:
+        endpoints = [f"127.0.0.1:{node.http_port}" for node in cluster.nodes]
+        with DashboardClient(endpoints) as client, LiveDashboard(endpoints, lambda *_: "") as live:
+
+            def press(*keys: str) -> None:
+                for key in keys:
+                    live.dashboard.press(key)
+
+            client.put("web/db/host", "primary", ttl=600)
+            press(*":keys", "enter")
+            shows(live, "web/")
+            with client.lock("nightly", value="holder"):
+                for text, value in ("HOST", "primary"), ("nightly", "holder"):
+                    press(*f"/{text}", "enter")
+                    shows(live, value)
+                    press("e", "x", "ctrl-s")
+                    screen = shows(live, "Saved at revision")
+                    (listed,) = client.browse(b"", limit=2, contains=text.encode()).entries
+                    entry, expiry = client.read_key(listed.key)
+                    assert screen.endswith(f"Saved at revision {entry.mod_revision}")
+                    assert expiry is not None
+
+            client.put("services/api/1", '{"host": "127.0.0.1", "port": 80}')
+            status = rollouts.Status("a", rollouts.FAILED, error="bad template")
+            client.put("rollouts/shop/hosts/a", rollouts.encode(status))
+            leader = cluster.leader()
+            for node in cluster.nodes:
+                if node is not leader:
+                    node.kill()
+            press("f1")
+            shows(live, "1 of 3 voters up")
+            press("f8")
+            screen = shows(live, "no leader", "healthy", "bad template")
+            assert screen.index("rollouts/shop") < screen.index("api")
 
 
 def test_locks_are_shown_as_they_change_hands(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from anchor.tui.views.overview import banner_lines
 from tests.tui import clusters
 from tests.tui.fake_client import FakeClient
 from tests.tui.fake_dashboard import HEALTHY, FakeDashboard
-from tests.tui.views.support import NIGHTLY, lock_entry, locks_screen
+from tests.tui.views.support import NIGHTLY, lock_entry, locks_screen, services_screen
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -96,6 +96,8 @@ SCENES: dict[str, Callable[[], FakeDashboard]] = {
     "top": lambda: FakeDashboard().type(":top", "enter"),
     "slow": lambda: FakeDashboard().type(":slow", "enter"),
     "bench": lambda: FakeDashboard().type(":bench", "enter", "enter").type("bench", "enter"),
+    "services": services_screen,
+    "instances": lambda: services_screen().type("j", "enter"),
     "editing": lambda: browsing().type("e"),
     "help": lambda: FakeDashboard().type("?"),
     "confirmation": lambda: FakeDashboard().type(":member remove node1", "enter").type("node"),

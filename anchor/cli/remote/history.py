@@ -16,21 +16,19 @@ from anchor.cli.options import value_types
 from anchor.cli.options.options import CLIENT_OPTIONS, OWN, TOKEN_VARIABLE, Option
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS, RunSubcommand
 from anchor.cli.parse.subcommands import CommandLine, load
-from anchor.cli.remote.routes import reading
 from anchor.cli.terminal.errors import print_note
 from anchor.cli.terminal.progress import StatusLine, progress_bar
 from anchor.cli.terminal.streams import write_unescaped
 from anchor.cli.usage.help import program_name
 from anchor.client import ClientError, Refused
 from anchor.client.connections import Request
-from anchor.client.core.responses import json_object, parsing
+from anchor.client.core.responses import json_object
 from anchor.client.download import open_download
-from anchor.client.entries import bytes_of, next_key_in
-from anchor.client.partial_listing import page_request, readable_page
+from anchor.client.partial_listing import page_request, readable_pages
 from anchor.conventions.text import counted, printable_lines
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from anchor.client import Client, HistoryChange
@@ -182,52 +180,11 @@ def note_restriction() -> None:
 
 
 def list_pages(
-    client: Client,
-    route: str,
-    prefix: bytes,
-    consistency: str,
-    on_restricted: Callable[[], None] = note_restriction,
-    **parameters: bytes | int | None,
+    client: Client, route: str, prefix: bytes, consistency: str, **parameters: bytes | int | None
 ) -> Iterator[dict[str, Any]]:
     """Yield the pages of ``/kv`` or ``/locks``, with a note if the user may read only a part."""
-    call, is_restricted = client._call, False  # noqa: SLF001 - no public method lists a part
-    after: bytes | None = b""
-    while after is not None:
-        request = page_request(route, consistency, prefix=prefix, after=after, **parameters)
-        try:
-            response = (
-                readable_page(call, request, prefix) if is_restricted else call(request, None)
-            )
-        except Refused as error:
-            if is_restricted or error.code != "forbidden":
-                raise
-            response, is_restricted = readable_page(call, request, prefix), True
-            on_restricted()
-        page = json_object(response)
-        with parsing(response):
-            after = next_key_in(page)
-        yield page
-
-
-def readable_values(
-    client: Client,
-    prefix: bytes,
-    consistency: str,
-    on_restricted: Callable[[], None] = note_restriction,
-    revision: int | None = None,
-) -> tuple[dict[bytes, bytes], int | None]:
-    """Return the keys of ``list_pages`` with their values, and the revision of the last page."""
-    values = {}
-    pages = list_pages(
-        client, "/kv", prefix, consistency, on_restricted, values=b"true", revision=revision
-    )
-    for page in pages:
-        with reading("/kv"):
-            revision = page.get("revision")
-            for entry in page["entries"]:
-                key = bytes_of(entry["key"], entry["key_encoding"])
-                values[key] = bytes_of(entry["value"], entry["encoding"])
-    return values, revision
+    responses = readable_pages(client, route, prefix, consistency, note_restriction, **parameters)
+    return map(json_object, responses)
 
 
 def await_history(client: Client, prefix: bytes, revision: int | None, consistency: str) -> None:

@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from anchor.client import Client, Compacted, Refused, Unreachable
 from anchor.client.connections import Request
 from anchor.client.core.responses import json_object, not_anchor, parsing
+from anchor.client.editing import save_edit
 from anchor.client.entries import bytes_of, entry_of, page_of, path_of, seconds_left_in
 from anchor.client.partial_listing import page_request, readable_page
 from anchor.client.sync_io import run_sync
 from anchor.conventions.units import format_short_duration
+from anchor.tui.model.services import CONSISTENCY, Overview, read_overview
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Mapping
@@ -56,12 +58,27 @@ class DashboardClient(Client):
             return KeyVersion(deleted_revision if isinstance(deleted_revision, int) else 0)
         return version_of(entry_of(response))
 
-    def browse(self, prefix: bytes, *, after: bytes | None = None, limit: int) -> KeyPage:
-        """List the keys that the user may read, grouped by the next slash."""
+    def browse(
+        self, prefix: bytes, *, after: bytes | None = None, limit: int, contains: bytes = b""
+    ) -> KeyPage:
+        """List the keys that the user may read, grouped by the next slash.
+
+        A search with ``contains`` is not grouped, and any of its pages may be short or empty.
+        """
+        selection = {"contains": contains} if contains else {"delimiter": b"/"}
         request = page_request(
-            "/kv", "linearizable", prefix=prefix, after=after, limit=limit, delimiter=b"/"
+            "/kv", "linearizable", prefix=prefix, after=after, limit=limit, **selection
         )
         return page_of(readable_page(self._call, request, prefix))
+
+    def save(self, key: bytes, original: bytes | None, edited: bytes) -> int:
+        """Save a value as ``edit`` does, and return the revision; may raise EditConflictError."""
+        return save_edit(self, key, original, edited)
+
+    def services_and_rollouts(self) -> Overview:
+        """Read the states of all services and rollouts, even without a quorum."""
+        with Client(self.endpoints, consistency=CONSISTENCY, sessions=False) as client:
+            return read_overview(client)
 
     def locks(self, prefix: bytes = b"") -> LockPage | None:
         """Read the first page of readable locks with a prefix; None if there is no ``/locks``."""

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 KEYS = (
     ("Everywhere", ""),
-    ("F1 … F7", "the seven screens"),
+    ("F1 … F8", "the screens, also by :NAME"),
     ("1 … 9", "select that node"),
     ("Tab, Shift-Tab", "next node, previous node"),
     (":", "type a command"),
@@ -29,7 +29,7 @@ KEYS = (
     ("j k, ↓ ↑", "down, up"),
     ("g G", "to the beginning, to the end"),
     ("Enter", "open"),
-    ("/", "filter events, find keys and locks"),
+    ("/", "find by name, filter events"),
     ("Keys", ""),
     ("b a", "earlier value, later one"),
     ("v", "value as JSON, text, hex"),
@@ -57,7 +57,7 @@ class HelpView:
         commands += [(f":{command.synopsis}", command.summary) for command in COMMANDS.values()]
         if canvas.width >= TWO_COLUMN_WIDTH:
             left, right = halves(canvas)
-            self._top = max(0, min(self._top, len(KEYS) - canvas.height))
+            self._top = max(0, min(self._top, max(len(KEYS), len(commands)) - canvas.height))
             _draw(left, KEYS[self._top :])
             _draw(right, commands[max(0, min(self._top, len(commands) - canvas.height)) :])
             return

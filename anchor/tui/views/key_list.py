@@ -3,6 +3,9 @@
 The view calls ``mark_changed`` when keys change and ``refresh_if_stale`` before each frame. Only
 the visible keys are reloaded; later ones are loaded when the cursor reaches them. A reload
 therefore costs one page and is rate-limited, however many keys change.
+
+A node examines a limited number of keys for one page of a search. A search that reaches this limit
+is too expensive to repeat after every change, so only ``reload`` updates its results.
 """
 
 from __future__ import annotations
@@ -38,6 +41,8 @@ class KeyList:
     def __init__(self, context: ViewContext) -> None:
         self._context = context
         self.prefix = b""
+        self.search = b""  # if set, the keys at any depth that contain this text are listed
+        self._is_live = True
         self.entries: list[ListedKey] = []
         self.cursor = Cursor()
         self.error = ""
@@ -61,12 +66,13 @@ class KeyList:
         """The entry under the cursor."""
         return self.entries[self.cursor.row] if 0 <= self.cursor.row < len(self.entries) else None
 
-    def open(self, prefix: bytes, seek: bytes | None = None) -> None:
+    def open(self, prefix: bytes, seek: bytes | None = None, *, search: bytes = b"") -> None:
         """List a prefix, with the cursor on ``seek`` if that key is on the first page."""
-        if prefix != self.prefix:
+        if (prefix, search) != (self.prefix, self.search):
             self.entries = []
             self._marks.clear()
-        self.prefix = prefix
+        self.prefix, self.search = prefix, search
+        self._is_live = True
         self._seek = seek
         self._after = None
         self.is_complete = False
@@ -78,7 +84,7 @@ class KeyList:
 
     def reload(self) -> None:
         """Reload from the start, keeping the cursor on its key."""
-        self.open(self.prefix, self.current.key if self.current else None)
+        self.open(self.prefix, self.current.key if self.current else None, search=self.search)
 
     def prefetch(self) -> None:
         """Load the next page if the cursor is near the end."""
@@ -88,13 +94,13 @@ class KeyList:
 
     def _load(self) -> None:
         self.is_loading = True
-        prefix, after = self.prefix, self._after
+        prefix, search, after = self.prefix, self.search, self._after
 
         def read(client: DashboardClient) -> KeyPage:
-            return client.browse(prefix, after=after, limit=PAGE_KEYS)
+            return client.browse(prefix, after=after, limit=PAGE_KEYS, contains=search)
 
         def on_done(page: KeyPage | Exception) -> None:
-            if (prefix, after) == (self.prefix, self._after):
+            if (prefix, search, after) == (self.prefix, self.search, self._after):
                 self._add_page(page)
 
         self._context.tasks.run("keys", read, on_done, latest=True)
@@ -112,6 +118,8 @@ class KeyList:
         self.entries += page.entries
         self._after = page.next
         self.is_complete = page.next is None
+        if self.search and not self.is_complete and len(page.entries) < PAGE_KEYS:
+            self._is_live = False
         if self._seek is not None:
             keys = [entry.key for entry in self.entries]
             self.cursor.row = keys.index(self._seek) if self._seek in keys else 0
@@ -123,10 +131,12 @@ class KeyList:
     @property
     def has_changed(self) -> bool:
         """Whether anything has changed since the last load."""
-        return self._changed_keys is not None
+        return self._is_live and self._changed_keys is not None
 
     def mark_changed(self, keys: Sequence[bytes]) -> None:
         """Record that these keys, and possibly others, have changed."""
+        if keys and not any(self.search.lower() in key.lower() for key in keys):
+            return
         self._changed_keys = self._changed_keys or set()
         for key in keys:
             end = key.find(DELIMITER, len(self.prefix))
@@ -134,6 +144,9 @@ class KeyList:
 
     def refresh_if_stale(self, now: float) -> None:
         """Reload the visible keys if they may be stale."""
+        if not self._is_live:
+            self._marks.clear()
+            return
         self._marks = {
             key: (marker, until or now + MARK_SECONDS)
             for key, (marker, until) in self._marks.items()
@@ -151,10 +164,10 @@ class KeyList:
         prefix, start = self.prefix, max(0, self.cursor.top - PREFETCH_KEYS)
         after = self.entries[start - 1].key if start else None
         limit = min(MAX_PAGE_KEYS, max(PAGE_KEYS, self.cursor.row - start + 2 * PREFETCH_KEYS))
-        times_opened = self._times_opened
+        times_opened, search = self._times_opened, self.search
 
         def read(client: DashboardClient) -> KeyPage:
-            return client.browse(prefix, after=after, limit=limit)
+            return client.browse(prefix, after=after, limit=limit, contains=search)
 
         def on_done(page: KeyPage | Exception) -> None:
             self._is_rereading = False
@@ -196,8 +209,8 @@ class KeyList:
                 self._recheck_at = min(self._recheck_at, now + recheck_delay(entry.seconds_left))
 
     def seconds_left(self, entry: ListedKey) -> float | None:
-        """Return the seconds until a key expires, or None if it does not."""
-        if entry.seconds_left is None:
+        """Return the seconds until a key expires, or None if it does not or that is unknown."""
+        if entry.seconds_left is None or not self._is_live:
             return None
         return self._expires_at[entry.key] - self._context.model.now
 

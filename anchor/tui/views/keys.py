@@ -29,7 +29,6 @@ class KeysView:
         self._key_list = KeyList(context)
         self._value = ValuePane(context)
         self._filter: LineInput | None = None
-        self._base = b""  # the prefix at which the filter was started
         self._value_has_focus = False  # whether key presses scroll the value
         self._is_open = False
         self._shown_key: bytes | None = None
@@ -81,7 +80,8 @@ class KeysView:
     def _act(self, key: str) -> bool:
         match key:
             case "/":
-                self._filter, self._base = LineInput(), self._key_list.prefix
+                self._filter, self._value_has_focus = LineInput(), False
+                self._search("")
             case "b":
                 self._value.go_back()
                 self._value_has_focus = self._value.shows_history or self._value_has_focus
@@ -105,6 +105,8 @@ class KeysView:
                 self._value.show_current()
             elif self._value_has_focus:
                 self._value_has_focus = False
+            elif key_list.search:
+                self._search("")
             elif key_list.prefix:
                 key_list.open(parent_of(key_list.prefix), key_list.prefix)
             else:
@@ -131,9 +133,15 @@ class KeysView:
             self._filter = None
         elif key == "esc":
             self._filter = None
-            self._key_list.open(self._base)
+            self._search("")
         elif line.press(key):
-            self._key_list.open(self._base + line.text.encode(errors="surrogateescape"))
+            self._search(line.text)
+
+    def _search(self, text: str) -> None:
+        search = text.encode(errors="surrogateescape")
+        if search != self._key_list.search:
+            self._key_list.cursor.row = 0
+            self._key_list.open(self.prefix, search=search)
 
     def _delete(self) -> None:
         entry = self._value.entry
@@ -181,7 +189,7 @@ class KeysView:
         if self._value_has_focus:
             before = [("b", "before")] if self._value.has_history else []
             return [("Esc", "back"), *before, *for_value]
-        back = [("Esc", "back")] if self._key_list.prefix else []
+        back = [("Esc", "back")] if self.prefix or self._key_list.search else []
         return [("↵", "open"), *back, ("/", "find"), *for_value]
 
     # ----------------------------------------------------------------- drawing
@@ -206,7 +214,7 @@ class KeysView:
 
     def _follow_cursor(self) -> None:
         """Load the value of the key under the cursor."""
-        if self._value_has_focus or self._key_list.is_loading:
+        if self._value_has_focus or (self._key_list.is_loading and not self._key_list.search):
             return
         current = self._key_list.current
         key = current.key if current is not None and not current.is_prefix else None
@@ -217,17 +225,19 @@ class KeysView:
     def _draw_keys(self, canvas: Canvas) -> None:
         key_list = self._key_list
         x = canvas.put(0, 0, "KEYS", Style.FAINT) + 2
-        if self._filter is None:
-            prefix_text = key_list.prefix.decode(errors="backslashreplace")
-            canvas.put(x, 0, clip(prefix_text, canvas.width - x), Style.STRONG)
-        else:
-            base = self._base.decode(errors="backslashreplace")
-            self._filter.draw(canvas.part(x, 0, canvas.width - x, 1), 0, base)
+        prefix_text = key_list.prefix.decode(errors="backslashreplace")
+        canvas.put(x, 0, clip(prefix_text, canvas.width - x), Style.STRONG)
+        if self._filter is not None:
+            self._filter.draw(canvas, 1, "/")
+        elif key_list.search:
+            search = key_list.search.decode(errors="backslashreplace")
+            canvas.put(0, 1, clip(f"/{search}", canvas.width), Style.STRONG)
         rows = canvas.part(0, HEADING_ROWS, canvas.width, canvas.height - HEADING_ROWS)
         if not key_list.entries:
-            text = key_list.error or (
-                "reading…" if key_list.is_loading else "There are no keys here"
+            nothing = (
+                "No key here contains this text" if key_list.search else "There are no keys here"
             )
+            text = key_list.error or (nothing if key_list.is_complete else "reading…")
             rows.put(0, 0, clip(text, rows.width), Style.FAINT)
             return
         visible = key_list.cursor.window(len(key_list.entries), rows.height)

@@ -7,27 +7,33 @@ from __future__ import annotations
 
 import json
 import math
+import textwrap
+from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.client import PreconditionFailed
+from anchor.client import ClientError
+from anchor.client.editing import EditConflictError
 from anchor.conventions.effects import Effect
 from anchor.conventions.units import format_short_size
-from anchor.tui.canvas import Style, cells_of, clip, escape, format_count
+from anchor.syntax.checker import review_edit
+from anchor.tui.canvas import Style, at_revision, cells_of, clip, escape, format_count
 from anchor.tui.model.client import recheck_delay
 from anchor.tui.views.history_pane import HistoryPane
-from anchor.tui.widgets import Editor
+from anchor.tui.widgets import ConfirmDialog, Editor
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from anchor.client import Entry
     from anchor.tui.canvas import Canvas
-    from anchor.tui.model.client import KeyExpiry, KeyState, KeyVersion
+    from anchor.tui.model.client import DashboardClient, KeyExpiry, KeyState, KeyVersion
     from anchor.tui.views.context import ViewContext
     from anchor.tui.widgets import Text
 
 REREAD_SECONDS = 0.5
 """The minimum interval between reloads."""
+
+WARNING_CELLS = 76
 
 
 class ValuePane:
@@ -48,7 +54,7 @@ class ValuePane:
         self._format_is_manual = False
         self._top = 0
         self._editor: Editor | None = None
-        self._expected = 0  # the mod_index that a save must match
+        self._original: bytes | None = None  # the value that a save may replace
         self._has_changed = False
         self._reread_at = 0.0
 
@@ -161,44 +167,61 @@ class ValuePane:
             self._context.notify("This value is not text and cannot be edited here", Style.WARN)
             return
         self._editor = Editor(text)
-        self._expected = self.entry.mod_index if self.entry else 0
+        self._original = self.entry.value if self.entry else None
         self.show_current()
 
     def press(self, key: str) -> None:
         """Handle a key press in the editor."""
         if self._editor is None:
             return
-        if key == "ctrl-s":
-            self._save(self._editor.text)
-        elif key == "esc":
+        if key == "ctrl-s" and _value_in(self._editor) != self._original:
+            self._save(self._editor, is_confirmed=False)
+        elif key in {"ctrl-s", "esc"}:
             self._editor = None
             self._context.notify(Effect.NONE.phrase("changed").capitalize())
         else:
             self._editor.press(key)
 
-    def _save(self, text: str) -> None:
-        key, expected = self._key, self._expected
+    def _save(self, editor: Editor, *, is_confirmed: bool) -> None:
+        key, original, edited = self._key, self._original, _value_in(editor)
         if key is None:
             return
 
-        def on_done(saved: int | Exception) -> None:
-            if isinstance(saved, PreconditionFailed):
-                self._expected = saved.mod_index or 0
-                action = "deleted" if saved.mod_index is None else "changed"
+        def save(client: DashboardClient) -> int | str:
+            """Return the revision, or the warning that the user must confirm first."""
+            name = key.decode(errors="replace")
+            warning = None if is_confirmed else review_edit(name, original or b"", edited).warning
+            return warning or client.save(key, original, edited)
+
+        def on_done(result: int | str | Exception) -> None:
+            is_open = editor is self._editor
+            if isinstance(result, int):
+                self._context.notify(at_revision("Saved", result), Style.GOOD)
+                if is_open:
+                    self._original = edited
+                    self._editor = None if _value_in(editor) == edited else editor
+                self.open(self._key)
+            elif isinstance(result, str) and is_open:
+                self._ask(editor, result)
+            elif isinstance(result, EditConflictError) and is_open:
+                self._original = result.value
+                action = "deleted" if result.value is None else "changed"
                 self._context.notify(
                     f"Another client {action} it, so {Effect.NONE.phrase('saved')}. "
                     "Ctrl-S again overwrites, Esc cancels", Style.WARN,
                 )  # fmt: skip
-            elif isinstance(saved, Exception):
-                self._context.notify(f"Not saved: {saved}", Style.BAD)
+            elif isinstance(result, ClientError) and result.effect is not Effect.NONE:
+                phrase = result.effect.phrase("saved").capitalize()
+                self._context.notify(f"{phrase}: {result.reason}", Style.BAD)
             else:
-                self._expected = saved
-                if self._editor is not None and self._editor.text == text:  # nothing typed since
-                    self._editor = None
-                self._context.notify(f"Saved at index {format_count(saved)}", Style.GOOD)
-                self.open(key)
+                self._context.notify(f"Not saved: {result}", Style.BAD)
 
-        self._context.tasks.run("save", lambda client: client.put_if(key, text, expected), on_done)
+        self._context.tasks.run("save", save, on_done)
+
+    def _ask(self, editor: Editor, warning: str) -> None:
+        lines = [(line, Style.WARN) for line in textwrap.wrap(warning, WARNING_CELLS)]
+        save = partial(self._save, editor, is_confirmed=True)
+        self._context.confirm(ConfirmDialog("Save it anyway?", lines, "yes", save))
 
     # ----------------------------------------------------------------- drawing
 
@@ -275,6 +298,10 @@ class ValuePane:
         self._top = max(0, min(self._top, len(lines) - canvas.height))
         for y, line in enumerate(lines[self._top : self._top + canvas.height]):
             canvas.put(0, y, line)
+
+
+def _value_in(editor: Editor) -> bytes:
+    return editor.text.encode(errors="surrogateescape")
 
 
 # --------------------------------------------------------------------- value format

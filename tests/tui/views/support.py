@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from anchor.conventions.instance_states import InstanceState
+from anchor.conventions.instances import Instance
+from anchor.conventions.rollouts import Status
 from anchor.tui.model.client import LockEntry
+from anchor.tui.model.services import Overview, rollout_row, service_rows
+from tests.tui.clusters import CLOCK
 from tests.tui.fake_client import FakeClient
 from tests.tui.fake_dashboard import FakeDashboard
 
@@ -38,3 +43,17 @@ def locks_screen(*entries: LockEntry) -> FakeDashboard:
     for each in entries:
         store.put(each.key, each.label or b"a long story")
     return FakeDashboard(store=store).type("", "f6")
+
+
+def services_screen() -> FakeDashboard:
+    """Show a stopped rollout, a degraded service and a healthy one."""
+    states = [("web", "healthy", ""), ("web", "failing", "status 503"), ("api", "healthy", "")]
+    found = [
+        InstanceState(b"%d" % port, Instance(name, "id", "10.0.0.7", port), state, CLOCK, output)
+        for port, (name, state, output) in enumerate(states, 8080)
+    ]
+    hosts = [Status("a", "held"), Status("b", "failed", error="the command exited with 1")]
+    dashboard = FakeDashboard()
+    rows = (rollout_row("rollouts/shop", hosts, None), *service_rows(found))
+    dashboard.store.overview = Overview(rows)
+    return dashboard.type("", "f8")

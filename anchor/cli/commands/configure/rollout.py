@@ -10,7 +10,7 @@ from anchor.cli.options import value_types
 from anchor.cli.options.loader import did_you_mean
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand, check_name
-from anchor.cli.remote.history import arguments_for, readable_values
+from anchor.cli.remote.history import arguments_for, note_restriction
 from anchor.cli.terminal.errors import fail, print_note
 from anchor.cli.terminal.output import ERROR, OK, table, write, write_json
 from anchor.cli.undo.dialog import show_origin
@@ -18,6 +18,7 @@ from anchor.client import ClientError, Compacted
 from anchor.client.clock import clock
 from anchor.client.core.backoff import retry
 from anchor.client.core.responses import is_transient
+from anchor.client.partial_listing import readable_values
 from anchor.conventions.rollouts import BROKEN, CURRENT, USUAL_PREFIX, WAITING, root_of, state_of
 from anchor.conventions.text import counted, printable
 from anchor.delivery.rollout.survey import Survey, delete_failures, find_rollouts, if_available
@@ -87,7 +88,7 @@ def _is_retryable(error: ClientError) -> bool:
 
 
 def _readable_rollouts(client: Client) -> list[str]:
-    values, _ = readable_values(client, USUAL_PREFIX, "linearizable")
+    values, _ = readable_values(client, USUAL_PREFIX, "linearizable", note_restriction)
     return find_rollouts(values)
 
 

@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.remote.history import note_restriction, readable_values
+from anchor.cli.remote.history import note_restriction
 from anchor.cli.terminal.errors import fail, print_note, warn_of_skipped
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, Row, print_ok, table, write, write_json
 from anchor.client import ClientError, Refused
+from anchor.client.partial_listing import readable_values
 from anchor.conventions import instances
 from anchor.conventions.instance_states import (
     HEALTHY,

@@ -6,7 +6,6 @@ outcome, including a signal, it remains.
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import shutil
@@ -14,9 +13,8 @@ import signal
 import subprocess
 import sys
 import tempfile
-from base64 import b64encode
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING
 
 from anchor.cli.commands.read_write.keys import check_key
 from anchor.cli.options.options import MESSAGE_OPTION
@@ -32,28 +30,14 @@ from anchor.cli.terminal.output import (
     print_ok,
     write,
 )
-from anchor.client import Client, PreconditionFailed, Refused
-from anchor.client.connections import Request
-from anchor.client.core.arguments import message_headers
-from anchor.client.core.responses import json_object
-from anchor.client.entries import entry_of, path_of
+from anchor.client.editing import EditConflictError, UnsupportedEditError, save_edit
 from anchor.conventions.effects import Effect
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 from anchor.syntax.checker import review_edit
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
-
-_MAX_ATTEMPTS = 5
-
-
-class _Stored(NamedTuple):
-    """A key's state. ``value`` is None if it does not exist; ``ends`` describes its expiry."""
-
-    value: bytes | None
-    mod_index: int
-    mod_revision: int
-    ends: dict[str, Any]
+    from anchor.client import Client
 
 
 class _NotSavedError(Exception):
@@ -68,7 +52,7 @@ def edit(client: Client, plan: RunSubcommand) -> int:
     editor = _find_editor()
     if editor is None:
         return fail(subject, "no editor; set EDITOR, for example EDITOR=nano", USAGE)
-    original = _read(client, key).value
+    original = client.get(key)
     before = original or b""
     try:
         file = _create_file(key, before)
@@ -167,58 +151,15 @@ def _has_changes(file: Path, before: bytes) -> bool:
         return file.exists()
 
 
-def _read(client: Client, key: bytes) -> _Stored:
-    request = Request("GET", path_of(key), headers={"Accept": "application/json"})
-    response = client._call(request, None)  # noqa: SLF001 - an Entry lacks the expiry
-    if response.status == 404:
-        return _Stored(None, 0, 0, {})
-    entry, ends = entry_of(response), json_object(response).get("ends")
-    return _Stored(entry.value, entry.mod_index, entry.mod_revision, ends or {})
-
-
 def _save(
     client: Client, key: bytes, original: bytes | None, edited: bytes, message: str | None
 ) -> None:
-    """Replace ``original``. Writes of that same value, which renew a TTL, are no conflict."""
-    for _ in range(_MAX_ATTEMPTS):
-        current = _read(client, key)
-        if current.value == edited:
-            return
-        if current.value != original:
-            change = "deleted" if current.value is None else "written by another client"
-            raise _NotSavedError(f"the key was {change} while you edited it", PRECONDITION_FAILED)
-        if _swap(client, key, current, edited, message):
-            return
-    raise _NotSavedError("another client keeps rewriting the key", PRECONDITION_FAILED)
-
-
-def _swap(client: Client, key: bytes, current: _Stored, value: bytes, message: str | None) -> bool:
-    """Write the value and keep the key's expiry. Returns False if the key is not ``current``."""
-    if "session" not in current.ends:
-        ttl = current.ends.get("ttl_seconds")
-        try:
-            client.put_if(key, value, current.mod_index, ttl=ttl, message=message)
-        except PreconditionFailed:
-            return False
-        return True
-    # Only the etcd API can keep a key in a session without knowing the session's secret ID.
-    name = b64encode(key).decode()
-    put = {"key": name, "value": b64encode(value).decode(), "ignore_lease": True}
-    transaction = {
-        "compare": [{"key": name, "target": "MOD", "mod_revision": current.mod_revision}],
-        "success": [{"request_put": put}],
-    }
-    request = Request(
-        "POST", "/v3/kv/txn", json.dumps(transaction).encode(), message_headers(message)
-    )
     try:
-        response = client._call(request, None)  # noqa: SLF001 - the client has no method for it
-    except Refused as error:
-        if error.code != "not_found":
-            raise
-        reason = "the key belongs to a session, and the node is too old to keep it there"
-        raise _NotSavedError(reason) from None
-    return json_object(response).get("succeeded") is True
+        save_edit(client, key, original, edited, message)
+    except EditConflictError as error:
+        raise _NotSavedError(str(error), PRECONDITION_FAILED) from None
+    except UnsupportedEditError as error:
+        raise _NotSavedError(str(error)) from None
 
 
 SUBCOMMANDS = {

@@ -1,0 +1,134 @@
+"""Reads services and rollouts as ``services`` and ``rollout`` do, and sorts problems first."""
+
+from __future__ import annotations
+
+import enum
+import os
+from collections import defaultdict
+from typing import TYPE_CHECKING, NamedTuple
+
+from anchor.client.discovery.listing import if_permitted
+from anchor.client.partial_listing import readable_values
+from anchor.conventions import instances, rollouts
+from anchor.conventions.instance_states import HEALTHY, MAINTENANCE, state_prefix, states_of
+from anchor.delivery.rollout.survey import Survey, find_rollouts, if_available
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+    from datetime import datetime
+
+    from anchor.client import Client
+    from anchor.conventions.instance_states import InstanceState
+    from anchor.delivery.rollout.survey import Cause
+
+CONSISTENCY = "stale"
+"""Such reads need no quorum. They go to the leader if there is one."""
+
+
+class Severity(enum.IntEnum):
+    """How urgently a row needs attention, in the order of display."""
+
+    FAILURE = enum.auto()
+    WARNING = enum.auto()
+    NONE = enum.auto()
+
+
+class Row(NamedTuple):
+    """A service or a rollout, or one of its ``members``: an instance or a host."""
+
+    key: bytes
+    kind: str
+    name: str
+    state: str
+    severity: Severity
+    detail: str = ""
+    since: datetime | None = None
+    members: tuple[Row, ...] = ()
+
+
+class Overview(NamedTuple):
+    """All services and rollouts, and the prefixes that the user may not read in full."""
+
+    rows: tuple[Row, ...] = ()
+    restricted: tuple[str, ...] = ()
+
+
+def read_overview(client: Client) -> Overview:
+    """Read what is below the usual prefixes. Raises ClientError."""
+    restricted: list[str] = []
+
+    def read(prefix: bytes, revision: int | None = None) -> tuple[dict[bytes, bytes], int | None]:
+        def note_restriction() -> None:
+            restricted.append(os.fsdecode(prefix))
+
+        with if_permitted():
+            return readable_values(client, prefix, CONSISTENCY, note_restriction, revision)
+        note_restriction()
+        return {}, None
+
+    root = os.fsencode(instances.PREFIX)
+    keys, revision = read(root)
+    if revision is not None:  # Without its own key, every instance would look lost.
+        keys |= read(state_prefix(root), revision)[0]
+    rows = [*service_rows(states_of(keys, root))]
+    rows += (_read_rollout(client, name) for name in find_rollouts(read(rollouts.USUAL_PREFIX)[0]))
+    return Overview(_problems_first(rows), tuple(restricted))
+
+
+def _problems_first(rows: Iterable[Row]) -> tuple[Row, ...]:
+    return tuple(sorted(rows, key=lambda row: (row.severity, row.name)))
+
+
+def _first_problem(members: Sequence[Row]) -> str:
+    if not members or members[0].severity is Severity.NONE:
+        return ""
+    first = members[0]
+    return f"{first.detail or first.state} ({first.name})"
+
+
+def service_rows(found: Iterable[InstanceState]) -> Iterator[Row]:
+    """Yield one row for each service of these instances."""
+    severities = {HEALTHY: Severity.NONE, MAINTENANCE: Severity.WARNING}
+    services = defaultdict(list)
+    for each in found:
+        address, severity = each.instance.address, severities.get(each.state, Severity.FAILURE)
+        row = Row(each.key, "instance", address, each.state, severity, each.output, each.since)
+        services[each.instance.service].append(row)
+    for name, rows in services.items():
+        members = _problems_first(rows)
+        if all(each.state != HEALTHY for each in members):
+            state, severity = "down", Severity.FAILURE
+        elif members[0].severity is Severity.FAILURE:
+            state, severity = "degraded", Severity.WARNING
+        else:
+            state, severity = HEALTHY, Severity.NONE
+        key = os.fsencode(instances.PREFIX + name)
+        yield Row(key, "service", name, state, severity, _first_problem(members), members=members)
+
+
+def _read_rollout(client: Client, name: str) -> Row:
+    root = rollouts.root_of(name)
+    with if_available():
+        survey = Survey(client, root)
+        hosts = survey.read()
+        obstacle = next((each for each in hosts if each.is_obstacle), None)
+        return rollout_row(name, hosts, survey.cause_of(obstacle) if obstacle else None)
+    return Row(root, "rollout", name, "unknown", Severity.WARNING, "cannot read its hosts' keys")
+
+
+def rollout_row(name: str, hosts: Sequence[rollouts.Status], cause: Cause | None) -> Row:
+    """Return the row of a rollout, which ``cause`` may have stopped."""
+    members = _problems_first(map(_host_row, hosts))
+    severity = min((each.severity for each in members), default=Severity.NONE)
+    detail = _first_problem(members) if members else "no host is running"
+    if cause:
+        detail = f"revision {cause.revision}: {detail}"
+    state = rollouts.state_of(hosts)
+    return Row(rollouts.root_of(name), "rollout", name, state, severity, detail, members=members)
+
+
+def _host_row(host: rollouts.Status) -> Row:
+    severity = Severity.NONE if host.state == rollouts.CURRENT else Severity.WARNING
+    if host.is_obstacle:
+        severity = Severity.FAILURE
+    return Row(os.fsencode(host.host), "host", host.host, host.state, severity, host.error)
