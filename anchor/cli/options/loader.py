@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import TYPE_CHECKING
 
+from anchor.cli.options.etcd_flags import etcd_hint
 from anchor.cli.options.options import (
     DASHBOARD_OPTIONS,
     INTERNAL_VARIABLES,
@@ -103,7 +104,12 @@ def read_flags(
 
 
 def _flag_error(name: str, known: Sequence[str]) -> str:
-    return "takes no value" if name in known else f"unknown flag{did_you_mean(name, known)}"
+    if name in known:
+        return "takes no value"
+    configures_node = "--advertise" in known
+    if configures_node and (hint := etcd_hint(name)):
+        return f"is a flag of etcd; {hint}"
+    return f"unknown flag{did_you_mean(name, known)}"
 
 
 @dataclass(slots=True)
@@ -245,6 +251,8 @@ def read_file(
 def _unknown_setting_error(name: str, value: object, known: Mapping[str, Option]) -> str:
     if isinstance(value, dict):
         return "unknown setting; put settings at the top level, not in a [section]"
+    if hint := etcd_hint(name):
+        return f"is a setting of etcd; {hint}"
     return f"unknown setting{did_you_mean(name, list(known))}"
 
 
@@ -301,7 +309,32 @@ def _quoted(text: str) -> str:
 
 def did_you_mean(word: str, known: Sequence[str]) -> str:
     """Return a suggestion to append to an error about a misspelled word, if any."""
-    import difflib  # noqa: PLC0415 - only needed on errors
+    from difflib import get_close_matches  # noqa: PLC0415 - only needed on errors
 
-    matches = difflib.get_close_matches(word, known, n=1, cutoff=0.6)
-    return f"; did you mean {matches[0]}?" if matches and word not in known else ""
+    typed, names = _stem(word), {_stem(name): name for name in known}
+    candidates = (
+        [name for name in names if _is_slip(typed, name)]
+        or get_close_matches(typed, names, cutoff=0.8)
+        or [name for name in names if _is_abbreviation(*sorted((typed, name), key=len))]
+    )
+    best = get_close_matches(typed, candidates, n=1, cutoff=0)
+    return f"; did you mean {names[best[0]]}?" if best and word not in known else ""
+
+
+def _stem(name: str) -> str:
+    """Remove the prefix of a flag or variable, which would make any two look similar."""
+    return name.lstrip("-").removeprefix("ANCHOR_").lower()
+
+
+def _is_slip(typed: str, name: str) -> bool:
+    """Return whether one letter is wrong or two are swapped, which scores low in a short name."""
+    if len(typed) != len(name):
+        return False
+    wrong = sum(ours != theirs for ours, theirs in zip(typed, name, strict=True))
+    if sorted(typed) == sorted(name):
+        return wrong <= 2
+    return wrong == 1 and len(name) > 2
+
+
+def _is_abbreviation(short: str, long: str) -> bool:
+    return len(short) > 2 and long.startswith(short)

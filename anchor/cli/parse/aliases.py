@@ -46,6 +46,7 @@ COMMAND_HINTS = {
     "alarm": f"use 'status' or 'ready'; for alarms, {_ETCD_ONLY}",
     "endpoint hashkv": _ETCD_ONLY,
     "member update": "see 'help membership' on changing a member's address",
+    "check perf": "use 'bench'",
     "make-mirror": "use 'export' and 'import' to copy keys once",
     "agent": "start a node with --id NAME, or a local cluster with --cluster 3",
     "info": "use 'status'",
@@ -90,8 +91,9 @@ CONSISTENCY_ALIASES = {"l": "linearizable", "s": "stale"}
 FORMAT_FLAGS = ("-w", "--write-out")
 TABLE_COMMANDS = ("members", "status", "snapshot info")
 
-_FORMAT = "log, diff, status, members and most other reports take --json, and export prints JSON"
+_FORMAT = "get, ls, status, members and most other reports take --json, and export prints JSON"
 _RANGE = "ranges are selected with --prefix"
+_LIST = "list the nodes in --endpoints"
 
 FLAG_HINTS = {
     "--keys-only": "use 'ls PREFIX'",
@@ -114,14 +116,48 @@ FLAG_HINTS = {
     "-token": _TOKEN,
     "--peer-urls": "use 'member add ID HOST:PORT'",
     "-id": "pass the ID without a flag",
+    "--dial-timeout": "use --timeout, which includes connecting",
+    "--insecure-transport": "start the --endpoints with https:// to use TLS",
+    "--insecure-skip-tls-verify": "certificates are always verified; use --ca FILE",
+    "--hex": "values are raw bytes; pipe them through xxd",
+    "--prev-kv": "use 'log' or 'diff' to see earlier values",
+    **dict.fromkeys(("--keepalive-time", "--keepalive-timeout", "--debug"), "omit it"),
+    **dict.fromkeys(("--discovery-srv", "--discovery-srv-name", "--insecure-discovery"), _LIST),
 }
 """Hints for flags that are no alias in the subcommand at hand."""
+
+_LISTING_HINTS = {
+    "--limit": "pipe the output through 'head -n N'",
+    **dict.fromkeys(
+        ("--order", "--sort-by", "--min-mod-rev", "--max-mod-rev", "--min-create-rev",
+         "--max-create-rev"),
+        "keys are listed in byte order; sort or filter the output of --json",
+    ),
+}  # fmt: skip
+_OWN_FLAG_HINTS = {
+    "get": _LISTING_HINTS,
+    "ls": _LISTING_HINTS,
+    "put": dict.fromkeys(("--ignore-lease", "--ignore-value"), _ETCD_ONLY),
+    "del": {"--range": _RANGE},
+    "watch": dict.fromkeys(("-i", "--interactive", "--progress-notify"), _ETCD_ONLY),
+    "txn": dict.fromkeys(("-i", "--interactive"), "txn reads a file or standard input"),
+    "elect": dict.fromkeys(("-l", "--listen"), "use 'locks NAME' to see who is elected"),
+    "status": {"--cluster": f"{_LIST}, or use 'members'"},
+    "ready": {"--cluster": f"{_LIST}, or use 'doctor'"},
+}
+"""Hints that would mislead in any other subcommand."""
+
+# These often precede the subcommand, for which their values must not be taken.
+_GLOBAL_VALUE_FLAGS = (
+    *FORMAT_FLAGS, "--user", "--password", "--dial-timeout", "--keepalive-time",
+    "--keepalive-timeout", "--discovery-srv", "--discovery-srv-name",
+)  # fmt: skip
 
 _WITH_FLAG_ALIASES = {*SUBCOMMANDS, "snapshot save", "snapshot info", "snapshot restore"}
 
 
 class SpellingError(Exception):
-    """Another program's command or flag has no equivalent. The message says what to use."""
+    """Another program's command or flags have no equivalent. Each argument is a line of advice."""
 
 
 class _Argument(NamedTuple):
@@ -150,7 +186,7 @@ def translate(arguments: Sequence[str]) -> list[str]:
         raise SpellingError(f"{typed}: unknown subcommand; {COMMAND_HINTS[typed]}")
     for word in typed.split():
         grouped.remove(_Argument((word,), is_flag=False))
-    translated = [_translate_flag(each, command) if each.is_flag else each for each in grouped]
+    translated = _translate_flags(grouped, command)
     words = [word for each in translated for word in each.words]
     if "--prefix" in words and _Argument(("--print-value-only",), is_flag=True) in grouped:
         raise SpellingError(f"--print-value-only: {FLAG_HINTS['--print-value-only']}")
@@ -176,8 +212,7 @@ def _awaits_value(argument: _Argument, arguments: Sequence[str]) -> bool:
         return False
     if name in FLAG_ALIASES:
         return not FLAG_ALIASES[name].is_switch
-    # The format flags often precede the subcommand.
-    return name in FORMAT_FLAGS or bool(takes_value(name, arguments))
+    return name in _GLOBAL_VALUE_FLAGS or bool(takes_value(name, arguments))
 
 
 def _match(positionals: Sequence[str], names: Container[str]) -> str:
@@ -187,6 +222,19 @@ def _match(positionals: Sequence[str], names: Container[str]) -> str:
         if name in names and name.split() == positionals[:count]:
             return name
     return ""
+
+
+def _translate_flags(arguments: Sequence[_Argument], command: str) -> list[_Argument]:
+    """Raise one SpellingError for all the flags that have no equivalent."""
+    translated, errors = [], []
+    for each in arguments:
+        try:
+            translated.append(_translate_flag(each, command) if each.is_flag else each)
+        except SpellingError as error:
+            errors.append(str(error))
+    if errors:
+        raise SpellingError(*errors)
+    return translated
 
 
 def _translate_flag(argument: _Argument, command: str) -> _Argument:
@@ -202,8 +250,8 @@ def _translate_flag(argument: _Argument, command: str) -> _Argument:
     elif own and name in {each.flag for each in (*own.switches, *own.options)}:
         return argument
     if alias is None or (alias.commands and command not in alias.commands):
-        if name in FLAG_HINTS:
-            raise SpellingError(f"{name}: unknown flag; {FLAG_HINTS[name]}")
+        if hint := _OWN_FLAG_HINTS.get(command, {}).get(name) or FLAG_HINTS.get(name):
+            raise SpellingError(f"{name}: unknown flag; {hint}")
         return argument
     return _apply_alias(alias, name, value)
 

@@ -34,7 +34,7 @@ def parse_command_line(arguments: Sequence[str], environ: Mapping[str, str], pro
     try:
         plan = _parse(aliases.translate(arguments), environ, program)
     except aliases.SpellingError as error:
-        plan = UsageErrors((str(error),), usage_hint(program, first_time=False))
+        plan = UsageErrors(error.args, usage_hint(program, first_time=False))
     if isinstance(plan, UsageErrors):  # the errors may quote user input
         return UsageErrors(tuple(map(printable, plan.lines)), plan.hint, plan.warnings)
     return plan
@@ -151,7 +151,8 @@ def _suggestion(word: str) -> str:
     for names in (ALL_SUBCOMMANDS, aliases.COMMAND_ALIASES):
         if group := [name for name in names if name.startswith(f"{word} ")]:
             return f"; use {', '.join(group[:-1])} or {group[-1]}" if group[1:] else ""
-    return did_you_mean(word, [*ALL_SUBCOMMANDS, *aliases.COMMAND_ALIASES])
+    commands = [*ALL_SUBCOMMANDS, *aliases.COMMAND_ALIASES]
+    return did_you_mean(word, [*commands, *(name.split()[0] for name in commands)])
 
 
 # --------------------------------------------------------------------- dashboard
