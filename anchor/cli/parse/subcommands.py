@@ -118,7 +118,7 @@ LOCAL_SUBCOMMANDS = _by_name(
 ALL_SUBCOMMANDS = SUBCOMMANDS | LOCAL_SUBCOMMANDS
 
 # The client subcommands that take --json. Usage errors list them in this order.
-WITH_JSON = ("get", "log", "diff", "du", "top", "slow", "doctor", "bench", "witness status",
+WITH_JSON = ("get", "ls", "log", "diff", "du", "top", "slow", "doctor", "bench", "witness status",
              "status", "members", "leader", "locks", "rollout", "services",
              "token list")  # fmt: skip
 JSON_SUBCOMMANDS = f"{', '.join(WITH_JSON[:-1])} and {WITH_JSON[-1]}"

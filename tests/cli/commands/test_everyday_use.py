@@ -9,6 +9,7 @@ from itertools import count
 import pytest
 
 from anchor.client import Client
+from anchor.client.entries import bytes_of
 from tests.cli.processes import COMMAND, environment, read_until, run
 from tests.cluster.processes import running_cluster
 
@@ -124,6 +125,18 @@ def test_get_json_has_the_revision_for_a_conditional_put(anchor, client, app):
     assert client.get(key) == b"3"
     lines = anchor("get", "--prefix", app, "--json")[1].splitlines()
     assert [json.loads(each)["version"] for each in lines] == [1, 1, 2]
+
+
+def test_ls_json_has_keys_and_revisions_but_no_values(anchor, client, app):
+    keys = [f"{app}z\n".encode(), f"{app}z".encode() + b"\xff"]
+    revisions = [client.put(key, "hidden").revision for key in keys]
+    code, out, _ = anchor("ls", f"{app}z", "--json")
+    entries = [json.loads(line) for line in out.splitlines()]
+    assert (code, "hidden" in out) == (0, False)
+    assert [bytes_of(each["key"], each["key_encoding"]) for each in entries] == keys
+    assert [each["mod_revision"] for each in entries] == revisions
+    assert anchor("ls", f"{app}z", "--json", "--rev", revisions[0])[1].count("\n") == 1
+    assert anchor("ls", f"{app}none", "--json")[:2] == (0, "")
 
 
 def test_edit_asks_before_it_saves_broken_json(endpoint, client, app, tmp_path):

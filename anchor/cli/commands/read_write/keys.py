@@ -141,6 +141,10 @@ def _json_line(entry: Entry, *, with_metadata: bool) -> bytes:
             fields |= {name: b64encode(content).decode(), encoding_name: "base64"}
     if with_metadata:
         fields |= {**metadata_fields(entry), "expires": entry.expires}
+    return _encode_line(fields)
+
+
+def _encode_line(fields: dict[str, object]) -> bytes:
     return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode() + b"\n"
 
 
@@ -282,7 +286,10 @@ def list_keys(client: Client, plan: RunSubcommand) -> int:
     for page in list_pages(client, "/kv", prefix, plan.consistency, revision=revision):
         with reading("/kv"):
             keys = [bytes_of(each["key"], each["key_encoding"]) for each in page["entries"]]
-        write_keys(keys)
+        if plan.as_json:
+            write(b"".join(map(_encode_line, page["entries"])))
+        else:
+            write_keys(keys)
     return OK
 
 
@@ -340,7 +347,8 @@ SUBCOMMANDS = {
     "ls": Subcommand(
         list_keys, (0, 1),
         "Prints the keys that you may read, one per line, in byte order. Keys written during the "
-        "listing may be missing.",
+        "listing may be missing. --json prints one object per line, with the key and its "
+        "revisions but not its value.",
         options=(AT_OPTION, REVISION_OPTION), check=history_errors, is_read=True, has_prefix=True,
     ),
 }  # fmt: skip
