@@ -62,14 +62,29 @@ def find_server(binary: str | os.PathLike[str] | None) -> Server:
             paths = filter(None, (root, environment.get("PYTHONPATH")))
             environment["PYTHONPATH"] = os.pathsep.join(paths)
         return Server([interpreter(), "-P", "-m", "anchor"], environment)
-    # Other projects have a program named "anchor" too, so only the full name is looked up.
-    if found := shutil.which("anchor.pyz", path=search_path):
+    if found := shutil.which("anchor.pyz", path=search_path) or _installed_tool(variables):
         return Server([str(Path(found).absolute())], environment)
     raise ServerError(
-        f"the anchor server is not installed (there is no module {missing[0]}, and no anchor.pyz "
-        "on PATH). In a checkout of anchor, run `python3 build_zipapp.py` and set "
-        f"{BINARY_VARIABLE} to the path of anchor.pyz, or run `pip install .`."
+        f"the anchor server is not installed (there is no module {missing[0]}, and PATH has "
+        "neither anchor.pyz nor this project's anchor). In a checkout of anchor, run "
+        f"`python3 build_zipapp.py` and set {BINARY_VARIABLE} to the path of anchor.pyz, or run "
+        "`uv tool install .` or `pip install .`."
     )
+
+
+def _installed_tool(variables: Mapping[str, str]) -> str | None:
+    """Return the ``anchor`` on ``PATH`` that belongs to a virtual environment with the server.
+
+    ``uv tool`` and pipx link to such a script. Other projects have a program of this name too, so
+    none is run to identify it.
+    """
+    for directory in os.get_exec_path(variables):
+        if found := shutil.which("anchor", path=directory):
+            root = Path(found).resolve().parent.parent
+            has_server = any(root.glob("lib/python*/site-packages/anchor/raft"))
+            if has_server and (root / "pyvenv.cfg").exists():
+                return found
+    return None
 
 
 def interpreter() -> str:

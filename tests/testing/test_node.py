@@ -162,6 +162,24 @@ def test_the_callers_settings_do_not_reach_the_server(tmp_path, monkeypatch):
     assert server.environment.keys().isdisjoint(names)
 
 
+def test_an_installed_tool_is_found_behind_another_projects_anchor(tmp_path):
+    for name, package in (("other", "anchor/cli"), ("ours", "anchor/raft")):
+        root = tmp_path / "tools" / name  # as uv and pipx lay it out
+        for each in (
+            root / "bin",
+            root / "lib/python3.11/site-packages" / package,
+            tmp_path / name,
+        ):
+            each.mkdir(parents=True)
+        (root / "pyvenv.cfg").touch()
+        (tmp_path / name / "anchor").symlink_to(script(root / "bin/anchor", ""))
+    program = "from anchor.testing.server import find_server; print(*find_server(None).command)"
+    other, ours = tmp_path / "other", tmp_path / "ours"
+    found = output_of(python(tmp_path, "-S", "-c", program, PATH=f"{other}:{ours}"), 0)
+    assert found.strip() == str(ours / "anchor")
+    assert "not installed" in output_of(python(tmp_path, "-S", "-c", program, PATH=str(other)), 1)
+
+
 def test_a_missing_server_says_how_to_get_one(tmp_path):
     program = "from anchor.testing import Node; Node()"
     output = output_of(python(tmp_path, "-S", "-c", program, PATH=str(tmp_path)), 1)
