@@ -99,7 +99,7 @@ def _skip_title(line: str, number: int, header: Header, findings: Findings) -> N
             f"line {number} of this CSV file is a row above the header, which is on line "
             f"{header.number}; remove the row or move it below the header"
         )
-    findings.warn(f"line {number} was skipped as a title: {printable(cells[0], 60)}")
+    findings.warn(f"line {number} was skipped as a title")
 
 
 def _describe(error: csv.Error) -> str:

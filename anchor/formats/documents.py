@@ -327,9 +327,9 @@ class _YamlReader:
 
     def _check_tag(self, tag: str, where: str) -> None:
         if self._typed and not tag.endswith((":str", ":map", ":seq")):
-            raise ValueError(f"{where}: --typed cannot keep the tag {tag}; {USE_RAW}")
+            raise ValueError(f"{where}: --typed cannot keep the tag after !; {USE_RAW}")
         if not _CORE_TAG.fullmatch(tag):
-            raise ValueError(f"{where}: only its own program understands the tag {tag}")
+            raise ValueError(f"{where}: only its own program understands the tag after !")
 
     def _merge(self, members: dict[str, Tree]) -> dict[str, Tree]:
         """Apply ``<<``, with which a mapping takes the members that it lacks from others."""

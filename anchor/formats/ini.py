@@ -11,8 +11,6 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.conventions.text import printable
-
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -91,6 +89,7 @@ class IniReader:
         """Return the names before the first heading, and the sections. Raises ValueError."""
         sections: dict[str, dict[str, Tree]] = {"": {}}
         section = sections[""]
+        number, counted_to = 1, 0
         try:
             while raw := self._next_line():
                 line = raw.strip()
@@ -99,7 +98,9 @@ class IniReader:
                 if line[0] == "[":
                     section = sections.setdefault(self._heading(line), {})
                 elif re.match(_INCLUDE, line):
-                    self._findings.warn(f"{printable(line, 100)} was skipped; import it separately")
+                    number += self._text.count("\n", counted_to, self._start)
+                    counted_to = self._start
+                    self._findings.warn(f"line {number} was skipped; import what it includes too")
                 else:
                     self._add(section, *self._entry(raw))
         except ValueError as error:

@@ -87,8 +87,8 @@ class JsonConverter:
         """Yield the keys in an element, which may be a whole response."""
         if isinstance(element, str):
             raise ImportFormatError(
-                f"the file is a JSON list of names without values, such as {printable(element, 60)}"
-                "; export the values too, with `consul kv export` or `etcdctl get -w json`"
+                "the file is a JSON list of names without values; export the values too, with "
+                "`consul kv export` or `etcdctl get -w json`"
             )
         if not isinstance(element, dict) or not is_response(element):
             yield self._convert(element)

@@ -134,11 +134,10 @@ class _Encoder:
             return f"{{{', '.join(pairs)}}}"
         if not isinstance(tree, Bare) or self._is_string(tree):
             return quote(tree)
-        shown = printable(tree, 40)
         if self._is_yaml and (advice := _advice_if_ambiguous(tree)):
-            raise _error(path, f"is {shown}, which YAML parsers read differently; {advice}")
+            raise _error(path, f"has a value that YAML parsers read differently; {advice}")
         if (literal := as_literal(tree)) is None:
-            raise _error(path, f"is {shown}, but --typed stores JSON, which has no such value")
+            raise _error(path, "is a date, a time or a number that the JSON of --typed cannot hold")
         return literal
 
     def _members(self, tree: dict[str, Tree], parent: _Path) -> Iterator[tuple[_Path, Tree]]:

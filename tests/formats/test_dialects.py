@@ -125,9 +125,11 @@ def test_files_of_python_are_read_as_configparser_reads_them(name):
 
 
 def test_an_include_is_reported():
-    source = read_source(io.BytesIO(b"!includedir /etc/a/\n"), 64, "my.cnf")
+    source = read_source(io.BytesIO(b"\n!includedir /etc/a/\n\n!include b\n"), 64, "my.cnf")
     assert not list(source.chunks)
-    assert source.findings.warnings == ["!includedir /etc/a/ was skipped; import it separately"]
+    assert source.findings.warnings == [
+        f"line {number} was skipped; import what it includes too" for number in (2, 4)
+    ]
 
 
 @pytest.mark.parametrize(

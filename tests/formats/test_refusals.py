@@ -99,3 +99,17 @@ def test_complete_exports_that_look_incomplete_are_accepted():
 def test_unsupported_or_ambiguous_file_is_named(name, content, cause):
     with pytest.raises(ImportFormatError, match=cause):
         check(content, name)
+
+
+@pytest.mark.parametrize(
+    ("name", "content"), [("a.json", b'["hunter2"]'), ("a.yaml", b"pw: !hunter2 more")]
+)
+def test_a_refusal_does_not_quote_what_may_be_a_secret(name, content):
+    with pytest.raises(ImportFormatError) as refusal:
+        check(content, name)
+    assert "hunter2" not in str(refusal.value)
+
+
+def test_a_skipped_title_is_named_by_its_line():
+    findings = check(b"hunter2\nkey,value\na,1\n", "a.csv")
+    assert findings.warnings == ["line 1 was skipped as a title"]

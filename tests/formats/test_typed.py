@@ -112,7 +112,7 @@ def test_other_spellings_return_equal(kind, text):
     ["on", "No", "y", "0755", "08", "0o7", "1e3", "1_000", "1:30", "-.5", "2026-01-31", ".nan"],
 )
 def test_a_yaml_scalar_without_one_meaning_in_json_needs_quotes(scalar):
-    with pytest.raises(ImportFormatError, match=f"'a/0/b' is {scalar},"):
+    with pytest.raises(ImportFormatError, match=r"'a/0/b' (has a value that|is a date, a time)"):
         stored("yaml", f"a:\n- b: {scalar}")
     assert_returns("yaml", f"a:\n- b: '{scalar}'")
 
@@ -123,12 +123,12 @@ def test_a_yaml_scalar_without_one_meaning_in_json_needs_quotes(scalar):
         ("yaml", "a: {200: ok}", "'a/200' has a name"),
         ("yaml", "a: [{no: 1}]", "'a/0/no' has a name"),
         ("yaml", "# a: 1", "only comments"),
-        ("yaml", "a: !Ref b", "line 1: .* !Ref"),
-        ("yaml", "a: !!float 1", "tag .*float"),
+        ("yaml", "a: !Ref b", "line 1: .* the tag"),
+        ("yaml", "a: !!float 1", "line 1: .* the tag"),
         ("json", '[{"key": "a", "value": "b"}]', "is a list"),
         ("json", '{"a/b": 1}', "'a/b' is a top-level name"),
-        ("json", '{"a": NaN}', "'a' is NaN"),
-        ("toml", "a = 2026-01-31", "'a' is 2026-01-31"),
+        ("json", '{"a": NaN}', "'a' is .* a number"),
+        ("toml", "a = 2026-01-31", "'a' is a date"),
         ("ini", "[a]\nb = 1", "read as ini"),
     ],
 )
