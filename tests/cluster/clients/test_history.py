@@ -37,8 +37,10 @@ def test_log_has_times_authors_messages_and_values(client):
     exact = client.log(key="h/a", since=first, values=True)
     assert [(each.previous.value, each.value) for each in exact] == [(b"1", b"2"), (b"2", None)]
     assert list(client.log("h/", since=start, until=first)) == changes[:1]
+    with_values = list(client.log("h/", since=start, values=True))
     for limit in range(1, 6):  # 2 starts within a revision
         assert list(client.log("h/", since=start, limit=limit)) == changes[-limit:]
+        assert list(client.log("h/", since=start, limit=limit, values=True)) == with_values[-limit:]
     removed, added = client.diff("h/", from_=first)
     assert (removed.type, removed.old.value, removed.old.expires) == ("removed", b"1", False)
     assert (added.type, added.new.value, added.new.expires) == ("added", b"\xfe", True)
