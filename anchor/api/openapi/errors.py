@@ -111,6 +111,6 @@ ERRORS = {
     },
     507: {
         "disk_full": "This node's disk is full, or too many others are. Deletes work.",
-        "quota_exceeded": "The data exceeds `--quota-bytes`. Deletes still work.",
+        "quota_exceeded": "The data exceeds `--quota-bytes`. Deletes and locks still work.",
     },
 }

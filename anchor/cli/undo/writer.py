@@ -31,7 +31,7 @@ _QUOTA_POLL_SECONDS = 0.25
 class Writer:
     """Writes a plan. ``written`` counts the keys, and ``run`` has the revisions.
 
-    A node over its quota accepts only deletions. With ``frees_quota``, a plan of several batches
+    A node over its quota rejects new data. With ``frees_quota``, a plan of several batches
     then writes its deletions first.
     """
 

@@ -99,7 +99,7 @@ def check_quota(cluster: Cluster) -> list[Finding]:
     disk, deployment = disks[member_id], deployment_of(cluster, member_id)
     message = (
         f"the data of {member_id} uses {shares[member_id]:.0%} of its quota of "
-        f"{format_size(disk['quota_bytes'])}{', so it rejects writes' if over else ''}"
+        f"{format_size(disk['quota_bytes'])}{', so it rejects writes of new data' if over else ''}"
     )
     # A power of two, so that members whose estimates differ a little get the same value.
     quota_mib = 1 << (max(each["used_bytes"] for each in disks.values()) * 3 >> 21).bit_length()

@@ -19,6 +19,7 @@ from gevent.lock import BoundedSemaphore
 from anchor.fsm import Compact, encode_command
 from anchor.node.diskspace.monitor import DiskSpaceMonitor
 from anchor.node.diskspace.quota import QuotaThrottle, QuotaUsage, rough_data_bytes
+from anchor.node.diskspace.quota_reserve import QuotaReserve
 from anchor.node.diskspace.reclaim import SpaceReclaimer, StateCompactor
 from anchor.raft import Role
 from anchor.replica.errors import DiskFull, NodeError, Overloaded, Stopping
@@ -49,14 +50,19 @@ class DiskSpaceManager:
     ) -> None:
         """``spawn`` runs a slow function in a new greenlet."""
         machine = deps.machine
-        usage = None
+        usage = reserve = None
         if deps.quota_bytes:
+            reserve = QuotaReserve(deps.directory, machine, deps.quota_bytes)
             usage = QuotaUsage(
                 deps.directory, machine, deps.quota_bytes, spawn, snapshots.check_running
             )
         data_bytes = usage.measure if usage else partial(rough_data_bytes, deps.directory, machine)
         self.space = DiskSpaceMonitor(
-            deps.directory, deps.quota_bytes, deps.events, data_bytes=data_bytes
+            deps.directory,
+            deps.quota_bytes,
+            deps.events,
+            data_bytes=data_bytes,
+            quota_reserve=reserve,
         )
         self._compactor = StateCompactor(deps.directory, self.space, snapshots, machine)
         self.space.dead_blob_bytes = self._compactor.dead_blob_bytes

@@ -14,9 +14,9 @@ to what the machine can sustain. If the cleanup does not free enough space withi
 ``CLEANUP_TIMEOUT_SECONDS``, the disk counts as full.
 
 The quota applies to the compressed size of the current records, without the history. Over the
-quota, writes are rejected and deletions accepted. Each node checks its own data when it admits a
-request; the quota is not part of the state machine. :mod:`anchor.node.diskspace.quota` measures the
-data and limits the overshoot.
+quota, only deletions and what :mod:`anchor.node.diskspace.quota_reserve` admits are accepted. Each
+node checks its own data when it admits a request; the quota is not part of the state machine.
+:mod:`anchor.node.diskspace.quota` measures the data and limits the overshoot.
 :mod:`anchor.node.diskspace.reclaim` frees the space of deleted data.
 """
 
@@ -32,6 +32,7 @@ from gevent.event import Event
 from anchor.conventions.units import format_size
 from anchor.fsm import takes_space
 from anchor.node.diskspace.alarms import Alarm, alarm_rejection, needs_quota
+from anchor.node.diskspace.quota_reserve import QuotaReserve, hard_limit_bytes
 from anchor.raft import FreeSpace
 from anchor.replica.errors import DiskFull, NodeError, QuotaExceeded
 from anchor.storage.disk_space import Inodes
@@ -53,7 +54,7 @@ QUOTA_RESUME_SHARE = 0.95  # fraction of the quota at which writes resume (hyste
 class DiskSpaceMonitor:
     """The free space and quota of one node. Call ``poll`` first, and then frequently."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - its dependencies
         self,
         directory: DataDirectory,
         quota_bytes: int,
@@ -61,11 +62,13 @@ class DiskSpaceMonitor:
         clock: Callable[[], float] = time.monotonic,
         *,
         data_bytes: Callable[[], int],
+        quota_reserve: QuotaReserve | None = None,
     ) -> None:
         """``data_bytes`` measures the size to which the quota applies."""
         self._directory = directory
         self._events = events
         self._data_bytes = data_bytes
+        self._quota_reserve = quota_reserve
         self._clock = clock
         self.quota_bytes = quota_bytes
         self.dead_blob_bytes: Callable[[], int] = lambda: 0  # what a compaction would free
@@ -108,11 +111,8 @@ class DiskSpaceMonitor:
 
         Raises DiskFull after ``WAITING_SHARE`` of the timeout.
         """
-        if (
-            any(map(takes_space, commands))
-            and not self.is_over_quota
-            and not self._cleanup_done.wait(timeout_seconds * WAITING_SHARE)
-        ):
+        must_wait = any(takes_space(each) and not self.rejection_for(each) for each in commands)
+        if must_wait and not self._cleanup_done.wait(timeout_seconds * WAITING_SHARE):
             raise self._disk_full()
 
     def release_waiters(self) -> None:
@@ -134,12 +134,21 @@ class DiskSpaceMonitor:
         """Return the error with which to reject the command, or None to accept it."""
         if self.is_full and (not self.accepts_deletions or takes_space(command)):
             return self._disk_full()
-        if self.is_over_quota and needs_quota(command):
+        if self.alarms and (error := alarm_rejection(self.alarms, command)):
+            return error
+        if self.is_over_quota and needs_quota(command) and (reason := self._use_reserve(command)):
             return QuotaExceeded(
                 f"the data uses {format_size(self.used_bytes)}, and the quota is "
-                f"{format_size(self.quota_bytes)}; delete some keys"
+                f"{format_size(self.quota_bytes)}: {reason}; "
+                "delete some keys ('du' shows the largest) or raise --quota-bytes"
             )
-        return alarm_rejection(self.alarms, command) if self.alarms else None
+        return None
+
+    def _use_reserve(self, command: bytes) -> str | None:
+        """Admit a write although the quota is exceeded, or return why it is rejected."""
+        if self._quota_reserve is None or self.used_bytes >= hard_limit_bytes(self.quota_bytes):
+            return "only deletions are accepted"
+        return self._quota_reserve.admit(command)
 
     def set_alarms(self, alarms: Sequence[Alarm]) -> None:
         """Obey these activated alarms, and log a change."""
@@ -171,6 +180,8 @@ class DiskSpaceMonitor:
             self.table_bytes = self._directory.state.table_bytes()
             self.key_count = self._directory.state.key_count()
             self.measure_data()
+            if self._quota_reserve:
+                self._quota_reserve.release()
         self.free_bytes, self.inodes = disk.free_bytes(), disk.inodes()
         while self._directory.warnings:
             self._record_event(self._directory.warnings.popleft(), logging.WARNING)
@@ -324,10 +335,12 @@ class DiskSpaceMonitor:
             resume_at = format_size(int(self.quota_bytes * QUOTA_RESUME_SHARE))
             self._record_event(
                 f"the data uses {format_size(self.used_bytes)}: over quota; "
-                f"accepting only deletions until it is below {resume_at}",
+                f"rejecting new data until it is below {resume_at}",
                 logging.WARNING,
             )
         elif was_over and not self.is_over_quota:
+            if self._quota_reserve:
+                self._quota_reserve.clear()
             self._record_event(f"the data uses {format_size(self.used_bytes)}: within quota again")
 
     def _record_event(self, message: str, log_level: int = logging.INFO) -> None:

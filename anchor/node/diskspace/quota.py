@@ -4,6 +4,9 @@ A write counts against the quota only once it is applied, because until then nob
 adds data, replaces some or fails. The overshoot is therefore what the members have in flight when
 the quota is reached. Each member limits that to its share of the remaining room, down to a single
 batch, and rejects the writes that are still queued when no room is left.
+
+Small records can be written faster than the background measures them. Measuring therefore takes
+priority over writing once the unmeasured records could fill half of the remaining room.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.fsm.write_buffer import MAX_BYTES as MAX_BUFFERED_BYTES
+from anchor.node.diskspace.quota_reserve import hard_limit_bytes
 from anchor.replica.writes import MAX_ROUND_BYTES
 from anchor.storage.state.size_sample import SizeSample
 
@@ -29,6 +33,8 @@ if TYPE_CHECKING:
 MIN_ROUND_BYTES = 32 << 10  # small writes keep their pipelining right up to the quota
 _ROOM_DIVISOR = 4  # a member has two lanes, and learns late what the others have written
 STEP_SECONDS = 0.002  # of measuring, on the event loop
+MAX_URGENT_STEPS = 25  # in a row, if the unmeasured records could soon exceed the quota
+_RECHECK_SECONDS = 0.25  # between checks of the queued writes, each of which reads its keys
 STARTUP_SECONDS = 0.5  # of measuring before the node serves; the rest follows in the background
 MAX_STARTUP_SECONDS = 5.0  # the same, if the data may exceed the quota
 
@@ -50,17 +56,21 @@ class QuotaThrottle:
         self._raft = raft
         self._writes = writes
         self._measured_at_bytes = 0  # the state's ``written_bytes`` at the last measurement
+        self._recheck_at = 0.0
 
     def __call__(self) -> int:
         """Reject the queued writes that exceed the quota, and return how much may be in flight."""
         space, written_bytes = self._space, self._directory.state.written_bytes
         # The count restarts when a snapshot replaces the state, and omits buffered changes.
         max_growth_bytes = abs(written_bytes - self._measured_at_bytes) + MAX_BUFFERED_BYTES
-        if not space.is_over_quota and max_growth_bytes > self._share():
+        if max_growth_bytes > self._share():
             self._measured_at_bytes = written_bytes
             space.measure_data()
-        if space.is_over_quota:  # also catches batches that a leader has sent back
+        if not space.is_over_quota:
+            self._recheck_at = 0.0
+        elif time.monotonic() >= self._recheck_at:  # A leader may also have sent batches back.
             self._writes.reject_queued(space.rejection_for)
+            self._recheck_at = time.monotonic() + _RECHECK_SECONDS
         return min(MAX_ROUND_BYTES, self._share())
 
     def _share(self) -> int:
@@ -95,14 +105,24 @@ class QuotaUsage:
             self._step()
 
     def measure(self) -> int:
-        """Return the size of the data. What takes more than a step continues in the background."""
+        """Return the size of the data. Measuring that is not urgent continues in the background."""
         self._machine.flush()
-        self._step()
-        self.unmeasured_bytes = self._sample.unmeasured_bytes()
+        for _ in range(MAX_URGENT_STEPS):
+            self._step()
+            self.unmeasured_bytes = self._sample.unmeasured_bytes()
+            if not self._is_urgent():
+                break
         if not self._sample.is_current and not self._is_catching_up:
             self._is_catching_up = True
             self._spawn(self._catch_up)
         return min(self._sample.size_bytes, self._stored_bytes())
+
+    def _is_urgent(self) -> bool:
+        size_bytes = self._sample.size_bytes
+        for limit_bytes in (self._quota_bytes, hard_limit_bytes(self._quota_bytes)):
+            if size_bytes < limit_bytes:
+                return self.unmeasured_bytes > max(MIN_ROUND_BYTES, (limit_bytes - size_bytes) // 2)
+        return False
 
     def _stored_bytes(self) -> int:
         """Return the size of the whole state, which is an upper bound for the data."""

@@ -347,7 +347,7 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
         ),
         _gauge(
             "server_quota_exceeded",
-            "1 if the data exceeds the quota, so that only deletions are accepted.",
+            "1 if the data exceeds the quota, so that new data is rejected.",
         ),
         _gauge(
             "mvcc_db_total_size_in_use_in_bytes",

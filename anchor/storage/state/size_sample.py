@@ -54,9 +54,9 @@ class SizeSample:
         self._unit_bytes = self._min_unit_bytes
         # By key: the record's size, and the compressed bytes that it stands for.
         self._records: dict[bytes, tuple[int, int]] = {}
-        self._unmeasured: set[bytes] = set()
+        self._unmeasured: dict[bytes, int] = {}  # the most that measuring each one can add
         self._scan_from: bytes | None = _FIRST_KEY
-        self._compressor = _Compressor()
+        self._compressor = Compressor()
         state.on_write = self._update
 
     @property
@@ -65,8 +65,8 @@ class SizeSample:
         return self._scan_from is None and not self._unmeasured
 
     def unmeasured_bytes(self) -> int:
-        """Return the uncompressed bytes that the records which are not measured yet stand for."""
-        return sum(max(self._records[key][0], self._unit_bytes) for key in self._unmeasured)
+        """Return the most that the records which are not measured yet can add to the size."""
+        return sum(self._unmeasured.values())
 
     def advance(self, seconds: float) -> None:
         """Measure and scan for up to about this long. Raises StorageError."""
@@ -76,7 +76,7 @@ class SizeSample:
         if self._scan_from is not None:
             self._scan_from = self._scan(self._scan_from, deadline - seconds / 2)
         while self._unmeasured:
-            self._measure(self._unmeasured.pop())
+            self._measure(self._unmeasured.popitem()[0])
             if perf_counter() >= deadline:
                 return
 
@@ -90,12 +90,16 @@ class SizeSample:
         if self._is_sampled(key, size_bytes):
             _, weight = self._records.get(key, (0, 0))
             self._records[key] = size_bytes, weight
-            self._unmeasured.add(key)
+            self._unmeasured[key] = self._max_growth(key)
             if len(self._records) > MAX_RECORDS:
                 self._set_unit(2 * self._unit_bytes)
         elif key in self._records:
             self.size_bytes -= self._records.pop(key)[1]
-            self._unmeasured.discard(key)
+            self._unmeasured.pop(key, None)
+
+    def _max_growth(self, key: bytes) -> int:
+        size_bytes, weight = self._records[key]
+        return max(size_bytes, self._unit_bytes, weight) - weight
 
     def _is_sampled(self, key: bytes, size_bytes: int) -> bool:
         # With a unit of twice the size, the sample is a subset of this one.
@@ -114,7 +118,9 @@ class SizeSample:
             for key, (size, weight) in self._records.items()
             if self._is_sampled(key, size)
         }
-        self._unmeasured.intersection_update(self._records)
+        self._unmeasured = {
+            key: self._max_growth(key) for key in self._unmeasured if key in self._records
+        }
         self.size_bytes = sum(weight for _, weight in self._records.values())
 
     def _scan(self, start: bytes, deadline: float) -> bytes | None:
@@ -157,7 +163,7 @@ def _scaled(size_bytes: int, unit_bytes: int) -> float:
     return max(size_bytes, unit_bytes * (1 - _ERROR_MARGIN))
 
 
-class _Compressor:
+class Compressor:
     """Compresses by writing a table to memory, because the binding does not expose its LZ4."""
 
     def __init__(self) -> None:

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import math
-import os
 import queue
 import socket
 import subprocess
@@ -480,18 +479,18 @@ def test_hundreds_share_a_session_and_a_forbidden_one_harms_none(
         assert caplog.text.count(f"may not read and write instance-states/{prefix}") == 1
 
 
-def test_a_full_cluster_refuses_only_new_keys(tmp_path, web, await_rounds):
+def test_a_cluster_with_a_space_alarm_refuses_only_new_keys(tmp_path, web, await_rounds):
     errors = queue.Queue()
-    with running_cluster(tmp_path, 1, "--quota-bytes=4MiB") as cluster:
+    with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster.nodes
         with Client(node.url, timeout=READY_SECONDS) as client:
             kept, closed = client.register(web, A, ttl=LONG), client.register(web, B, ttl=LONG)
 
-            def is_full():
-                return node.request("PUT", f"/kv/x{uuid.uuid4()}", os.urandom(1 << 20))[0] == 507
+            def change_alarm(action):
+                body = f'{{"action": "{action}", "alarm": "NOSPACE"}}'
+                assert node.request("POST", "/v3/maintenance/alarm", body)[0] == 200
 
-            for _ in range(3):
-                eventually("the quota is reached", is_full)
+            change_alarm("ACTIVATE")
             new = client.register(web, C, ttl=LONG, on_error=errors.put)
             await_rounds(new)
             assert (take(errors).code, errors.empty()) == ("quota_exceeded", True)
@@ -500,7 +499,7 @@ def test_a_full_cluster_refuses_only_new_keys(tmp_path, web, await_rounds):
             assert (kept.is_registered, kept.error) == (True, None)
             kept.set_healthy(False, "sick")
             eventually("it leaves without a record", lambda: not client.get(kept.key))
-            client.delete_prefix("x")
+            change_alarm("DEACTIVATE")
             new.wait_registered(READY_SECONDS)
 
 

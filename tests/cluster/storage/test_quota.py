@@ -1,15 +1,18 @@
-"""How far concurrent writers get beyond the quota, on each API and through every member."""
+"""How far concurrent writers get beyond the quota, and what still works when it is full."""
 
 import base64
 import json
 import random
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
 
+from anchor.client import Client
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
+from tests.cluster.processes import RESPONSE_SECONDS, command, running_cluster
+from tests.waiting import READY_SECONDS
 
 pytestmark = pytest.mark.system
 
@@ -117,3 +120,63 @@ def test_a_history_that_compresses_worse_than_the_data_does_not_count(tmp_path):
             assert put(node, f"key{number}", bytes(MIB // 2)), number
         for number in range(40):
             assert put(node, "key", random.randbytes(MIB // 2)), number
+
+
+def call_etcd(node, path, **body):
+    status, _, response = node.request("POST", f"/v3/{path}", json.dumps(body))
+    assert status == 200, response
+    return json.loads(response)
+
+
+def fill_with_small_values(node, **lease):
+    """Return the bytes that were accepted."""
+    for accepted_bytes in range(0, QUOTA_BYTES, 100_000):
+        keys = (encoded(b"team/" + random.randbytes(8)) for _ in range(100))
+        puts = [{"key": key, "value": encoded(random.randbytes(1000)), **lease} for key in keys]
+        body = {"success": [{"request_put": each} for each in puts]}
+        if not is_accepted(node, "POST", "/v3/kv/txn", json.dumps(body)):
+            return accepted_bytes
+    pytest.fail("the quota stopped nothing")
+
+
+def test_others_still_coordinate_after_one_team_has_filled_the_quota(tmp_path):
+    flags = "--quota-bytes=8MiB", "--election-timeout=3s", "--request-timeout=1m"
+    with running_cluster(tmp_path, 3, *flags) as cluster:
+        leader = cluster.leader()
+        node = next(each for each in cluster.nodes if each is not leader)
+        assert put(node, "shop/flag", b"1")
+        with ThreadPoolExecutor(9) as pool:
+            assert 7 * MIB < sum(pool.map(fill_with_small_values, [*cluster.nodes] * 3)) < 10 * MIB
+        lease = call_etcd(node, "lease/grant", TTL=600)["ID"]
+        assert 0 < fill_with_small_values(node, lease=lease) < MIB / 4
+
+        for write in APIS:
+            assert write(node, "shop/flag", b"0")
+            assert not write(node, "shop/new", b"0")
+        call_etcd(node, "lock/lock", name=encoded(b"lock"), lease=lease)
+        won = call_etcd(node, "election/campaign", name=encoded(b"election"), lease=lease)
+        call_etcd(node, "election/proclaim", leader=won["leader"], value=encoded(bytes(100)))
+        for arguments in (("lock", "nightly"), ("elect", "scheduler")):
+            line = *command(), *arguments, "--endpoints", node.url, "--", "true"
+            subprocess.run(line, check=True, timeout=READY_SECONDS)
+        with Client(node.url, timeout=READY_SECONDS) as client:
+            assert next(iter(client.ticks("cleanup", every=1))).previous is None
+            with client.register("web", "127.0.0.1:1") as instance:
+                instance.wait_registered(READY_SECONDS)
+            sync = "sync", "shop/", "--to", tmp_path / "shop.json", "--rollout", "rollouts/shop"
+            with subprocess.Popen(
+                [*command(), *sync, "--endpoints", node.url, "--", "true"]
+            ) as host:
+                try:
+                    for value in ("1", "0"):
+                        client.put("shop/flag", value)
+                        wait = "rollout", "rollouts/shop", "--wait=1m", "--min-hosts=1"
+                        subprocess.run([*command(), *wait, "--endpoints", node.url], check=True)
+                finally:
+                    host.terminate()
+        proven = {
+            "key": encoded(b"rollouts/shop/proven/"),
+            "range_end": encoded(b"rollouts/shop/q"),
+        }
+        assert call_etcd(node, "kv/range", **proven)["count"] == "1"
+        assert node.status()["disk"]["over_quota"]

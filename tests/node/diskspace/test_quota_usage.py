@@ -1,4 +1,4 @@
-"""What a node knows about its quota when it starts to serve."""
+"""What a node knows about its quota when it starts to serve, and while clients fill it."""
 
 from contextlib import closing
 from itertools import count
@@ -43,3 +43,15 @@ def test_a_node_whose_files_fit_the_quota_does_not_wait_for_the_scan(size_at_sta
 
 def test_a_long_scan_does_not_prevent_the_start(size_at_start):
     assert size_at_start(300_000, step_seconds=1) < 200_000
+
+
+def test_writes_do_not_outrun_the_measurement(tmp_path, monkeypatch):
+    monkeypatch.setattr(quota, "STEP_SECONDS", 0)  # Each step measures one record.
+    quota_bytes, written_bytes, rng = 500_000, 0, Random(1)
+    with closing(RocksState(tmp_path / "state", create=True)) as state:
+        directory, machine = SimpleNamespace(state=state), StateMachine(state)
+        usage = quota.QuotaUsage(directory, machine, quota_bytes, lambda _: None, lambda: None)
+        while usage.measure() < quota_bytes:
+            state.write({b"k" + rng.randbytes(8): rng.randbytes(RECORD_BYTES) for _ in range(10)})
+            written_bytes += 10 * RECORD_BYTES
+    assert written_bytes == pytest.approx(quota_bytes, rel=0.1)
