@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.backup.file_format import BackupHeader
@@ -18,16 +19,14 @@ from anchor.etcd.snapshot.reader import SnapshotReader, count_keys, counting_pas
 from anchor.etcd.snapshot.state import map_accounts
 from anchor.fsm.mvcc.revision_bump import revision_after_restore
 from anchor.raft import Configuration, Member
-from anchor.settings import NEWEST_PROTOCOL, UNIQUE_IDS_PROTOCOL
+from anchor.settings import MAX_VALUE_BYTES, NEWEST_PROTOCOL, UNIQUE_IDS_PROTOCOL, Settings
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-    from pathlib import Path
     from typing import BinaryIO
 
     from anchor.backup.restore import InitialMember
-    from anchor.etcd.snapshot.reader import Summary
-    from anchor.settings import Settings
+    from anchor.etcd.snapshot.reader import KeyStatistics, Summary
     from anchor.storage.state.database import RocksState
 
 _FIRST_PROTOCOL = 5  # for bcrypt passwords, remaining TTLs and large leases
@@ -48,16 +47,18 @@ def open_embedded_backup(stream: BinaryIO, *, needs_hash: bool) -> Callable[[int
 
 
 def describe(stream: BinaryIO, *, as_json: bool, needs_hash: bool) -> None:
-    """Verify a snapshot, and print what it holds and what a restore would omit."""
+    """Verify a snapshot, and print what it holds and what a restore would omit or warn of."""
     reader = _open(stream, needs_hash=needs_hash)
     summary = _verify(reader)
     with Progress("counting", reader.size_bytes * counting_passes(summary)) as progress:
         reader.on_read = progress.add
-        key_count = count_keys(reader, summary)
+        keys = count_keys(reader, summary)
     omitted = map_accounts(reader.users(), reader.roles()).omitted
+    defaults = Settings(node_id="", port=0, directory=Path())
+    warnings = list(_warnings(summary, keys, defaults))
     fields = {
         "revision": summary.revision,
-        "keys": key_count,
+        "keys": keys.count,
         "leases": summary.leases,
         "users": summary.users,
         "roles": summary.roles,
@@ -66,10 +67,12 @@ def describe(stream: BinaryIO, *, as_json: bool, needs_hash: bool) -> None:
         "bytes": reader.size_bytes,
     }
     if as_json:
-        print(json.dumps({"format": "etcd", **fields, "omitted": omitted}, indent=2), flush=True)
+        report = {"format": "etcd", **fields, "omitted": omitted, "warnings": warnings}
+        print(json.dumps(report, indent=2), flush=True)
         return
     rows = [(name.upper().replace("_", " "), json.dumps(value)) for name, value in fields.items()]
     lines = "".join(f"A restore omits {line}.\n" for line in omitted)
+    lines += "".join(f"Warning: {line}.\n" for line in warnings)
     print(table(("FORMAT", "etcd"), rows) + lines, end="", flush=True)
 
 
@@ -163,14 +166,20 @@ def _header(initial: InitialMember, protocol_version: int) -> BackupHeader:
     )
 
 
-def _warnings(summary: Summary, keys: state.KeyStatistics, settings: Settings) -> Iterator[str]:
+def _warnings(summary: Summary, keys: KeyStatistics, settings: Settings) -> Iterator[str]:
     if keys.without_lease:
         count = counted(keys.without_lease, "key is", "keys are")
         leases = "its lease" if keys.without_lease == 1 else "their leases"
         yield f"{count} permanent, because the snapshot lacks {leases}"
     if summary.is_auth_enabled:
         yield "etcd required authentication; use --secure, or run `etcdctl auth enable` again"
-    if keys.max_value_bytes > settings.max_value_bytes:
+    if keys.max_value_bytes >= MAX_VALUE_BYTES:  # a request also holds the key
+        yield (
+            f"a value has {keys.max_value_bytes} bytes; etcd's clients can read and delete it, but "
+            f"no flag lets them write over {MAX_VALUE_BYTES} bytes in a request; split such "
+            "values, or write them through the HTTP API with a higher --max-value-bytes"
+        )
+    elif keys.max_value_bytes > settings.max_value_bytes:
         yield (
             f"a value has {keys.max_value_bytes} bytes, but --max-value-bytes is "
             f"{settings.max_value_bytes}; raise it on all nodes, or such values cannot be written"

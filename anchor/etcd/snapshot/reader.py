@@ -192,7 +192,7 @@ def _parse(kind: type[_Record], content: bytes, offset: int) -> _Record:
 # --------------------------------------------------------------------- summary
 # Validates a whole snapshot and counts what it holds, in bounded memory.
 
-KEYS_PER_PASS = 500_000  # about 40 MB
+KEYS_PER_PASS = 500_000  # about 60 MB
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,6 +205,15 @@ class Summary:
     users: int
     roles: int
     is_auth_enabled: bool
+
+
+@dataclass(slots=True)
+class KeyStatistics:
+    """Describes the live keys of a snapshot."""
+
+    count: int = 0
+    without_lease: int = 0  # keys that name a lease that the snapshot lacks; they are permanent
+    max_value_bytes: int = 0
 
 
 def summarize(reader: SnapshotReader) -> Summary:
@@ -229,14 +238,26 @@ def counting_passes(summary: Summary) -> int:
     return summary.changes // KEYS_PER_PASS + 1
 
 
-def count_keys(reader: SnapshotReader, summary: Summary) -> int:
+def count_keys(reader: SnapshotReader, summary: Summary) -> KeyStatistics:
     """Count the live keys by their 64-bit hashes, a part of the hash range in each pass."""
-    passes, count = counting_passes(summary), 0
+    passes, keys = counting_passes(summary), KeyStatistics()
+    leases = {lease.id for lease in reader.leases()}
     for part in range(passes):
-        live: set[int] = set()
+        value_bytes: dict[int, int] = {}
+        without_lease: set[int] = set()
         for change in reader.changes():
-            key_hash = hash(change.record.key)
-            if key_hash % passes == part:
-                (live.discard if change.is_deletion else live.add)(key_hash)
-        count += len(live)
-    return count
+            record = change.record
+            key_hash = hash(record.key)
+            if key_hash % passes != part:
+                continue
+            without_lease.discard(key_hash)
+            if change.is_deletion:
+                value_bytes.pop(key_hash, None)
+                continue
+            value_bytes[key_hash] = len(record.value)
+            if record.lease and record.lease not in leases:
+                without_lease.add(key_hash)
+        keys.count += len(value_bytes)
+        keys.without_lease += len(without_lease)
+        keys.max_value_bytes = max(keys.max_value_bytes, max(value_bytes.values(), default=0))
+    return keys

@@ -18,6 +18,7 @@ from anchor.etcd.errors import EtcdError
 from anchor.etcd.permissions import ROOT, permission_range
 from anchor.etcd.snapshot import snapshot_pb2 as pb
 from anchor.etcd.snapshot.bbolt import quoted
+from anchor.etcd.snapshot.reader import KeyStatistics
 from anchor.fsm import KEY_PREFIX, Expiry, session_id
 from anchor.fsm.bodies import body_key
 from anchor.fsm.encoding import records, session_records
@@ -51,15 +52,6 @@ _BATCH_BYTES = 1 << 20
 _RECORD_OVERHEAD_BYTES = 100
 
 _Record = tuple[bytes, bytes | None]
-
-
-@dataclass(slots=True)
-class KeyStatistics:
-    """Describes the live keys of a snapshot."""
-
-    count: int = 0
-    without_lease: int = 0  # keys that name a lease that the snapshot lacks; they are permanent
-    max_value_bytes: int = 0
 
 
 class StateWriter:

@@ -8,6 +8,7 @@ from contextlib import closing
 import bcrypt
 import pytest
 
+from anchor.cli.archive.etcd_snapshot import describe
 from anchor.etcd.snapshot import reader as summary
 from anchor.etcd.snapshot.bbolt import SnapshotError
 from anchor.etcd.snapshot.reader import SnapshotReader
@@ -99,6 +100,31 @@ def test_report_warns_about_missing_leases_and_exceeded_limits(restore, capsys):
     assert "Warning: there are 2 leases, but --max-sessions is 1" in report
 
 
+def warnings_in(capsys):
+    return [line for line in capsys.readouterr().out.splitlines() if line.startswith("Warning")]
+
+
+@pytest.mark.system
+def test_info_gives_the_warnings_of_the_restore(restore, capsys):
+    leases = [Lease(id=number, ttl=60) for number in range(1, 12_001)]
+    content = snapshot([put(2, b"a", bytes(2_500_000)), put(3, b"b", lease=20_000)], leases=leases)
+    describe(io.BytesIO(content), as_json=False, needs_hash=True)
+    permanent, large, many = warnings_in(capsys)
+    assert "1 key is permanent" in permanent
+    assert "2500000 bytes; etcd's clients can read and delete it, but no flag" in large
+    assert "12000 leases" in many
+    restore(content, max_value_bytes=3 << 20)  # which does not help etcd's clients
+    assert warnings_in(capsys) == [permanent, large, many]
+
+
+@pytest.mark.parametrize("change", [put(3, b"a", lease=7), delete(3, b"a")], ids=["put", "delete"])
+def test_info_does_not_warn_of_old_values(capsys, change):
+    changes = [put(2, b"a", bytes(2_500_000), lease=9), change]
+    content = snapshot(changes, leases=[Lease(id=7, ttl=60)])
+    describe(io.BytesIO(content), as_json=False, needs_hash=True)
+    assert warnings_in(capsys) == []
+
+
 def test_oversized_key_that_was_deleted_is_harmless(restore):
     assert keys_of(restore(snapshot([put(2, LONG_KEY), delete(3, LONG_KEY)]))) == []
 
@@ -150,7 +176,7 @@ def test_keys_are_counted_exactly_in_any_number_of_passes(monkeypatch, keys_per_
     monkeypatch.setattr(summary, "KEYS_PER_PASS", keys_per_pass)
     changes = [put(2 + number, b"%d" % (number % 30)) for number in range(50)]
     reader = SnapshotReader(io.BytesIO(snapshot([*changes, delete(60, b"3"), delete(61, b"x")])))
-    assert summary.count_keys(reader, summary.summarize(reader)) == 29
+    assert summary.count_keys(reader, summary.summarize(reader)).count == 29
 
 
 def test_permissions_are_mapped_without_widening():

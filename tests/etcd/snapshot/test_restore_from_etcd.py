@@ -217,6 +217,8 @@ def test_users_keep_their_passwords_and_permissions(source, tmp_path):
 def test_info_describes_the_snapshot(source):
     fields = json.loads(run("snapshot", "info", str(source.snapshot), "--json").stdout)
     assert len(fields.pop("omitted")) == 4
+    (warning,) = fields.pop("warnings")
+    assert warning.startswith("etcd required authentication")
     assert fields == {
         "format": "etcd",
         "revision": source.keys.header.revision,
