@@ -17,6 +17,7 @@ from anchor.replica.errors import (
     FutureRevision,
     NodeError,
     NoLeader,
+    NoUsers,
     Overloaded,
     PermissionsChanged,
     QuotaExceeded,
@@ -72,6 +73,9 @@ def to_etcd_error(error: NodeError) -> EtcdError:
 def denial_to_etcd_error(error: NodeError, token: bytes | None) -> EtcdError:
     """Convert a denial to the error that etcd would return for this token."""
     if isinstance(error, Unauthenticated) and not token:
+        if isinstance(error, NoUsers):
+            # Clients compare etcd's texts, but etcd has none for this: it would allow the call.
+            return server_error(Code.PERMISSION_DENIED, f"permission denied: {error}")
         if current_caller.get().cert_user:  # the certificate names an unknown user
             return server_error(Code.PERMISSION_DENIED, "permission denied")
         # etcd clients retry after "invalid token", but not after this error.

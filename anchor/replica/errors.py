@@ -179,6 +179,10 @@ class Unauthenticated(Rejection):
     status = 401
 
 
+class NoUsers(Unauthenticated):
+    """The caller has a trusted certificate, but the cluster has no users at all."""
+
+
 class Forbidden(Rejection):
     """The caller lacks permission."""
 

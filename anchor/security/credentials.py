@@ -305,7 +305,10 @@ class Identities:
                 "--peer-trusted-ca-file"
             )
         elif der in self.client_trusted or self._may_be_a_client(session):
-            raise NotANode(f"it is for {name}, and its CA also signs for clients; {_LIST_HINT}")
+            raise NotANode(
+                f"it is for {name}, and its CA also signs for clients; {_LIST_HINT} "
+                "(anchor.pyz help etcd-tls)"
+            )
         return frozenset({ANY_NODE})
 
     def _may_be_a_client(self, session: ssl.SSLObject) -> bool:

@@ -206,6 +206,7 @@ def test_etcd(page, shell, admin):
     page.run("import apisix.jsonl", {"new": "localhost"})
     assert admin.get("/apisix/routes/1") == b"{}"
     page.omit("Moving from etcd to anchor")  # which is how this cluster began
+    page.omit("Moving from etcd with mutual TLS", "Moving from etcd with server certificates only")
     page.run("save anchor.db")
     restore = page.take("etcdutl snapshot restore").partition(" --name")[0]  # as a single member
     shell.run(restore)

@@ -41,7 +41,7 @@ _log = logging.getLogger("anchor.api")
 
 _NO_ADMINISTRATOR = (
     "this cluster has no administrator yet, so users cannot be added: create a token with "
-    "anchor.pyz secure admin DIR, and start this node with --secure DIR"
+    "anchor.pyz secure admin DIR, and start this node with --secure DIR (anchor.pyz help etcd-tls)"
 )
 POLL_SECONDS = 2.0
 _POLLS_BEFORE_WARNING = 5

@@ -14,7 +14,7 @@ from anchor.api.net.permissive_warnings import PermissiveModeWarner
 from anchor.etcd.error_mapping import denial_to_etcd_error
 from anchor.event_loop.request_trace import client_address
 from anchor.node.consistency import Consistency
-from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
+from anchor.replica.errors import Forbidden, NodeError, NoUsers, Unauthenticated
 from anchor.security.access_policy import (
     CALL_REQUIREMENTS,
     NO_CALLER,
@@ -47,6 +47,9 @@ _get_caller, _AUTHENTICATED = current_caller.get, Requirement.AUTHENTICATED
 NO_TOKEN = "send a valid token: Authorization: Bearer TOKEN"  # noqa: S105 - an error message
 _UNKNOWN_CERTIFICATE_USER = (
     "the certificate names the unknown user {0}; create it with anchor.pyz user grant {0}"
+)
+_NO_USERS = (
+    "a certificate needs a user, and this cluster has none yet; see anchor.pyz help etcd-tls"
 )
 
 
@@ -197,6 +200,8 @@ class Authorizer:
             self.access.refresh(caller)
         if caller.permissions is None:
             self.audit.record_denial(Unauthenticated.code, action or description)
+            if caller.cert_user and not self.access.accounts.users:
+                raise NoUsers(_NO_USERS)
             raise Unauthenticated(self._why_unknown(caller))
         if not allows(caller.permissions, *key_ranges):
             detail = f"{description}, for {action}" if action else description

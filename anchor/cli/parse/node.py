@@ -84,7 +84,7 @@ def _problems(sources: Sources, ports: dict[tuple[str, str, str], TlsFiles | Non
             elif files is None:
                 problems.append(
                     f"--{certificate}, --{key} and --{ca}: must all be set, because TLS applies "
-                    "to both ports"
+                    "to both ports; see anchor.pyz help etcd-tls"
                 )
         return problems
     if all(ports.values()):

@@ -44,7 +44,8 @@ def describe_error(error: ClientError) -> str:
     if error.code == "unauthenticated":
         return (
             "authentication failed: the request had no valid token and no certificate of a known "
-            "user; see --token-file and 'user grant', and 'token list' for a token's expiry"
+            "user; see --token-file and 'user grant', and 'token list' for a token's expiry; "
+            "after a move from etcd, see anchor.pyz help etcd-tls"
         )
     is_too_early = error.details.get("before_cluster")  # Its code, compacted, would mislead.
     outcome = "failed" if error.effect in {Effect.UNKNOWN, Effect.APPLIED} else "rejected"

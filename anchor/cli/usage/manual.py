@@ -27,6 +27,7 @@ MOVED_PAGES = {  # `help` still accepts these names, and shows a page from this 
     "control-plane": ("kubernetes", "Replacing the etcd of a control plane"),
     "diagnostics": ("monitoring", "Checking a cluster"),
     "errors": ("reference-api", "Error codes"),
+    "etcd-tls": ("etcd", "Moving from etcd with mutual TLS"),
     "flags": ("reference-cli", ""),
     "importing": ("keys", "Importing a file or a directory"),
     "installation": ("start", ""),

@@ -7,9 +7,10 @@ directory differ from the page.
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import textwrap
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
@@ -26,6 +27,22 @@ pytestmark = pytest.mark.system
 EVERYTHING = pb.RangeRequest(key=b"\0", range_end=b"\0")
 LEASE = 7
 HOSTS = {1: "127.0.0.11", 2: "127.0.0.12", 3: "127.0.0.13"}
+# One CA signs RSA keys with the usual three profiles of etcd's operators.
+CREATE_CA = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca-key.pem -out ca.pem"
+ISSUE = r"""
+issue() {
+  printf 'extendedKeyUsage=%s\n%s\n' "$3" "$4" > extensions
+  openssl req -newkey rsa:2048 -nodes -subj "/O=Example/CN=$2" -keyout $1-key.pem |
+    openssl x509 -req -CA ../ca.pem -CAkey ../ca-key.pem -CAcreateserial -days 365 \
+      -extfile extensions -out $1.pem
+}
+cp ../ca.pem .
+issue server etcd serverAuth subjectAltName=IP:$ADDRESS
+issue peer etcd serverAuth,clientAuth subjectAltName=IP:$ADDRESS
+issue client billing clientAuth
+"""
+ANONYMOUS = "etcdctl --endpoints https://host1:8001 --cacert ca.pem"
+GUIDE = "anchor.pyz help etcd-tls"
 
 
 def commands_under(heading, page="etcd.md"):
@@ -67,9 +84,38 @@ class Host:
         assert process.returncode == 0
         return output
 
+    def run_script(self, *lines):
+        return self.run(shlex.join(["sh", "-ec", "\n".join(lines)]))
+
+    def error_of(self, line):
+        return self.run_script(f"! {line} 2>&1")
+
     def run_in_background(self, line, stack):
         process = stack.enter_context(self.start(line))
         stack.callback(process.kill)
+
+
+def create_hosts(directory, old, peer_port, client_port):
+    common = {"old:2379": old.address, "/var/lib/etcd": "etcd-data"}
+    common |= {f"host{number}": address for number, address in HOSTS.items()}
+    common |= dict.fromkeys([":7001", ":2380"], f":{peer_port}")
+    common |= dict.fromkeys([":8001", ":2379"], f":{client_port}")
+    ports = {"ANCHOR_PORT": str(peer_port), "ANCHOR_HTTP_PORT": str(client_port)}
+    timeouts = {"ETCDCTL_DIAL_TIMEOUT": "60s", "ETCDCTL_COMMAND_TIMEOUT": "60s"}
+    hosts = []
+    for number, address in HOSTS.items():
+        own = {
+            "--id node1": f"--id node{number}",
+            "secure/node1": f"secure/node{number}",
+            "--name etcd1": f"--name etcd{number}",
+            "--advertise host1": f"--advertise host{number}",
+            "-urls https://host1": f"-urls https://host{number}",
+            "-urls http://host1": f"-urls http://host{number}",
+            "0.0.0.0": address,  # noqa: S104 - replaced, so that nothing listens there
+        }
+        home = directory / f"host{number}"
+        hosts.append(Host(home, own | common, XDG_CONFIG_HOME=str(home), **ports, **timeouts))
+    return hosts
 
 
 def fill(etcd):
@@ -98,22 +144,7 @@ def test_cluster_moves_from_etcd_to_anchor_and_back(tmp_path):
     peer_port, client_port = free_ports(2)
 
     with running_etcd(tmp_path / "old") as old:
-        common = {"old:2379": old.address, "/var/lib/etcd": "etcd-data"}
-        common |= {f"host{number}": address for number, address in HOSTS.items()}
-        common |= dict.fromkeys([":7001", ":2380"], f":{peer_port}")
-        common |= dict.fromkeys([":8001", ":2379"], f":{client_port}")
-        hosts = []
-        for number, address in HOSTS.items():
-            own = {
-                "--id node1": f"--id node{number}",
-                "--name etcd1": f"--name etcd{number}",
-                "--advertise host1": f"--advertise host{number}",
-                "-urls https://host1": f"-urls https://host{number}",
-                "-urls http://host1": f"-urls http://host{number}",
-                "0.0.0.0": address,  # noqa: S104 - replaced, so that nothing listens there
-            }
-            ports = {"ANCHOR_PORT": str(peer_port), "ANCHOR_HTTP_PORT": str(client_port)}
-            hosts.append(Host(tmp_path / f"host{number}", own | common, **ports))
+        hosts = create_hosts(tmp_path, old, peer_port, client_port)
         fill(old)
         keys = old.call(EVERYTHING)
         hosts[0].run(save)
@@ -139,6 +170,67 @@ def test_cluster_moves_from_etcd_to_anchor_and_back(tmp_path):
         for host, member in zip(hosts, etcd.nodes, strict=True):
             host.start_server(member, start_etcd)
         check_and_write(f"{HOSTS[3]}:{client_port}", keys)
+
+
+@contextmanager
+def restored_with_certificates(directory):
+    """Follow the move up to the restore, and yield the hosts and their nodes, not yet started."""
+    save, _, restore = commands_under("Moving from etcd to anchor")
+    peer_port, client_port = free_ports(2)
+    with running_etcd(directory / "old") as old:
+        hosts = create_hosts(directory, old, peer_port, client_port)
+        old.call(pb.LeaseGrantRequest(ID=LEASE, TTL=900))
+        old.call(pb.PutRequest(key=b"app/rate", value=b"19", lease=LEASE))
+        hosts[0].run(save)
+    hosts[0].run(restore)
+    hosts[0].run_script("cd ..", CREATE_CA)
+    for host, address in zip(hosts, HOSTS.values(), strict=True):
+        host.run_script(f"ADDRESS={address}", ISSUE)
+    ports = [peer_port] * 3 + [client_port] * 3
+    with Cluster(directory, 3, hosts=list(HOSTS.values()), ports=ports) as cluster:
+        yield hosts, cluster.nodes
+
+
+def test_errors_lead_to_the_steps_for_mutual_tls(tmp_path):
+    create, start, *use = commands_under("Moving from etcd with mutual TLS")
+    client = f"{ANONYMOUS} --cert client.pem --key client-key.pem"
+    connection = "--endpoints host1:8001 --ca ca.pem --cert client.pem --key client-key.pem"
+    with restored_with_certificates(tmp_path) as (hosts, nodes):
+        first = hosts[0]
+        as_in_etcd = start.replace("--secure ./admin", "").partition("--peer-cert-allowed")[0]
+        assert GUIDE in first.error_of(as_in_etcd)
+        for host, node in zip(hosts, nodes, strict=True):
+            host.start_server(node, start)
+        first.run(f"./anchor.pyz ready --wait 2m {connection}")
+        assert GUIDE in first.error_of(f"{client} get app/rate")
+        assert GUIDE in first.error_of(f"./anchor.pyz get app/rate {connection}")
+        assert create in first.run(f"./{GUIDE}")
+
+        first.run(create)
+        assert first.run_script(*use).endswith("app/rate\n19\n")
+        assert "TTL(900)" in first.run(f"{client} lease keep-alive --once {LEASE}")
+        # Once there are users, errors have exactly etcd's texts.
+        unknown = client.replace("client", "peer")
+        for denied in (f"{client} get other", f"{unknown} get app/rate"):
+            assert first.error_of(denied).endswith("Error: etcdserver: permission denied\n")
+        assert "user name is empty" in first.error_of(f"{ANONYMOUS} get app/rate")
+
+
+def test_errors_lead_to_the_steps_for_server_certificates(tmp_path):
+    create, start, *use = commands_under("Moving from etcd with server certificates only")
+    with restored_with_certificates(tmp_path) as (hosts, nodes):
+        first = hosts[0]
+        assert GUIDE in first.error_of(start.replace("--secure ./secure/node1", ""))
+        assert create in first.run(f"./{GUIDE}")
+
+        first.run(create)
+        for host, name in zip(hosts[1:], ("secure/node2", "secure/node3"), strict=True):
+            shutil.copytree(first.directory / name, host.directory / name)
+        (first.directory / "secure/ca.key").unlink()
+        for host, node in zip(hosts, nodes, strict=True):
+            host.start_server(node, start)
+        assert first.run_script(*use).endswith("app/rate\n19\n")
+        assert "user name is empty" in first.error_of(f"{ANONYMOUS} get app/rate")
 
 
 def test_keys_are_copied_without_their_leases(tmp_path):
