@@ -93,7 +93,7 @@ class DiskFull(Rejection):
 
 
 class QuotaExceeded(Rejection):
-    """The data exceeds the quota. Writes are rejected until keys are deleted."""
+    """The data exceeds the quota. New data is rejected until keys are deleted."""
 
     code = "quota_exceeded"
     status = 507
