@@ -16,7 +16,7 @@ from anchor.client.entries import bytes_of, entry_of, page_of, path_of, seconds_
 from anchor.client.partial_listing import page_request, readable_page
 from anchor.client.sync_io import run_sync
 from anchor.conventions.units import format_short_duration
-from anchor.tui.model.services import CONSISTENCY, Overview, read_overview
+from anchor.tui.model.services import Overview, read_overview
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Mapping
@@ -77,8 +77,7 @@ class DashboardClient(Client):
 
     def services_and_rollouts(self) -> Overview:
         """Read the states of all services and rollouts, even without a quorum."""
-        with Client(self.endpoints, consistency=CONSISTENCY, sessions=False) as client:
-            return read_overview(client)
+        return read_overview(self)
 
     def locks(self, prefix: bytes = b"") -> LockPage | None:
         """Read the first page of readable locks with a prefix; None if there is no ``/locks``."""

@@ -12,6 +12,7 @@ from anchor.client.partial_listing import readable_values
 from anchor.conventions import instances, rollouts
 from anchor.conventions.instance_states import HEALTHY, MAINTENANCE, state_prefix, states_of
 from anchor.delivery.rollout.survey import Survey, find_rollouts, if_available
+from anchor.delivery.source import with_consistency
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -109,7 +110,7 @@ def service_rows(found: Iterable[InstanceState]) -> Iterator[Row]:
 def _read_rollout(client: Client, name: str) -> Row:
     root = rollouts.root_of(name)
     with if_available():
-        survey = Survey(client, root)
+        survey = Survey(with_consistency(client, CONSISTENCY), root)
         hosts = survey.read()
         obstacle = next((each for each in hosts if each.is_obstacle), None)
         return rollout_row(name, hosts, survey.cause_of(obstacle) if obstacle else None)
