@@ -40,7 +40,8 @@ def is_up(node: Node) -> bool:
     """Return whether the node serves, or has no cluster yet, which may last indefinitely."""
     if not node.state.cluster_id:
         return True
-    return all(check.passed for check in node.health() if check.name != "membership")
+    ignored = {"membership", "voters"}
+    return all(check.passed for check in node.health() if check.name not in ignored)
 
 
 def status_line(node: Node) -> str:

@@ -95,8 +95,9 @@ def etcd_health(store: Store, limits: Limits, req: falcon.Request, resp: falcon.
     )
     if not reason and not serializable:
         checks = _without_excluded(store.admin.health(), req)
-        # The read has just shown that the node has caught up.
-        failed = [each for each in checks if not each.passed and each.name != "caught_up"]
+        # The read has shown that the node has caught up, and etcd ignores dead peers.
+        ignored = {"caught_up", "voters"}
+        failed = [each for each in checks if not each.passed and each.name not in ignored]
         reason = "; ".join(check.reason for check in failed)
     health = {"health": "false" if reason else "true", "reason": reason}
     body = json.dumps(health, separators=(",", ":")).encode()  # probes look for "health":"true"

@@ -24,9 +24,11 @@ The conditions are stricter than for a removal by an operator:
 3. The membership has not changed for an hour, which limits removals to one per hour. Every member
    sees changes in its log, so a new leader knows of them; a restarted node counts from its start.
    There is no wait if the log goes back to the bootstrap and shows that no member ever left.
+   Nor is there one for a voter that a new voter replaces, because the cluster does not shrink
+   (:mod:`anchor.node.membership.replacement`).
 
-The member that has been silent longest is removed first, whether voter or learner. If it returns,
-it detects its removal as usual (:mod:`anchor.node.membership.remove`).
+A replaced voter is removed first, and otherwise the member that has been silent longest. If it
+returns, it detects its removal as usual (:mod:`anchor.node.membership.remove`).
 """
 
 from __future__ import annotations
@@ -42,6 +44,7 @@ from anchor.conventions.units import format_duration
 from anchor.event_loop import aligned_timers
 from anchor.node.membership.coordinator import probe_members
 from anchor.node.membership.promotion import is_caught_up
+from anchor.node.membership.replacement import UsualSize, unreachable_voters
 from anchor.raft import Configuration, Role
 from anchor.replica.errors import NodeError
 
@@ -117,21 +120,35 @@ class DeadMemberRemover:
         self._poll_seconds = min(longest, max(shortest, self._after_seconds / POLLS_PER_PERIOD))
         self._silence = SilenceTracker(MAX_STEP_POLLS * self._poll_seconds)
         self._stable_since = clock()  # earlier changes are unknown
+        self._configuration = deps.raft.configuration
+        self._has_filled_vacancy = False  # with the last change of the voters
+        self._size = UsualSize(deps.raft, self._after_seconds, clock())
         self._last_warning = ""
 
     def configuration_changed(self) -> None:
         """Restart the waiting period after a membership change."""
         self._stable_since = self._clock()
+        before, after = self._configuration, self._raft.configuration
+        self._configuration = after
+        if after.voters != before.voters:
+            self._has_filled_vacancy = len(after.vacancies) < len(before.vacancies)
+        self._size.configuration_changed(self._clock())
 
     def run(self) -> None:
         """Poll for the lifetime of the node. Returns at once if the feature is off."""
         while self._after_seconds:
             gevent.sleep(aligned_timers.until(self._poll_seconds))
-            if self._raft.role is Role.LEADER:
-                self.poll()
+            self.poll()
 
     def poll(self) -> None:
-        """As leader, probe the members, update the counters and remove a dead one if safe."""
+        """Track the cluster's size and, as leader, look for dead members."""
+        is_complete = not unreachable_voters(self._raft, self._transport)
+        self._size.observe(self._clock(), is_complete=is_complete)
+        if self._raft.role is Role.LEADER:
+            self._poll_as_leader()
+
+    def _poll_as_leader(self) -> None:
+        """Probe the members, update the counters and remove a dead one if safe."""
         raft, term = self._raft, self._raft.term
         configuration = raft.configuration
         others = [m for i, m in sorted(configuration.members.items()) if i != raft.id]
@@ -146,6 +163,7 @@ class DeadMemberRemover:
         if not dead:
             self._last_warning = ""
             return
+        dead.sort(key=lambda i: not self._size.has_replacement(raft.configuration, i))
         obstacle = self._removal_obstacle(dead, responses.keys())
         if obstacle:
             self._warn_once(f"{dead[0]} is dead, but is not removed yet: {obstacle}")
@@ -184,21 +202,29 @@ class DeadMemberRemover:
             return f"{' and '.join(unhealthy)} must be reachable and caught up first"
         if len(voters & healthy) <= len(raft.configuration.voters) // 2:
             return "too few other voters are reachable"
+        if self._size.has_replacement(raft.configuration, dead[0]):
+            return ""
         changed_recently = self._clock() - self._stable_since < MIN_STABLE_SECONDS
         if changed_recently and not no_member_ever_left(self._directory):
             return "the membership changed less than an hour ago, or this node has just started"
         return ""
 
     def _remove(self, member_id: str) -> None:
+        configuration = self._raft.configuration
+        is_replaced = self._size.has_replacement(configuration, member_id)
+        # One new voter cannot both fill an earlier vacancy and replace this member.
+        leave_vacancy = self._has_filled_vacancy or not is_replaced
         try:
             deadline = time.monotonic() + REMOVAL_TIMEOUT_SECONDS
-            self._remover.remove(member_id, deadline, forwarded=True)
+            self._remover.remove(member_id, deadline, forwarded=True, leave_vacancy=leave_vacancy)
         except NodeError as error:
             self._warn_once(f"{member_id} is dead, but removing it failed: {error}")
             return
         self.removed_count += 1
         period = format_duration(self._after_seconds)
         message = f"removed dead member {member_id}: no contact for {period}"
+        if is_replaced:
+            message += ", and a new voter replaces it"
         self._events.emit("membership", message, logging.WARNING, removed=member_id)
 
     def _warn_once(self, message: str) -> None:

@@ -21,6 +21,7 @@ from anchor.node.membership.joint_change import JointChange
 from anchor.node.membership.leader_transfer import POLL_SECONDS, LeaderTransfer
 from anchor.node.membership.protocol_version import ProtocolNegotiator
 from anchor.node.membership.remove import MemberRemover, RemovalCheck
+from anchor.node.membership.replacement import NewVoterCheck
 from anchor.node.membership.single_node import SingleNodeGuard
 from anchor.node.membership.stale_directory import warn_about_lost_entries
 from anchor.node.membership.views import leader_view, members_view
@@ -77,6 +78,7 @@ class Membership:
         self.joiner = Joiner(deps)
         self.bootstrap = BootstrapState(deps, self.joiner)
         self.single_node = SingleNodeGuard(deps)
+        self.new_voter = NewVoterCheck(deps)
         self.removal_check = RemovalCheck(deps)
         self._election_timeout_seconds = deps.election_timeout_seconds
         coordinator = self.coordinator = ChangeCoordinator(deps, loop.wake, self.single_node.check)
@@ -162,6 +164,7 @@ class Membership:
         before, self._configuration = self._configuration, configuration
         self.bootstrap.configuration_changed()
         self._adder.configuration_changed(before, configuration)
+        self.new_voter.configuration_changed()
         self.dead_members.configuration_changed()
         removed = {i: m for i, m in before.members.items() if i not in configuration.members}
         self._recently_removed |= {i: (time.monotonic(), member) for i, member in removed.items()}
@@ -395,6 +398,7 @@ class Membership:
         while True:
             gevent.sleep(aligned_timers.until(MAINTENANCE_SECONDS))
             self.single_node.poll()
+            self.new_voter.poll(time.monotonic())
             replica = self._loop.replica
             reason = self.bootstrap.reason or leaderless_reason(self._raft)
             replica.writes.waiting_reason = replica.reads.waiting_reason = reason

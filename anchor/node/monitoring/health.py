@@ -31,7 +31,7 @@ def run_checks(node: NodeView) -> list[Check]:
     """Run all readiness checks."""
     reads = [_check_leader(node), _check_caught_up(node)]
     reads = [check._replace(etcd_name="linearizable_read") for check in reads]
-    return [_check_membership(node), *reads, _check_disk(node)]
+    return [_check_membership(node), *reads, _check_disk(node), _check_voters(node)]
 
 
 def members_out_of_space(node: NodeView) -> list[str]:
@@ -52,7 +52,7 @@ def members_out_of_space(node: NodeView) -> list[str]:
 
 def is_up_to_date(checks: list[Check]) -> bool:
     """Return whether the node is a voter that has a leader and has caught up with it."""
-    return all(check.passed for check in checks if check.name != "disk")
+    return all(check.passed for check in checks if check.name not in {"disk", "voters"})
 
 
 def is_caught_up(checks: list[Check]) -> bool:
@@ -74,6 +74,11 @@ def _check_membership(node: NodeView) -> Check:
         reason = "this node is a learner and does not vote"
         return Check("membership", False, reason, etcd_name="non_learner")
     return Check("membership", True, "this node is a voter")
+
+
+def _check_voters(node: NodeView) -> Check:
+    reason = node.membership.new_voter.check()
+    return Check("voters", not reason, reason or "this node waits for no other voter")
 
 
 def _check_leader(node: NodeView) -> Check:

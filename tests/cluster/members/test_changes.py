@@ -71,6 +71,25 @@ def test_remove_dead_after_removes_a_dead_member(tmp_path: Path) -> None:
         assert voters() == others
 
 
+def test_new_voter_is_not_ready_while_a_dead_voter_counts(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 3) as cluster:
+        leader = cluster.leader()
+        gone = next(node for node in cluster.nodes if node is not leader)
+        gone.kill()
+        new = new_node(tmp_path, 4, cluster)
+        cluster.nodes.append(new)
+        new.start()
+        command = f"member remove {gone.node_id}"
+        eventually("the log names the command", lambda: command in new.log_path.read_text())
+        response = new.request("GET", "/readyz")
+        assert response[0] == 503
+        assert command in str(response)
+        assert new.request("GET", "/health")[0] == 200
+        assert leader.request("GET", "/readyz")[0] == 200
+        assert post(new, "/remove", {"id": gone.node_id})[0] == 200
+        eventually("the node is ready", lambda: new.request("GET", "/readyz")[0] == 200)
+
+
 def test_wiped_nodes_are_rejected_until_started_with_replace(tmp_path: Path) -> None:
     """The second replacement replays a log that still names the old incarnations."""
     with running_cluster(tmp_path, 3) as cluster:

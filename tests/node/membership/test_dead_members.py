@@ -172,3 +172,17 @@ def test_only_an_uncompacted_log_shows_that_no_member_left(
 
 def test_duration_is_formatted_in_the_largest_unit() -> None:
     assert [format_duration(s) for s in (1, 90, 86_400)] == ["1.0 s", "90 s", "24 h"]
+
+
+def test_one_new_voter_does_not_make_up_for_two_removed_ones() -> None:
+    harness = Harness("n4")
+    raft = harness.leader.raft
+    raft.propose_configuration(replace(raft.configuration, vacancies=("n0",)))
+    harness.world.run()
+    harness.remover.configuration_changed()
+    voters = frozenset({*IDS, "n4"})
+    raft.propose_configuration(replace(raft.configuration, voters=voters, learners=frozenset()))
+    harness.down = {"n4"}
+    assert harness.advance(2 * DEAD_SECONDS) == set(IDS)
+    assert "a new voter replaces it" in harness.events.after(0)[-1].message
+    assert raft.committed_configuration.vacancies == ("n4",)

@@ -76,6 +76,7 @@ class FakeNode:
             addresses=SimpleNamespace(reason=""),
             joiner=SimpleNamespace(reason=""),
             bootstrap=SimpleNamespace(reason=""),
+            new_voter=SimpleNamespace(check=lambda: ""),
             dead_members=SimpleNamespace(removed_count=0),
         )
         self.witness: dict[str, object] | None = None
