@@ -5,10 +5,11 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+# CI runs these without root, and leaves them out of the system tier.
 TESTS = (
     "tests/cli/test_manual.py",
     "tests/docs/test_documents.py",
-    "tests/event_loop/test_permanent.py",
+    "tests/event_loop/test_permanent.py::test_every_task_with_a_loop_is_guarded_or_known_to_be_temporary",
     "tests/mutants/test_catalog.py",
     "tests/past/test_document.py",
     "tests/released/test_client_imports.py",
