@@ -311,7 +311,8 @@ def did_you_mean(word: str, known: Sequence[str]) -> str:
     """Return a suggestion to append to an error about a misspelled word, if any."""
     from difflib import get_close_matches  # noqa: PLC0415 - only needed on errors
 
-    typed, names = _stem(word), {_stem(name): name for name in known}
+    typed = _stem(word)
+    names = {_stem(name): name for name in known if _starts_alike(typed, _stem(name))}
     candidates = (
         [name for name in names if _is_slip(typed, name)]
         or get_close_matches(typed, names, cutoff=0.8)
@@ -324,6 +325,13 @@ def did_you_mean(word: str, known: Sequence[str]) -> str:
 def _stem(name: str) -> str:
     """Remove the prefix of a flag or variable, which would make any two look similar."""
     return name.lstrip("-").removeprefix("ANCHOR_").lower()
+
+
+def _starts_alike(typed: str, name: str) -> bool:
+    """Rule out rhymes and opposites, such as "stop" for "top" and "insecure" for "secure"."""
+    is_swapped = typed[:2] == name[:2][::-1]
+    lacks_start = typed == name[1:] or name.endswith(f"/{typed}")
+    return typed[:1] == name[:1] or is_swapped or lacks_start
 
 
 def _is_slip(typed: str, name: str) -> bool:

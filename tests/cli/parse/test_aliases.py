@@ -125,8 +125,12 @@ def test_a_setting_of_etcd_is_translated(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "line", ["put k v --limit", "dashboard --name", "--verbose", "--log-file", "--ip", "start"]
-)
+    "line",
+    [
+        "put k v --limit", "dashboard --name", "--verbose", "--log-file", "--ip", "start", "stop",
+        "--insecure", "del k --no-prefix", "unlock a", "deregister a", "patch k", "--sort",
+    ],
+)  # fmt: skip
 def test_a_poor_match_gets_no_hint(line):
     assert plan(line).lines[0].endswith((": unknown flag", ": unknown subcommand"))
 
@@ -136,7 +140,7 @@ def test_a_poor_match_gets_no_hint(line):
     [
         ("--idr", "--dir"), ("--hist", "--host"), ("-port", "--port"), ("--quota", "--quota-bytes"),
         ("--directory", "--dir"), ("get k --prefx", "--prefix"), ("gte k", "get"), ("sl", "ls"),
-        ("tokne new a", "token"),
+        ("tokne new a", "token"), ("tatus", "status"),
     ],
 )  # fmt: skip
 def test_a_typo_gets_a_hint(typo, meant):
