@@ -100,7 +100,9 @@ class IniReader:
                 elif re.match(_INCLUDE, line):
                     number += self._text.count("\n", counted_to, self._start)
                     counted_to = self._start
-                    self._findings.warn(f"line {number} was skipped; import what it includes too")
+                    self._findings.warn(
+                        f"line {number} includes other files; import them separately"
+                    )
                 else:
                     self._add(section, *self._entry(raw))
         except ValueError as error:

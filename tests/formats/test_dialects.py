@@ -128,7 +128,7 @@ def test_an_include_is_reported():
     source = read_source(io.BytesIO(b"\n!includedir /etc/a/\n\n!include b\n"), 64, "my.cnf")
     assert not list(source.chunks)
     assert source.findings.warnings == [
-        f"line {number} was skipped; import what it includes too" for number in (2, 4)
+        f"line {number} includes other files; import them separately" for number in (2, 4)
     ]
 
 
