@@ -65,7 +65,7 @@ def save_edit(
             raise EditConflictError(f"the key was {change} while you edited it", current.value)
         if (revision := _swap(client, key, current, edited, message)) is not None:
             return revision
-    raise EditConflictError("another client keeps rewriting the key", current.value)
+    raise EditConflictError("another client keeps rewriting the key", original)
 
 
 def _swap(

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlencode
 
 from anchor.client.connections import Request
-from anchor.client.core.responses import json_object, parsing
+from anchor.client.core.responses import json_object, parsing, revision_of
 from anchor.client.entries import bytes_of, next_key_in
 from anchor.client.errors import Refused
 
@@ -85,7 +85,7 @@ def readable_values(
     for response in pages:
         page = json_object(response)
         with parsing(response):
-            revision = page.get("revision")
+            revision = revision_of(response) or None
             for entry in page["entries"]:
                 key = bytes_of(entry["key"], entry["key_encoding"])
                 values[key] = bytes_of(entry["value"], entry["encoding"])

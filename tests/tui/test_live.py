@@ -5,12 +5,15 @@ from __future__ import annotations
 import os
 import re
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.client import Client
 from anchor.conventions import rollouts
+from anchor.conventions.instance_states import Note, state_keys
+from anchor.conventions.instances import Instance
 from anchor.tui.live import LiveDashboard
 from anchor.tui.model.client import DashboardClient
 from tests.cluster.processes import running_cluster
@@ -78,6 +81,8 @@ def test_edits_keep_the_expiry_and_services_are_shown_even_without_a_quorum(tmp_
                     assert expiry is not None
 
             client.put("services/api/1", '{"host": "127.0.0.1", "port": 80}')
+            note = Note(Instance("db", "1", "127.0.0.1", 81), "healthy", datetime.now(UTC))
+            client.put(state_keys(b"services/db/1").record, note.encode())
             status = rollouts.Status("a", rollouts.FAILED, error="bad template")
             client.put("rollouts/shop/hosts/a", rollouts.encode(status))
             leader = cluster.leader()
@@ -87,7 +92,7 @@ def test_edits_keep_the_expiry_and_services_are_shown_even_without_a_quorum(tmp_
             press("f1")
             shows(live, "1 of 3 voters up")
             press("f8")
-            screen = shows(live, "no leader", "healthy", "bad template")
+            screen = shows(live, "no leader", "healthy", "bad template", "down", "lost")
             assert screen.index("rollouts/shop") < screen.index("api")
 
 

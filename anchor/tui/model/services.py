@@ -7,7 +7,7 @@ import os
 from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.client.discovery.listing import if_permitted
+from anchor.client import Refused
 from anchor.client.partial_listing import readable_values
 from anchor.conventions import instances, rollouts
 from anchor.conventions.instance_states import HEALTHY, MAINTENANCE, state_prefix, states_of
@@ -62,8 +62,11 @@ def read_overview(client: Client) -> Overview:
         def note_restriction() -> None:
             restricted.append(os.fsdecode(prefix))
 
-        with if_permitted():
+        try:
             return readable_values(client, prefix, CONSISTENCY, note_restriction, revision)
+        except Refused as error:
+            if error.code != "forbidden":
+                raise
         note_restriction()
         return {}, None
 
@@ -109,12 +112,13 @@ def service_rows(found: Iterable[InstanceState]) -> Iterator[Row]:
 
 def _read_rollout(client: Client, name: str) -> Row:
     root = rollouts.root_of(name)
+    row = Row(root, "rollout", name, "unknown", Severity.WARNING, "cannot read its hosts' keys")
     with if_available():
         survey = Survey(with_consistency(client, CONSISTENCY), root)
         hosts = survey.read()
         obstacle = next((each for each in hosts if each.is_obstacle), None)
-        return rollout_row(name, hosts, survey.cause_of(obstacle) if obstacle else None)
-    return Row(root, "rollout", name, "unknown", Severity.WARNING, "cannot read its hosts' keys")
+        row = rollout_row(name, hosts, survey.cause_of(obstacle) if obstacle else None)
+    return row
 
 
 def rollout_row(name: str, hosts: Sequence[rollouts.Status], cause: Cause | None) -> Row:

@@ -140,6 +140,7 @@ class KeysView:
     def _search(self, text: str) -> None:
         search = text.encode(errors="surrogateescape")
         if search != self._key_list.search:
+            self._is_open = True
             self._key_list.cursor.row = 0
             self._key_list.open(self.prefix, search=search)
 

@@ -3,11 +3,13 @@
 import json
 import shlex
 import subprocess
+from contextlib import ExitStack
 from itertools import count
 
 import pytest
 
 from anchor.client import Client
+from anchor.conventions.rollouts import Status, encode
 from anchor.tui.live import LiveDashboard
 from tests.cli.processes import COMMAND, environment, run
 from tests.cli.undo.keys import load
@@ -188,3 +190,22 @@ def test_services_shows_the_instances_that_the_user_may_read(admin, log_in):
     assert [each["service"] for each in json.loads(some.stdout)["instances"]] == ["web"]
     assert NOTE in some.stderr
     assert (denied.returncode, b"forbidden" in denied.stderr) == (1, True)
+
+
+def test_the_dashboard_shows_the_readable_services_and_matches(admin, log_in, monkeypatch):
+    for name, value in log_in("services/open/", "rollouts/open/").items():
+        monkeypatch.setenv(name, value)
+    address = '{"host": "127.0.0.1", "port": 80}'
+    keys = {"services/open/first": address, "services/closed/first": address}
+    keys["rollouts/open/hosts/a"] = encode(Status("a", prefixes={"secret/": "digest"}))
+    with ExitStack() as stack, LiveDashboard(list(admin.endpoints), lambda *_: "") as live:
+        for key, value in keys.items():
+            admin.put(key, value)
+            stack.callback(admin.delete, key)
+        live.dashboard.press("f8")
+        warning = "You may not read all of services/, instance-states/services/, rollouts/"
+        assert "closed" not in shows(live, warning, "1/1", "rollouts/open  unknown")
+        live.dashboard.press("f4")
+        for key in "/first":
+            live.dashboard.press(key)
+        assert "closed" not in shows(live, "services/open/first")
