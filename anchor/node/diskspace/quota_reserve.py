@@ -36,6 +36,7 @@ MIN_RESERVE_BYTES, MAX_RESERVE_BYTES = 1 << 20, 16 << 20
 MAX_COORDINATION_BYTES = 16 << 10  # of a value
 MAX_FLAG_BYTES = 64  # Such a value may replace a shorter one, as "false" does "true".
 IN_FLIGHT_SECONDS = 5.0  # how long a key stays charged although it does not exist
+_MAX_READ_BYTES = 8 << 20  # of replaced values per command; each MiB blocks the event loop for 3 ms
 _FOLDER_DIVISOR = 4
 _RECORD_OVERHEAD_BYTES = 48
 _MIN_COMPRESSED_BYTES = 256
@@ -78,8 +79,12 @@ class QuotaReserve:
     def admit(self, command: bytes) -> str | None:
         """Charge all puts of an encoded command, or charge none and return why it is rejected."""
         charges: dict[bytes, _Charge] = {}
+        read_bytes = 0
         for put in _puts_of(decode_command(command)):
+            if read_bytes > _MAX_READ_BYTES:
+                return "a transaction that replaces so many large values must be split"
             current = self._machine.get(put.key)
+            read_bytes += len(current.value) if current else 0
             if not _is_eligible(put, current):
                 return "this write would add data"
             self.release(_CHECKS_PER_PUT)

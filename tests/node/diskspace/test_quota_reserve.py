@@ -135,3 +135,25 @@ def test_a_charge_lasts_as_long_as_its_key(node):
     assert not node.fill(b"team/b%d")
     node.apply(*(Write(each.key, None) for each in writes))
     assert len(node.fill(b"team/b%d")) == len(writes)
+
+
+def test_locks_with_ever_new_keys_do_not_use_up_the_reserve(node):
+    for number in range(2000):
+        lock = expiring(b"locks/%d" % number)
+        assert not node.error(lock)
+        node.apply(lock)
+        node.machine.flush()
+        node.now += 120
+        node.apply(Write(lock.key, None))
+
+
+def test_a_small_transaction_cannot_make_the_node_read_many_large_values(node):
+    puts = tuple(Put(b"large/%d" % number, b"") for number in range(10))
+    node.apply(*(Write(each.key, NOISE) for each in puts))
+    assert "split" in node.error(Transaction(success=puts))
+    assert not node.error(Transaction(success=puts[:8]))
+
+
+def test_a_single_value_of_any_size_can_be_replaced(node):
+    node.apply(Write(b"huge", NOISE * 9))
+    assert not node.error(Write(b"huge", b""))
