@@ -118,7 +118,7 @@ def _read_rollout(client: Client, name: str) -> Row:
         hosts = survey.read()
         obstacle = next((each for each in hosts if each.is_obstacle), None)
         row = rollout_row(name, hosts, survey.cause_of(obstacle) if obstacle else None)
-    return row
+    return row  # noqa: RET504 - the block may be left early
 
 
 def rollout_row(name: str, hosts: Sequence[rollouts.Status], cause: Cause | None) -> Row:
