@@ -47,6 +47,7 @@ class Anchor(NamedTuple):
     sources: Path | None = None
     flags: Sequence[str] = ()
     has_archive: bool = False  # continuous backup to a directory that the members share
+    command_prefix: Sequence[str] = ()  # a program that executes each member
 
     def servers(self, directory: Path, hosts: Sequence[str]) -> Sequence[ServerProcess]:
         """Return a member for each host, without starting it."""
@@ -54,9 +55,12 @@ class Anchor(NamedTuple):
         if self.has_archive:
             (directory / "archive").mkdir()
             flags = (f"--backup-to={directory / 'archive'}", "--backup-continuous", *flags)
-        return processes.Cluster(
+        nodes = processes.Cluster(
             directory, MEMBERS, *flags, sources=self.sources, hosts=hosts, ports=_PORTS
         ).nodes
+        for node in nodes:
+            node.command_prefix = self.command_prefix
+        return nodes
 
 
 class Etcd(NamedTuple):
@@ -105,7 +109,11 @@ class Member:
     def __init__(self, namespace: str, server: ServerProcess) -> None:
         self.namespace, self._server = namespace, server
         self.endpoint = f"{server.host}:{server.http_port}"
-        server.command_prefix = ("nsenter", f"--net={NAMESPACES / namespace}")
+        server.command_prefix = (
+            "nsenter",
+            f"--net={NAMESPACES / namespace}",
+            *server.command_prefix,
+        )
 
     def start(self) -> None:
         """Start the process without waiting for it."""

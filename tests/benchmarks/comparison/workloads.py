@@ -23,6 +23,7 @@ class Workload(NamedTuple):
     changes: int = 0  # puts per second to the keys of a page or list
     connections: int = 6
     first_key: int = 0  # where loading starts
+    waves: int = 0  # replaces the duration; in a wave, each client sends one request
 
     @property
     def needs_keys(self) -> bool:

@@ -18,6 +18,7 @@ import (
 	"log"
 	"math/rand"
 	"os"
+	"runtime"
 	"sort"
 	"strings"
 	"sync"
@@ -41,6 +42,7 @@ var (
 	watchers    = flag.Int("watchers", 100, "for the watch workload")
 	changes     = flag.Int("changes", 0, "puts per second to the keys of a page or list")
 	listers     = flag.Int("listers", 2, "for the mixed workload")
+	waves       = flag.Int("waves", 0, "replaces the duration; in a wave, each client sends one request")
 )
 
 var (
@@ -67,6 +69,9 @@ type client struct {
 
 func newClient(number int) *client {
 	seed := time.Now().UnixNano() + int64(number)
+	if *waves > 0 {
+		seed = int64(number)
+	}
 	return &client{number: number, random: rand.New(rand.NewSource(seed))}
 }
 
@@ -100,6 +105,9 @@ func main() {
 	for _, size := range []int{*valueBytes, *storedBytes} {
 		require(size >= stampBytes && size <= maxValueBytes,
 			"a value must have %d to %d bytes, not %d", stampBytes, maxValueBytes, size)
+	}
+	if *waves > 0 {
+		runtime.GOMAXPROCS(1) // so that the clients run in the same order
 	}
 	connect()
 	check(json.NewEncoder(os.Stdout).Encode(workload()))
@@ -153,6 +161,9 @@ func together(count int, run func(*client)) {
 
 // repeat has every client send requests until the time is over, and returns their latencies.
 func repeat(length time.Duration, request func(*client)) [][]time.Duration {
+	if *waves > 0 {
+		return repeatInWaves(request)
+	}
 	latencies := make([][]time.Duration, *clients)
 	began := time.Now()
 	together(*clients, func(c *client) {
@@ -161,6 +172,25 @@ func repeat(length time.Duration, request func(*client)) [][]time.Duration {
 			end := time.Now()
 			latencies[c.number] = append(latencies[c.number], end.Sub(start))
 			start = end
+		}
+	})
+	return latencies
+}
+
+// repeatInWaves starts the clients' requests together, so that every run has the same batches.
+func repeatInWaves(request func(*client)) [][]time.Duration {
+	latencies := make([][]time.Duration, *clients)
+	finished := make([]sync.WaitGroup, *waves)
+	for wave := range finished {
+		finished[wave].Add(*clients)
+	}
+	together(*clients, func(c *client) {
+		for wave := range finished {
+			start := time.Now()
+			request(c)
+			latencies[c.number] = append(latencies[c.number], time.Since(start))
+			finished[wave].Done()
+			finished[wave].Wait()
 		}
 	})
 	return latencies

@@ -1,0 +1,1 @@
+"""The directory that the members get as their PYTHONPATH."""
