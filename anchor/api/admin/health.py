@@ -67,6 +67,9 @@ def report_checks(
         code = failed[0].code
         reasons = "; ".join(check.reason for check in failed)
         raise Problem(503, code, reasons, retryable=code not in _PERMANENT_CODES)
+    elif warning := "; ".join(check.reason for check in checks if check.is_warning):
+        header = b"X-Warning: %b\r\n" % warning.encode("unicode_escape")
+        send(Response(200, _TEXT_HEADERS + header, b"OK"), resp)
     else:
         send(ok(), resp)
 

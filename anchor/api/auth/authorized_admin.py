@@ -38,7 +38,9 @@ def authorized_admin(
         if authorizer.permissions() is not None:
             return checks
         return [
-            item._replace(reason="ok" if item.passed else f"{item.name} is not ok")
+            item._replace(
+                reason=item.public_reason or ("ok" if item.passed else f"{item.name} is not ok")
+            )
             for item in checks
         ]
 

@@ -183,6 +183,7 @@ HEADERS = {
     "X-Read-As": text("Each age and time in the query, as the node read it."),
     "X-Deleted": choice("Present if a deletion found no key.", "0"),
     "X-Replayed": choice("Present if this is the stored response to an earlier attempt.", "true"),
+    "X-Warning": text("A problem that does not make the node unready, such as a dead voter."),
     "Content-Disposition": text("A file name for the download."),
     "Retry-After": count("The seconds to wait, if the request can be retried."),
     "WWW-Authenticate": choice("The authentication scheme.", "Bearer"),

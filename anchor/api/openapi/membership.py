@@ -174,6 +174,7 @@ SCHEMAS = {
             "voters": array(text()),
             "voters_outgoing": array(text(), "The old voters, during a change of several at once."),
             "learners": array(text()),
+            "vacancies?": array(text(), "Voters that were removed automatically and not replaced."),
             "members": array(ref("Member")),
         }
     ),

@@ -33,7 +33,8 @@ def _probe(name: str, explanation: str, check: str = "") -> Json:
     """Return the operations of a probe, or of its route for a single check such as ``check``."""
     failed = problem("A check failed; `detail` says why.", "Retry-After")
     failed["content"] |= content(text(), "[-] leader: no leader is known here\n", _PLAIN)
-    responses = {200: response("The checks pass.", content(text(), "OK", _PLAIN)), 503: failed}
+    passed = response("The checks pass.", content(text(), "OK", _PLAIN), "X-Warning")
+    responses = {200: passed, 503: failed}
     parameters = [
         query("verbose", text("With any value, the body has a line per check.")),
         _EXCLUDE,

@@ -1,11 +1,12 @@
 """Keeps the quorum while hosts are replaced one by one with nodes that have new IDs.
 
 A deleted host remains a voter. Three voters of which one was replaced are four with one dead, and
-deleting the next host would lose the quorum. Two rules prevent that:
+deleting the next host would lose the quorum. With ``--remove-dead-after``, two rules prevent that:
 
 1. A new voter is not ready until it reaches all voters (``NewVoterCheck``). A tool that waits for
-   readiness therefore deletes the next host only after the previous one was removed.
-2. ``--remove-dead-after`` does not limit the rate of removals that only take the cluster back to
+   readiness therefore deletes the next host only after the previous one was removed. Without the
+   flag it only warns, because a script may wait for readiness before it removes the dead voter.
+2. The leader does not limit the rate of removals that only take the cluster back to
    its usual size (``UsualSize``).
 
 Only the first rule is needed for safety. Both keep their state in memory, and nothing here blocks.
@@ -27,15 +28,24 @@ WARN_AFTER_SECONDS = 2.0  # a new node needs a moment to connect to its peers
 MAX_SETTLE_SECONDS = 600.0  # long enough for a deleted host to shut down
 
 
-def unreachable_voters(raft: Raft, transport: Transport) -> list[str]:
-    """Return the voters that this node does not reach. A removal counts once it is committed."""
+def _counted_voters(raft: Raft) -> frozenset[str]:
+    """Return the voters, including those whose removal is not committed yet."""
     committed = raft.committed_configuration
-    voters = raft.configuration.voters | committed.voters | committed.voters_outgoing
-    return sorted(i for i in voters - {raft.id} if not transport.connected(i))
+    return raft.configuration.voters | committed.voters | committed.voters_outgoing
+
+
+def _fewest_redundant(configuration: Configuration) -> int:
+    """Return the fewest voters that tolerate a failure."""
+    return 3 if configuration.witness is None else 2
+
+
+def unreachable_voters(raft: Raft, transport: Transport) -> list[str]:
+    """Return the voters that this node does not reach."""
+    return sorted(i for i in _counted_voters(raft) - {raft.id} if not transport.connected(i))
 
 
 class NewVoterCheck:
-    """Delays the first readiness of a promoted node. Later failures of peers do not affect it."""
+    """Reports the dead voters that a promoted node finds, but no later failures of peers."""
 
     def __init__(self, deps: NodeDependencies) -> None:
         self._deps = deps
@@ -50,8 +60,19 @@ class NewVoterCheck:
         if voters and self._raft.id not in voters and not self._deps.join_options.replace:
             self._is_new, self._waiting_since = True, None
 
+    @property
+    def delays_readiness(self) -> bool:
+        """Whether a dead voter makes this node unready, instead of only causing a warning.
+
+        The nodes that bring a cluster to its initial size replace no one, and must serve clients.
+        """
+        count = len(_counted_voters(self._raft))
+        is_initial_size = count == self._deps.join_options.bootstrap_expect
+        has_surplus = count > _fewest_redundant(self._raft.configuration) and not is_initial_size
+        return has_surplus and self._deps.remove_dead_after_seconds > 0
+
     def check(self) -> str:
-        """Return why this new voter is not ready, or "" from the moment it reaches all voters."""
+        """Describe a dead voter, or return "" from the moment this node reaches all voters."""
         if not self._is_new or self._raft.id not in self._raft.configuration.voters:
             return ""
         unreachable = unreachable_voters(self._raft, self._deps.transport)
@@ -114,8 +135,7 @@ class UsualSize:
 
     def has_replacement(self, configuration: Configuration, member_id: str) -> bool:
         """Return whether a new voter keeps the cluster at its size without this voter."""
-        fewest_redundant = 3 if configuration.witness is None else 2
-        has_surplus = len(configuration.voters) > max(self._size, fewest_redundant)
+        has_surplus = len(configuration.voters) > max(self._size, _fewest_redundant(configuration))
         return self._has_new_voter and has_surplus and member_id in configuration.voters
 
 

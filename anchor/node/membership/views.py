@@ -30,6 +30,7 @@ def members_view(coordinator: ChangeCoordinator, cluster_id: str) -> dict[str, o
         "voters": sorted(configuration.voters),
         "voters_outgoing": sorted(configuration.voters_outgoing),
         "learners": sorted(configuration.learners),
+        "vacancies": list(configuration.vacancies),
         "members": [
             _member_view(coordinator, member_id) for member_id in sorted(configuration.members)
         ],

@@ -25,6 +25,8 @@ class Check(NamedTuple):
     reason: str
     code: str = NOT_READY  # the error code if the check failed
     etcd_name: str = ""  # etcd's check or alarm for the same situation
+    is_warning: bool = False  # it passed, but the operator should see the reason
+    public_reason: str = ""  # for unknown callers, so it names no member
 
 
 def run_checks(node: NodeView) -> list[Check]:
@@ -77,8 +79,15 @@ def _check_membership(node: NodeView) -> Check:
 
 
 def _check_voters(node: NodeView) -> Check:
-    reason = node.membership.new_voter.check()
-    return Check("voters", not reason, reason or "this node waits for no other voter")
+    new_voter = node.membership.new_voter
+    if not (reason := new_voter.check()):
+        return Check("voters", True, "this node waits for no other voter")
+    public_reason = (
+        "an unreachable member still counts as a voter, so stop no other node. "
+        "If it is gone for good, run `member remove ID`"
+    )
+    passed = not new_voter.delays_readiness
+    return Check("voters", passed, reason, is_warning=passed, public_reason=public_reason)
 
 
 def _check_leader(node: NodeView) -> Check:

@@ -153,6 +153,14 @@ def test_missing_wrong_and_revoked_tokens_get_the_same_response(app: SecuredApp)
     assert "node1" not in responses[0].text + str(responses[0].headers)
 
 
+def test_an_unknown_client_gets_a_readiness_warning_without_names(app: SecuredApp) -> None:
+    check = Check("voters", True, "node7 is dead", is_warning=True, public_reason="one is dead")
+    app.store.admin.health = lambda: [check]
+    for user, expected in (("reader", "node7 is dead"), (None, "one is dead")):
+        ready = app.request(user, "GET", "/readyz")
+        assert (ready.status_code, ready.text, ready.headers["X-Warning"]) == (200, "OK", expected)
+
+
 def test_an_unknown_client_does_not_learn_why_a_node_is_unready(app: SecuredApp) -> None:
     """The reasons name members. Probes need only the status and the code."""
     app.store.admin.health = lambda: [

@@ -399,7 +399,8 @@ def test_members_shows_the_version_of_each_reachable_member() -> None:
 def test_removing_an_unknown_member_warns_but_succeeds() -> None:
     """The warning catches typos, and the exit code lets scripts retry."""
     with FakeNode() as node:
-        node.script = lambda seen: Reply() if seen.target == "/remove" else Act.SERVE
+        replies = {"/remove": Reply(), "/members": json_reply({"members": []})}
+        node.script = lambda seen: replies.get(seen.target, Act.SERVE)
         result = run("member", "remove", "n11", "--endpoints", node.endpoint)
         known = run("member", "remove", "n1", "--endpoints", node.endpoint)
     assert (result.returncode, result.stdout) == (0, b"OK\n")

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.cli.processes import run as run_cli
 from tests.cluster.members.support import post
 from tests.cluster.membership import get_json, is_removed, run
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
@@ -69,21 +70,27 @@ def test_remove_dead_after_removes_a_dead_member(tmp_path: Path) -> None:
         gone.start()
         eventually("the node reports its removal", lambda: is_removed(gone))
         assert voters() == others
+        endpoint = f"--endpoints={leader.host}:{leader.http_port}"
+        accepted = run_cli("member", "remove", gone.node_id, endpoint)
+        assert (accepted.returncode, accepted.stderr) == (0, b"")
+        assert (get_json(leader, "/members") or {})["vacancies"] == []
 
 
-def test_new_voter_is_not_ready_while_a_dead_voter_counts(tmp_path: Path) -> None:
+@pytest.mark.parametrize("flags", [(), ("--remove-dead-after=1h",)], ids=["warns", "waits"])
+def test_new_voter_reports_a_dead_voter(tmp_path: Path, flags: tuple[str, ...]) -> None:
     with running_cluster(tmp_path, 3) as cluster:
         leader = cluster.leader()
         gone = next(node for node in cluster.nodes if node is not leader)
         gone.kill()
-        new = new_node(tmp_path, 4, cluster)
+        new = new_node(tmp_path, 4, cluster, *flags)
         cluster.nodes.append(new)
         new.start()
         command = f"member remove {gone.node_id}"
         eventually("the log names the command", lambda: command in new.log_path.read_text())
-        response = new.request("GET", "/readyz")
-        assert response[0] == 503
-        assert command in str(response)
+        ready = run_cli("ready", f"--endpoints={new.host}:{new.http_port}")
+        assert (ready.returncode, ready.stdout) == ((1, b"") if flags else (0, b"OK\n"))
+        assert command in ready.stderr.decode()
+        assert new.request("GET", "/readyz?exclude=voters")[0] == 200
         assert new.request("GET", "/health")[0] == 200
         assert leader.request("GET", "/readyz")[0] == 200
         assert post(new, "/remove", {"id": gone.node_id})[0] == 200

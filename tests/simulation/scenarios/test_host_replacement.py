@@ -33,7 +33,7 @@ class Host:
     def __init__(self, scenario, node, dead_ms):
         self._scenario, self._cluster, self.node = scenario, scenario.cluster, node
         self._configuration = None
-        deps = SimpleNamespace(
+        self.deps = deps = SimpleNamespace(
             raft=node.raft,
             transport=self,
             # The log counts as compacted, so the hourly limit applies from the first removal.
@@ -54,7 +54,8 @@ class Host:
             self.remover.configuration_changed()
 
     def is_ready(self):
-        return self.node.id in self.node.raft.configuration.voters and not self.new_voter.check()
+        is_waiting = self.new_voter.check() and self.new_voter.delays_readiness
+        return self.node.id in self.node.raft.configuration.voters and not is_waiting
 
     def connected(self, member_id):
         is_cut = self._cluster.network.is_cut(self.node.id, member_id)
@@ -184,11 +185,25 @@ def test_one_new_voter_replaces_only_one_dead_voter():
         assert "member remove n3" in group.hosts["n6"].new_voter.check()
 
 
-def test_without_the_flag_a_new_voter_waits_for_the_operator():
+@pytest.mark.parametrize(("size", "expected"), [(3, 0), (5, 5)])
+def test_new_cluster_that_loses_a_node_at_once_is_ready(size, expected):
+    with scripted(0, voters=size - 1, spares=1) as scenario:
+        scenario.establish_leader("n1")
+        group = Group(scenario, DEAD_MS)
+        last = group.hosts[f"n{size}"]
+        last.deps.join_options = JoinOptions(bootstrap_expect=expected)
+        group.create(last.node.id)
+        scenario.node("n2").crash()
+        assert "member remove n2" in last.new_voter.check()
+        assert last.is_ready()
+
+
+def test_without_the_flag_a_new_voter_only_warns():
     with group_of(3, 1, dead_ms=0.0) as (scenario, group):
         scenario.node("n2").crash()
         group.create("n4")
         scenario.run_for(DEAD_MS)
         assert group.hosts["n4"].new_voter.check().endswith("run `member remove n2`")
+        assert group.hosts["n4"].is_ready()
         group.hosts["n1"].remove("n2", 0.0, forwarded=True, leave_vacancy=False)
-        group.await_ready("n4")
+        scenario.until(lambda: not group.hosts["n4"].new_voter.check(), REPLACEMENT_MS)

@@ -86,9 +86,10 @@ def add(client: Client, plan: RunSubcommand) -> int:
 def remove(client: Client, plan: RunSubcommand) -> int:
     """Remove a member from the cluster."""
     member_id, known = plan.operands[0], _known_ids(client)
+    is_unknown = member_id not in known and member_id not in _vacancies(client)
     client.remove(member_id)
     write(b"OK\n")
-    if known and member_id not in known:  # still exits with 0, so that scripts can retry
+    if known and is_unknown:  # still exits with 0, so that scripts can retry
         reason = f"no such member; the members are {', '.join(sorted(known))}"
         return fail(f"member remove {member_id}", reason, OK)
     return OK
@@ -101,6 +102,15 @@ def _known_ids(client: Client) -> set[str]:
         return {str(member["id"]) for member in client.members(timeout=PROBE_TIMEOUT_SECONDS)}
     except ClientError:
         return set()
+
+
+def _vacancies(client: Client) -> list[str]:
+    """Return the automatically removed voters, or none if they cannot be fetched quickly."""
+    try:
+        view = client.administer("GET", "/members", timeout=PROBE_TIMEOUT_SECONDS)
+    except ClientError:
+        return []
+    return list(view.get("vacancies", ()))
 
 
 def promote(client: Client, plan: RunSubcommand) -> int:

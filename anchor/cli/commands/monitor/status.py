@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.remote.routes import await_lookup, run_all
+from anchor.cli.remote.routes import await_lookup, fetch_from, run_all
 from anchor.cli.terminal.errors import endpoints_hint, fail
 from anchor.cli.terminal.output import (
     ERROR,
@@ -178,12 +178,17 @@ def ready(client: Client, plan: RunSubcommand) -> int:
 def _readiness_failure(
     client: Client, plan: RunSubcommand, endpoint: str
 ) -> tuple[str, int] | None:
+    """Return the reason and the exit code if the node is not ready. Otherwise print its warning."""
     try:
-        reason = client.why_not_ready(endpoint, timeout=PROBE_TIMEOUT_SECONDS)
+        response = fetch_from(client, endpoint, "/readyz", PROBE_TIMEOUT_SECONDS)
     except Unreachable as error:
         hint = endpoints_hint(plan.endpoints, error)
         return str(error).removeprefix(f"{endpoint}: ") + hint, UNREACHABLE
-    return None if reason is None else (reason, ERROR)
+    except ClientError as error:
+        return str(error), ERROR
+    if warning := response.headers.get("X-Warning"):
+        fail("warning", f"{endpoint}: {warning}", OK)
+    return None
 
 
 def fetch_statuses(
