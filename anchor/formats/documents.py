@@ -329,7 +329,9 @@ class _YamlReader:
         if self._typed and not tag.endswith((":str", ":map", ":seq")):
             raise ValueError(f"{where}: --typed cannot keep the tag after !; {USE_RAW}")
         if not _CORE_TAG.fullmatch(tag):
-            raise ValueError(f"{where}: only its own program understands the tag after !")
+            raise ValueError(
+                f"{where}: the YAML tag is unsupported; a value that starts with ! needs quotes"
+            )
 
     def _merge(self, members: dict[str, Tree]) -> dict[str, Tree]:
         """Apply ``<<``, with which a mapping takes the members that it lacks from others."""

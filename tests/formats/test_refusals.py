@@ -110,6 +110,12 @@ def test_a_refusal_does_not_quote_what_may_be_a_secret(name, content):
     assert "hunter2" not in str(refusal.value)
 
 
+def test_a_yaml_value_that_looks_like_a_tag_needs_quotes():
+    with pytest.raises(ImportFormatError, match=r"tag is unsupported; .* with ! needs quotes"):
+        check(b"pw: !hunter2 more", "a.yaml")
+    assert not check(b'pw: "!hunter2 more"', "a.yaml").warnings
+
+
 def test_a_skipped_title_is_named_by_its_line():
     findings = check(b"hunter2\nkey,value\na,1\n", "a.csv")
     assert findings.warnings == ["line 1 was skipped as a title"]
