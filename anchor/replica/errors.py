@@ -182,6 +182,8 @@ class Unauthenticated(Rejection):
 class NoUsers(Unauthenticated):
     """The caller has a trusted certificate, but the cluster has no users at all."""
 
+    details = MappingProxyType({"no_users": True})
+
 
 class Forbidden(Rejection):
     """The caller lacks permission."""

@@ -10,6 +10,7 @@ import pytest
 from anchor.api.http.responses import Problem
 from anchor.cli.terminal.output import describe_error
 from anchor.client import Client, ClientError, CommitUnknown, Effect, NoLeader, Refused
+from anchor.replica.errors import NoUsers, Unauthenticated
 from tests.client.fakes import Act, FakeNode, Reply
 from tests.client.replies import json_reply
 
@@ -84,3 +85,10 @@ def test_a_delete_by_prefix_that_fails_in_a_later_step_is_partial() -> None:
         with pytest.raises(Refused) as raised:
             client.delete_prefix("k")
         check(raised.value, Effect.PARTIAL)
+
+
+@pytest.mark.parametrize("cause", [NoUsers("see help etcd-tls"), Unauthenticated("bad token")])
+def test_only_a_cluster_without_users_points_to_the_etcd_guide(cause: Unauthenticated) -> None:
+    error = Refused(cause.code, str(cause), cause.status)
+    error.details = cause.details
+    assert ("etcd" in describe_error(error)) == isinstance(cause, NoUsers)

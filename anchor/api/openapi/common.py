@@ -356,6 +356,7 @@ SCHEMAS = {
             "line?": count("For an import: the line that failed."),
             "lines_done?": count("For an import: the lines that were certainly applied."),
             "lines_unknown?": count("For an import: the next lines, which may have been applied."),
+            "no_users?": flag("For `unauthenticated`: the cluster has no users yet."),
             "before_cluster?": flag("For `compacted`: the cluster is younger than the time."),
             **optional(HISTORY_RANGE),
         },

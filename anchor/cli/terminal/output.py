@@ -39,13 +39,12 @@ def describe_error(error: ClientError) -> str:
     """Return the message for a request that a node rejected or the client could not send."""
     if not isinstance(error, Refused):
         return str(error)
-    if error.details.get("revoked"):
+    if error.details.get("revoked") or error.details.get("no_users"):
         return f"authentication failed: {error.detail}"
     if error.code == "unauthenticated":
         return (
             "authentication failed: the request had no valid token and no certificate of a known "
-            "user; see --token-file and 'user grant', and 'token list' for a token's expiry; "
-            "after a move from etcd, see anchor.pyz help etcd-tls"
+            "user; see --token-file and 'user grant', and 'token list' for a token's expiry"
         )
     is_too_early = error.details.get("before_cluster")  # Its code, compacted, would mislead.
     outcome = "failed" if error.effect in {Effect.UNKNOWN, Effect.APPLIED} else "rejected"
