@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from os.path import commonprefix
 from typing import TYPE_CHECKING, Any
 
-from anchor.client import Client, ClientError
+from anchor.client import ClientError
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import counted
 from anchor.tui.canvas import Style, at_revision
@@ -143,7 +143,12 @@ class CommandRunner:
         )
 
     def _del(self, key: str) -> None:
-        self._submit(lambda client: client.delete(_bytes(key)), lambda _: f"{key} is deleted")
+        def describe(revision: int | None) -> str:
+            if revision is None:
+                return f"{key}: no such key, so {Effect.NONE.phrase('deleted')}"
+            return at_revision(f"{key} is deleted", revision)
+
+        self._submit(lambda client: client.delete_key(_bytes(key)), describe)
 
     # ----------------------------------------------------------------- the cluster
 
@@ -188,7 +193,9 @@ class CommandRunner:
     def _quit(self) -> None:
         self._quit_dashboard()
 
-    def _submit(self, job: Callable[[Client], Any], describe: Callable[[Any], str]) -> None:
+    def _submit(
+        self, job: Callable[[DashboardClient], Any], describe: Callable[[Any], str]
+    ) -> None:
         def on_done(result: Any) -> None:  # noqa: ANN401 - its type depends on the command
             if isinstance(result, ClientError) and result.effect is not Effect.NONE:
                 phrase = result.effect.phrase().capitalize()

@@ -95,9 +95,13 @@ class FakeClient:
             self.revision += 1
             self.changes.append(Change(self.revision, key, None))
 
-    def delete_if(self, key: bytes, mod_index: int) -> None:
-        self._expect(key, mod_index)
+    def delete_key(self, key: bytes, mod_index: int | None = None) -> int | None:
+        if mod_index is not None:
+            self._expect(key, mod_index)
+        if key not in self.entries:
+            return None
         self.delete(key)
+        return self.revision
 
     def _expect(self, key: bytes, mod_index: int) -> None:
         entry = self.entries.get(key)

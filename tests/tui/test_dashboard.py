@@ -144,7 +144,7 @@ def check_delete() -> None:
     assert b"motto" in dashboard.store.entries
     dashboard.type("", "ctrl-u").type("yes", "enter")
     assert b"motto" not in dashboard.store.entries
-    assert "motto is deleted" in dashboard.text()
+    assert f"motto is deleted at revision {dashboard.store.revision}" in dashboard.text()
     dashboard.type(":get orders/2", "enter").type("d").type("yes", "enter")
     assert b"orders/2" not in dashboard.store.entries
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.client import Client
+from anchor.client import Client, PreconditionFailed
 from anchor.conventions import rollouts
 from anchor.conventions.instance_states import Note, state_keys
 from anchor.conventions.instances import Instance
@@ -79,6 +79,15 @@ def test_edits_keep_the_expiry_and_services_are_shown_even_without_a_quorum(tmp_
                     entry, expiry = client.read_key(listed.key)
                     assert screen.endswith(f"Saved at revision {entry.mod_revision}")
                     assert expiry is not None
+
+            with pytest.raises(PreconditionFailed):
+                client.delete_key(b"web/db/host", 1)
+            press(*":del web/db/host", "enter")
+            screen = shows(live, "is deleted at revision")
+            (deletion,) = client.log(key="web/db/host", limit=1)
+            assert screen.endswith(f"at revision {deletion.revision}")
+            press(*":del web/db/host", "enter")
+            shows(live, "no such key")
 
             client.put("services/api/1", '{"host": "127.0.0.1", "port": 80}')
             note = Note(Instance("db", "1", "127.0.0.1", 81), "healthy", datetime.now(UTC))

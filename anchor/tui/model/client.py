@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.client import Client, Compacted, Refused, Unreachable
 from anchor.client.connections import Request
-from anchor.client.core.responses import json_object, not_anchor, parsing
+from anchor.client.core.responses import json_object, not_anchor, parsing, revision_of
 from anchor.client.editing import save_edit
 from anchor.client.entries import bytes_of, entry_of, page_of, path_of, seconds_left_in
 from anchor.client.partial_listing import page_request, readable_page
@@ -74,6 +74,16 @@ class DashboardClient(Client):
     def save(self, key: bytes, original: bytes | None, edited: bytes) -> int:
         """Save a value as ``edit`` does, and return the revision; may raise EditConflictError."""
         return save_edit(self, key, original, edited)
+
+    def delete_key(self, key: bytes, mod_index: int | None = None) -> int | None:
+        """Delete a key and return the revision, or None if the key did not exist.
+
+        Raises PreconditionFailed if ``mod_index`` is given and is not the key's.
+        """
+        headers = {} if mod_index is None else {"If-Match": f'"{mod_index:d}"'}
+        request = Request("DELETE", path_of(key), None, headers)
+        response = run_sync(self._operations._write(request, None))  # noqa: SLF001 - for its headers
+        return None if response.headers.get("X-Deleted") == "0" else revision_of(response)
 
     def services_and_rollouts(self) -> Overview:
         """Read the states of all services and rollouts, even without a quorum."""

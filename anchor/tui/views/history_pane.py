@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeVar
 
-from anchor.tui.canvas import UNKNOWN, Style, clip, format_count
+from anchor.tui.canvas import UNKNOWN, Style, clip
 from anchor.tui.model.client import (
     HistoryPage,
     KeyVersion,
@@ -208,7 +208,7 @@ class HistoryPane:
             canvas.mark(0, 1 + self._index - top, canvas.width)
 
     def _draw_versions(self, canvas: Canvas, versions: Sequence[KeyVersion]) -> None:
-        revisions = [(format_count(version.revision), Style.PLAIN) for version in versions]
+        revisions = [(str(version.revision), Style.PLAIN) for version in versions]
         columns = [Column("BEFORE", revisions, 4)]
         changes = [version.change for version in versions]
         if any(change and change.time for change in changes):

@@ -5,14 +5,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.conventions.units import format_short_duration, format_short_size
-from anchor.tui.canvas import Style, clip
+from anchor.tui.canvas import Style, at_revision, clip
 from anchor.tui.views.key_list import DELIMITER, KeyList, parent_of
 from anchor.tui.views.value_pane import ValuePane
 from anchor.tui.widgets import SCROLL_STEPS, TWO_COLUMN_WIDTH, ConfirmDialog, LineInput, halves
 
 if TYPE_CHECKING:
-    from anchor.client import Client, ListedKey
+    from anchor.client import ListedKey
     from anchor.tui.canvas import Canvas
+    from anchor.tui.model.client import DashboardClient
     from anchor.tui.model.watcher import KeysChanged
     from anchor.tui.views.context import Hint, ViewContext
 
@@ -150,14 +151,14 @@ class KeysView:
             return
         name = entry.key.decode(errors="backslashreplace")
 
-        def delete(client: Client) -> None:
-            client.delete_if(entry.key, entry.mod_index)
+        def delete(client: DashboardClient) -> int | None:
+            return client.delete_key(entry.key, entry.mod_index)
 
-        def on_done(error: Exception | None) -> None:
-            if error:
-                self._context.notify(f"Not deleted: {error}", Style.BAD)
+        def on_done(result: int | Exception | None) -> None:
+            if isinstance(result, Exception):
+                self._context.notify(f"Not deleted: {result}", Style.BAD)
             else:
-                self._context.notify(f"{name} is deleted", Style.GOOD)
+                self._context.notify(at_revision(f"{name} is deleted", result or 0), Style.GOOD)
             self._value_has_focus = False
             self.refresh()
 

@@ -263,15 +263,15 @@ class ValuePane:
             expiry = self._expiry.after(self._context.model.now - self._read_at)
             metadata.append((str(expiry), Style.FAINT))
         if version is not None:
-            metadata.append((f"as of revision {format_count(version.revision)}", Style.WARN))
+            metadata.append((f"as of revision {version.revision}", Style.WARN))
         elif entry is not None and self.has_history:
-            changed = f"revision {format_count(entry.mod_revision)}"
-            created = f"created at {format_count(entry.create_revision)}"
+            changed = f"revision {entry.mod_revision}"
+            created = f"created at {entry.create_revision}"
             one_line = f"{changed}  {created}"  # revisions can be long after a restore
             lines = [one_line] if len(one_line) <= width else [changed, created]
             metadata += [(line, Style.FAINT) for line in lines]
         elif self._history.deleted_at:
-            deleted_at = format_count(self._history.deleted_at)
+            deleted_at = self._history.deleted_at
             metadata.append((f"deleted at revision {deleted_at}", Style.FAINT))
         return metadata + self._attribution(version or self._history.current, entry)
 

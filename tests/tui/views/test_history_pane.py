@@ -39,8 +39,8 @@ def test_long_revisions_after_a_restore_are_not_clipped() -> None:
     store = FakeClient()
     store.revision = store.oldest_revision = 219_961_644_053_740
     lines = open_key(store, "one", "two").text().splitlines()
-    assert any("revision 219,961,644,053,742" in line for line in lines)
-    assert any("created at 219,961,644,053,741" in line for line in lines)
+    assert any("revision 219961644053742" in line for line in lines)
+    assert any("created at 219961644053741" in line for line in lines)
 
 
 def test_an_earlier_value_can_be_viewed_and_restored() -> None:
