@@ -19,6 +19,7 @@ from anchor.fsm.apply.batch import (
     BatchOutcome,
     StagedEntries,
     access_records,
+    origin_records,
     read_access_version,
 )
 from anchor.fsm.apply.context import NEVER_MS, Grace
@@ -50,6 +51,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from anchor.conventions.client_limits import LimitUse
+    from anchor.fsm.apply.history import StagedHistory
     from anchor.fsm.commands import Compact
     from anchor.fsm.encoding.records import AppliedState, Expiry, Origin
     from anchor.fsm.encoding.session_records import AttachedKeys, SessionInfo
@@ -127,6 +129,7 @@ class StateMachine(KeyReader):
         applied = _read_applied(store)
         since = skip_index.open_span_start(store.get(skip_index.OPEN_SPAN_KEY), applied.revision)
         self._set_applied(applied._replace(expiring_since=since))
+        self._grace = Grace(applied.grace_ms, applied.elected_ms)
         self._stored_index = applied.last_index  # the last entry written to the store
         self.configuration_index, self.configuration = _read_configuration(store)
         # Ordered by the index of the last batch, the oldest first: an origin moves to the end
@@ -326,9 +329,7 @@ class StateMachine(KeyReader):
             applied = staged.applied
             if staged.history.released_revision:
                 self._prepare_release(staged)
-            # Replaced records may be written again, as history.
-            size_bytes = applied.written_bytes - self._applied.written_bytes + staged.payload_bytes
-            self._store_changes(staged.finish(), applied, size_bytes + staged.purged_bytes)
+            self._store_changes(staged, applied)
         except PurgeNeededError:
             self._sessions.undo()
             self._awaits_purge = True
@@ -392,15 +393,11 @@ class StateMachine(KeyReader):
                 return
             if self.may_pause and history.revoked_at:  # The next entry may have to await the purge.
                 return
-            staged.extend((entry,))
-
-    @property
-    def _grace(self) -> Grace:
-        return Grace(self._applied.grace_ms, self._applied.elected_ms)
+            staged.append(entry)
 
     def _new_staged(self) -> StagedEntries:
-        has_more = self.has_more_to_expire
-        expiry_state = self._idempotency_keys, self._ttl_queue, has_more, self.revocations
+        grace, has_more = self._grace, self.has_more_to_expire
+        expiry_state = self._idempotency_keys, self._ttl_queue, grace, has_more, self.revocations
         store, applied = self._store, self._applied
         return self._staged_type(store, applied, self._origins, self._sessions, expiry_state)
 
@@ -416,48 +413,56 @@ class StateMachine(KeyReader):
         """Write all buffered changes to the store. Call this before other code reads the store."""
         self._discard_prepared()
         if self._stored_index != self.applied_index:
-            self._write(self._applied)
+            self._write(self._applied, self._origins)
 
-    def _store_changes(self, changes: Changes, applied: AppliedState, size_bytes: int) -> None:
+    def _store_changes(self, staged: StagedEntries, applied: AppliedState) -> None:
         """Buffer the changes, or write them with the earlier ones if the buffer is full."""
         may_buffer = applied.last_index - self._stored_index < self._entries_per_write
         # A new protocol can make the store wait for its disk once. That has just synced the entry.
-        may_buffer &= records.CONFIGURATION_KEY not in changes
-        if may_buffer and self._store.add(changes, size_bytes):
+        may_buffer &= staged.configuration is None
+        # Replaced records may be written again, as history.
+        size_bytes = applied.written_bytes - self._applied.written_bytes + staged.payload_bytes
+        if may_buffer and self._store.add(staged.changes, size_bytes + staged.purged_bytes):
             self._sessions.commit()
         else:
-            self._write(applied, changes)
+            self._write(applied, staged.origins, staged.changes)
 
-    def _write(self, applied: AppliedState, changes: Changes = NO_CHANGES) -> None:
-        """Atomically write the buffered and new changes, the sessions and the applied state."""
+    def _write(
+        self, applied: AppliedState, origins: dict[int, Origin], changes: Changes = NO_CHANGES
+    ) -> None:
+        """Atomically write the buffered and new changes, sessions, origins and applied state."""
         applied_records = {records.APPLIED_KEY: records.encode_applied(applied)}
         if applied.revision - applied.expiring_since >= skip_index.MIN_SPAN_REVISIONS:
             span = skip_index.encode_span(applied.expiring_since, applied.revision)
             applied_records[skip_index.OPEN_SPAN_KEY] = span
+        applied_records |= origin_records(origins, self._stored_index)
         self._store.write({**changes, **self._sessions.changes(), **applied_records})
         self._sessions.mark_stored(applied.last_index)
         self._stored_index = applied.last_index
 
     def _accept(self, staged: StagedEntries, applied: AppliedState) -> None:
         """Update the in-memory state from staged entries that the store has accepted."""
+        history = staged.history
         for index, digest in staged.digests:
             self._digests[index % MAX_DIGESTS] = (index, digest)
         if not self.revision:
-            self.recent.since = applied.revision and staged.history.first_revision
-        if staged.history.was_bumped:
+            self.recent.since = applied.revision and history.first_revision
+        if history.was_bumped:
             self.recent.reset(applied.revision)
         else:
-            if staged.history.revoked_at:
-                self.recent.reset(staged.history.revoked_at)
+            if history.revoked_at:
+                self.recent.reset(history.revoked_at)
             memory_only = applied.compacted == applied.revision
-            self.recent.add(staged.history.recent, memory_only=memory_only)
-        for session, earlier_changes in staged.history.revoked:
+            self.recent.add(history.recent, memory_only=memory_only)
+        for session, earlier_changes in history.revoked:
             self.counts.update(earlier_changes)
             self.counts.forget(*attached_span(self._store, session))
-        self.counts.update(staged.history.recent)
-        self._notify_listeners(staged)
+        self.counts.update(history.recent)
+        if self.listeners:
+            self._notify_listeners(history)
         self._set_applied(applied)
-        self._idempotency_keys = staged.idempotency_keys.summary()
+        self._idempotency_keys = staged.idempotency_summary
+        self._grace, self._origins = staged.grace, staged.origins
         self._ttl_queue = staged.ttl_queue
         if staged.revocations is not self.revocations:
             self.revocations.update(staged.revocations)
@@ -466,13 +471,11 @@ class StateMachine(KeyReader):
         self.has_more_to_expire = staged.has_more_to_expire
         if staged.configuration is not None:
             self.configuration_index, self.configuration = staged.configuration
-        if staged.origins is not None:
-            self._origins = staged.origins
 
-    def _notify_listeners(self, staged: StagedEntries) -> None:
-        if staged.history.was_bumped or staged.history.revoked_at:
+    def _notify_listeners(self, history: StagedHistory) -> None:
+        if history.was_bumped or history.revoked_at:
             self.listeners.clear()
-        for changes, _ in staged.history.recent if self.listeners else ():
+        for changes, _ in history.recent:
             if len(changes) > MAX_NOTIFIED_CHANGES:
                 self.listeners.clear()
             for listener in tuple(self.listeners):

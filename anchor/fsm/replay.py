@@ -83,7 +83,7 @@ class ReplayMachine(StateMachine):
         for position, entry in enumerate(entries):
             if staged.history.work_bytes > self.max_apply_bytes:
                 return
-            staged.extend((entry,))
+            staged.append(entry)
             if staged.revision > self._last_revision:
                 raise _ExceededError(position)
 

@@ -61,7 +61,7 @@ from anchor.fsm.transaction import Transaction
 from anchor.fsm.write_options import IdempotencyKey, SessionSequence
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Sequence
 
     from anchor.fsm.apply.expiry_index import TtlQueueHead
     from anchor.fsm.apply.sessions import Execute, Sessions
@@ -142,17 +142,17 @@ class StagedEntries:
         applied: AppliedState,
         origins: dict[int, Origin],
         sessions: Sessions,
-        expiry_state: tuple[IdempotencySummary, TtlQueueHead, bool, Revocations],
+        expiry_state: tuple[IdempotencySummary, TtlQueueHead, Grace, bool, Revocations],
     ) -> None:
-        idempotency_keys, ttl_queue, self.has_more_to_expire, revocations = expiry_state
-        self._known_origins = origins
+        self._known_keys, ttl_queue, self.grace, self.has_more_to_expire, revocations = expiry_state
+        self._store = store
+        self.origins = self._known_origins = origins  # copied before the first change
         self._kv = StagedKv(store, applied.revision, ttl_queue, sessions, revocations)
-        self._changes = self._kv.changes
+        self.changes = self._kv.changes  # all but the sessions, the origins and the applied state
         self.applied_index, self.applied_term, self.digest = applied[:3]
-        self._clock_ms, self._grace = applied.clock_ms, Grace(applied.grace_ms, applied.elected_ms)
-        self.origins: dict[int, Origin] | None = None
+        self._clock_ms = applied.clock_ms
         self.sessions = sessions
-        self.idempotency_keys = StagedIdempotencyKeys(idempotency_keys, self._kv, store.iterate)
+        self._staged_keys: StagedIdempotencyKeys | None = None  # Most entries do not need them.
         self.history = self._new_history(applied)
         self.configuration: tuple[int, bytes] | None = None
         self.access_version: int | None = None  # set if an entry contained SetAccess
@@ -163,14 +163,6 @@ class StagedEntries:
 
     def _new_history(self, applied: AppliedState) -> StagedHistory:
         return StagedHistory(applied, self._kv)
-
-    def extend(self, entries: Sequence[AppliedEntry]) -> None:
-        """Execute more entries."""
-        for entry in entries:
-            self.history.complete()
-            self.outcomes.append(self._apply(entry))
-            self.entries.append(entry)
-            self.payload_bytes += len(entry.payload)
 
     def is_prefix_of(self, entries: Sequence[AppliedEntry]) -> bool:
         """Return whether the staged entries are a prefix of ``entries``."""
@@ -184,13 +176,13 @@ class StagedEntries:
             self.applied_term,
             self.digest,
             self._clock_ms,
-            self._grace.restarted_ms,
-            self.idempotency_keys.count,
+            self.grace.restarted_ms,
+            self.idempotency_summary.key_count,
             self._kv.revision,
             self.history.compacted,
             self.history.trimmed,
             self.history.written_bytes,
-            self._grace.elected_ms,
+            self.grace.elected_ms,
             self.history.time_us,
             self.history.time_clock_ms,
             self.history.run_after,
@@ -199,13 +191,15 @@ class StagedEntries:
         applied: AppliedState = make_tuple(AppliedState, fields)
         return applied
 
-    def _apply(self, entry: AppliedEntry) -> BatchOutcome | None:
+    def append(self, entry: AppliedEntry) -> None:
+        """Execute the next entry."""
+        self.history.complete()
         self._check_order(entry)
         outcome: BatchOutcome | None = None
         trace: list[bytes] = []
         content = entry.payload
         if entry.term != self.applied_term:
-            self._grace = self._grace.after_election(self._clock_ms)
+            self.grace = self.grace.after_election(self._clock_ms)
         if entry.kind == EntryKind.COMMAND:
             batch = _batch_of(entry)
             outcome = self._apply_batch(entry, batch, trace)
@@ -213,17 +207,14 @@ class StagedEntries:
                 content = fast_hash(content)
         elif entry.kind == EntryKind.CONFIGURATION:
             self.configuration = (entry.index, entry.payload)
+            record = records.encode_configuration(entry.index, entry.payload)
+            self.changes[records.CONFIGURATION_KEY] = record
         elif entry.kind != EntryKind.NOOP:
             raise FsmError(f"entry {entry.index} has unknown kind {entry.kind:d}")
         self._advance_digest(entry, content, trace)
-        return outcome
-
-    def finish(self) -> dict[bytes, bytes | None]:
-        """Return all store changes except the session records and the applied state."""
-        if self.configuration is not None:
-            record = records.encode_configuration(*self.configuration)
-            self._changes[records.CONFIGURATION_KEY] = record
-        return self._changes
+        self.outcomes.append(outcome)
+        self.entries.append(entry)
+        self.payload_bytes += len(entry.payload)
 
     def _check_order(self, entry: AppliedEntry) -> None:
         if entry.index != self.applied_index + 1:
@@ -234,17 +225,17 @@ class StagedEntries:
 
     def _apply_batch(self, entry: AppliedEntry, batch: Batch, trace: list[bytes]) -> BatchOutcome:
         index = entry.index
-        origin, number, clock_ms = batch[:3]
+        origin, number, clock_ms = batch.origin, batch.number, batch.clock_ms
         previous_ms = self._clock_ms
         self._clock_ms = max(previous_ms, clock_ms)  # the clock never goes back
         if batch.limits_grace:
-            self._grace = self._grace.limited()
+            self.grace = self.grace.limited()
         keeps_history = not batch.skips_history
         context = EntryContext(
-            index, index, self._clock_ms, self._grace, trace, keeps_history, batch.wall_us
+            index, index, self._clock_ms, self.grace, trace, keeps_history, batch.wall_us
         )
         if batch.revisions_by_clock:
-            has_writes = bool(self._known_origins if self.origins is None else self.origins)
+            has_writes = bool(self.origins)
             self.history.enable_revisions(context, batch.revisions_by_clock, has_writes=has_writes)
         if batch.unique_etags:
             context.mod_index = unused_mod_index(index, self._kv.revision)
@@ -252,14 +243,14 @@ class StagedEntries:
             self.history.date_current_revision(context)
         if self._clock_ms // EXPIRY_INTERVAL_MS != previous_ms // EXPIRY_INTERVAL_MS:
             self._expire_due(context)
-            self.idempotency_keys.expire(context)
+            self._idempotency_keys.expire(context)
         elif self.has_more_to_expire:
             self._expire_due(context)
         replayed = not self._record_batch(origin, number, index)
         results: list[ResultFields | SessionResult] = []
         if not replayed:
             results = self._execute_commands(batch, context)
-        self.history.add(context, len(entry.payload), keep_history=not batch.skips_history)
+        self.history.add(context, len(entry.payload), keep_history=keeps_history)
         trace.append(b"r" if replayed else b"a")
         outcome: BatchOutcome = make_tuple(BatchOutcome, (origin, number, results, replayed))
         return outcome
@@ -305,6 +296,18 @@ class StagedEntries:
         return self._kv.purged_bytes
 
     @property
+    def idempotency_summary(self) -> IdempotencySummary:
+        """The summary of the idempotency keys after the staged entries."""
+        return self._known_keys if self._staged_keys is None else self._staged_keys.summary()
+
+    @property
+    def _idempotency_keys(self) -> StagedIdempotencyKeys:
+        if self._staged_keys is None:
+            iterate = self._store.iterate
+            self._staged_keys = StagedIdempotencyKeys(self._known_keys, self._kv, iterate)
+        return self._staged_keys
+
+    @property
     def _expiring_keys(self) -> ExpiringKeys:
         return ExpiringKeys(self._kv, self.history, self.sessions)
 
@@ -327,15 +330,15 @@ class StagedEntries:
         if len(writes) >= MIN_BULK_WRITES and not any(dedup for _, _, _, dedup in writes):
             return [*self._kv.write_many(writes, context)]
         results: list[ResultFields | SessionResult] = []
-        kv, write_in_session = self._kv, self.sessions.write
+        kv = self._kv
         for write in writes:
             _, _, _, dedup = write
             if dedup is None:
                 results.append(kv.write(write, context))
             elif isinstance(dedup, SessionSequence):
-                results.append(write_in_session(write, dedup, kv.write, context))
+                results.append(self.sessions.write(write, dedup, kv.write, context))
             elif isinstance(dedup, IdempotencyKey):
-                results.append(self.idempotency_keys.write(write, dedup, kv.write, context))
+                results.append(self._idempotency_keys.write(write, dedup, kv.write, context))
             else:
                 renewed = kv.renew(write, dedup, context)
                 result = renewed or self._expiring_keys.write(write_from_fields(write), context)
@@ -385,33 +388,31 @@ class StagedEntries:
             return execute(command, context)
         if isinstance(dedup, SessionSequence):
             return self.sessions.write(command, dedup, execute, context)
-        return self.idempotency_keys.write(command, dedup, execute, context)
+        return self._idempotency_keys.write(command, dedup, execute, context)
 
     def _record_batch(self, origin: int, number: int, index: int) -> bool:
         """Return whether the batch has not been applied before, and record it as applied."""
         if not origin:
             return True
-        origins = self._known_origins if self.origins is None else self.origins
+        origins = self.origins
         seen = origins.get(origin)
         if seen is not None and number <= seen.number:
             return False
-        if self.origins is None:
+        if origins is self._known_origins:
             origins = self.origins = origins.copy()
         origins.pop(origin, None)
-        origins[origin] = Origin(number, index)
-        self._changes[_origin_key(origin)] = records.encode_origin(origins[origin])
+        origins[origin] = make_tuple(Origin, (number, index))
         if len(origins) > MAX_ORIGINS:
             oldest = next(iter(origins))
             del origins[oldest]
-            self._changes[_origin_key(oldest)] = None
+            self.changes[_origin_key(oldest)] = None
         return True
 
     def _advance_digest(self, entry: AppliedEntry, content: bytes, trace: Sequence[bytes]) -> None:
         """Extend the digest's hash chain. ``content`` is the entry's payload or its hash."""
         head = b"%d %d %d %d " % (entry.index, entry.term, entry.kind, len(entry.payload))
-        parts = head, content, b"".join(trace)
-        extend = extend_digest if self._grace.has_protocol_5 else extend_digest_before_protocol_5
-        self.digest = extend(self.digest, parts)
+        link = b"".join([self.digest, head, content, *trace])
+        self.digest = _hash_link(link, has_protocol_5=self.grace.has_protocol_5)
         self.digests.append((entry.index, self.digest))
         self.applied_index, self.applied_term = entry.index, entry.term
 
@@ -433,6 +434,15 @@ def _idle_writes(results: Sequence[ResultFields | SessionResult], revision: int)
         else:
             idle.append(position)
     return idle
+
+
+def origin_records(origins: dict[int, Origin], stored_index: int) -> dict[bytes, bytes]:
+    """Return the records of the origins that have had a batch applied after ``stored_index``."""
+    return {
+        _origin_key(origin): records.encode_origin(seen)
+        for origin, seen in origins.items()
+        if seen.entry_index > stored_index
+    }
 
 
 def _origin_key(origin: int) -> bytes:
@@ -469,27 +479,15 @@ def fast_hash(payload: bytes) -> bytes:
     return state.digest()
 
 
-def extend_digest(digest: bytes, parts: Iterable[bytes]) -> bytes:
-    """Return the digest that follows ``digest`` and the concatenation of ``parts``."""
-    chain = sha256(digest)
-    _feed(chain.update, parts)
+def _hash_link(link: bytes, *, has_protocol_5: bool) -> bytes:
+    """Return the next digest. ``link`` has the previous one, an entry and its effects."""
+    chain = sha256() if has_protocol_5 else blake2b(digest_size=DIGEST_BYTES)
+    if HASH_CHUNK_BYTES < len(link) < MIN_UNCHUNKED_BYTES:
+        for start in range(0, len(link), HASH_CHUNK_BYTES):
+            chain.update(link[start : start + HASH_CHUNK_BYTES])
+    else:
+        chain.update(link)
     return chain.digest()[:DIGEST_BYTES]
-
-
-def extend_digest_before_protocol_5(digest: bytes, parts: Iterable[bytes]) -> bytes:
-    """Like ``extend_digest``, with the hash that older members use."""
-    chain = blake2b(digest, digest_size=DIGEST_BYTES)
-    _feed(chain.update, parts)
-    return chain.digest()
-
-
-def _feed(update: Callable[[bytes], None], parts: Iterable[bytes]) -> None:
-    for part in parts:
-        if HASH_CHUNK_BYTES < len(part) < MIN_UNCHUNKED_BYTES:
-            for start in range(0, len(part), HASH_CHUNK_BYTES):
-                update(part[start : start + HASH_CHUNK_BYTES])
-        else:
-            update(part)
 
 
 # --------------------------------------------------------------------- auth records

@@ -51,14 +51,9 @@ class Grace(NamedTuple):
     elected_ms: int = 0  # the last election since grace is limited; 0 while it is not limited
 
     @property
-    def is_limited(self) -> bool:
-        """Whether a leader has limited the grace period, which it does from protocol 5 on."""
-        return self.elected_ms > 0
-
-    @property
     def has_protocol_5(self) -> bool:
         """Whether the rules of protocol 5 apply. The state records that only as a limited grace."""
-        return self.is_limited
+        return self.elected_ms > 0
 
     def after_election(self, clock_ms: int) -> Grace:
         """Return the state after a new term has begun."""

@@ -77,7 +77,8 @@ class ExpiringKeys:
         assert lifetime is not None  # noqa: S101
         if reason := self.abort_reason([(key, len(value), lifetime)], context):
             return Status.ABORTED << 1, 0, 0, reason, self._kv.revision, b""
-        return self._kv.write_expiring((key, value, condition, None), lifetime, context)
+        kv, stored_key = self._kv, KEY_PREFIX + key
+        return kv.replace(stored_key, kv.record(stored_key), value, condition, context, lifetime)
 
     def abort_reason(
         self, puts: Iterable[tuple[bytes, int, Lifetime]], context: EntryContext
@@ -92,7 +93,7 @@ class ExpiringKeys:
             attached = totals.get(lifetime.session) or self._sessions.attached_to(lifetime.session)
             if attached is None:
                 return AbortReason.NO_SESSION
-            if _allows_large_sessions(context):
+            if context.grace.has_protocol_5:  # Its sessions have no size limit.
                 continue
             keys, size_bytes = attached
             record = self._kv.record(KEY_PREFIX + key)
@@ -167,7 +168,7 @@ class ExpiringKeys:
         iterate = kv.iterate_parts(ATTACHED_PREFIX, len(ATTACHED_PREFIX) + SESSION_ID_BYTES)
         limit = MAX_DELETED_AT_ONCE if context.keeps_history else MAX_DELETED_WITHOUT_HISTORY
         for full_id, attached in totals:
-            if _allows_large_sessions(context) and _exceeds(attached, limit):
+            if context.grace.has_protocol_5 and _exceeds(attached, limit):
                 self._history.add_revocation(full_id, attached.size_bytes, context)
                 continue
             prefix = ATTACHED_PREFIX + full_id
@@ -176,11 +177,6 @@ class ExpiringKeys:
             kv.begin_shared_revision()
             kv.delete_expired_many([key[len(prefix) :] for key in index_keys], context)
             kv.end_shared_revision()
-
-
-def _allows_large_sessions(context: EntryContext) -> bool:
-    """Return whether the keys of a session may exceed what one entry can delete."""
-    return context.grace.has_protocol_5
 
 
 def _exceeds(attached: AttachedKeys, limit: AttachedKeys) -> bool:

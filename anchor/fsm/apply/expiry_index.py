@@ -69,12 +69,11 @@ class ExpiryIndex:
 
     def remove(self, stored_key: bytes, record: bytes) -> None:
         """Remove the index entry for this record of a key."""
-        expiry = expiry_of(record)
-        if expiry.ttl_ms:
-            self._changes[ttl_queue_key(expiry.due_ms, stored_key)] = None
+        if session := session_of(record):
+            self._changes[ATTACHED_PREFIX + session + stored_key] = None
+            self._sessions.adjust_attached(session, -1, -len(record))
         else:
-            self._changes[ATTACHED_PREFIX + expiry.session + stored_key] = None
-            self._sessions.adjust_attached(expiry.session, -1, -len(record))
+            self._changes[ttl_queue_key(expiry_of(record).due_ms, stored_key)] = None
 
     def remove_many(self, records: Mapping[bytes, bytes]) -> None:
         """Like ``remove`` for each stored key, but update each session only once."""
@@ -88,18 +87,19 @@ class ExpiryIndex:
         for session, record_sizes in sizes.items():
             self._sessions.adjust_attached(session, -len(record_sizes), -sum(record_sizes))
 
-    def replace(self, stored_key: bytes, previous: bytes | None, record: bytes) -> None:
-        """Replace a key's index entry, unless it is unchanged. ``record`` must be expiring."""
-        expiry = expiry_of(record)
+    def replace(
+        self, stored_key: bytes, previous: bytes | None, expiry: Expiry, size_bytes: int
+    ) -> None:
+        """Like ``add``, but in place of the index entry for ``previous``, which may stay."""
         if previous is not None and expires(previous):
             before = expiry_of(previous)
             if expiry.session and expiry.session == before.session:
-                self._sessions.adjust_attached(expiry.session, 0, len(record) - len(previous))
+                self._sessions.adjust_attached(expiry.session, 0, size_bytes - len(previous))
                 return
             if expiry.ttl_ms and expiry.due_ms == before.due_ms:
                 return
             self.remove(stored_key, previous)
-        self.add(stored_key, expiry, len(record))
+        self.add(stored_key, expiry, size_bytes)
 
 
 def compute_expiry(lifetime: Lifetime, previous: bytes | None, clock_ms: int) -> Expiry:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm.apply.expiry_index import ExpiryIndex, compute_expiry
 from anchor.fsm.bodies import body_key, body_keys, is_large, old_body_key, with_value
-from anchor.fsm.commands import EXISTED, RESULT_FLAGS, RESULT_REVISION, Status
+from anchor.fsm.commands import EXISTED, RESULT_REVISION, Status
 from anchor.fsm.encoding.records import (
     ATTACHED_PREFIX,
     FORMAT,
@@ -81,6 +81,10 @@ class StagedKv:
         self.events: list[Change] = []  # not yet added to the history; needs revisions
         self.has_deleted = False  # whether the events may include a deletion
         self._shared_revision = 0  # if not 0, the revision of every change
+        # A transaction usually writes the key that it has just compared. The store does not change
+        # while entries are staged, so one lookup serves both.
+        self._last_key = b""
+        self._last_record: bytes | None = None
 
     @property
     def expiry_index(self) -> ExpiryIndex:
@@ -98,7 +102,9 @@ class StagedKv:
         """Return a record, including the effects of earlier commands. It may be a Stub."""
         if stored_key in self.changes:
             return self.changes[stored_key]
-        record = self._store.peek(stored_key)
+        if stored_key != self._last_key:
+            self._last_key, self._last_record = stored_key, self._store.peek(stored_key)
+        record = self._last_record
         return self._unless_revoked(stored_key, record) if self.revocations else record
 
     def whole_record(self, stored_key: bytes) -> bytes | None:
@@ -156,7 +162,7 @@ class StagedKv:
         for write, stored_key, record in zip(writes, stored_keys, stored, strict=True):
             previous = changes.get(stored_key, record)
             _, value, condition, _ = write
-            results.append(self._write(stored_key, previous, value, condition, context))
+            results.append(self.replace(stored_key, previous, value, condition, context))
         return results
 
     def write(self, write: WriteFields, context: EntryContext) -> ResultFields:
@@ -168,13 +174,7 @@ class StagedKv:
         previous = changes[stored_key] if stored_key in changes else self._store.peek(stored_key)
         if self.revocations:
             previous = self._unless_revoked(stored_key, previous)
-        return self._write(stored_key, previous, value, condition, context)
-
-    def replace(
-        self, stored_key: bytes, record: bytes | None, value: bytes, context: EntryContext
-    ) -> ResultFields:
-        """Put a key whose ``record`` has just been looked up."""
-        return self._write(stored_key, record, value, None, context)
+        return self.replace(stored_key, previous, value, condition, context)
 
     def delete_many(self, found: Mapping[bytes, bytes], context: EntryContext) -> None:
         """Delete existing keys, between ``begin_shared_revision`` and ``end_shared_revision``.
@@ -204,16 +204,22 @@ class StagedKv:
             self.revision = revision
             self.events += [(revision, key, None, record) for key, record in previous.items()]
 
-    def _write(  # noqa: C901 - every write runs this, and calls are costly
+    def replace(  # noqa: C901, PLR0912, PLR0913, PLR0917 - calls would slow down every write
         self,
         stored_key: bytes,
         previous: bytes | None,
         value: bytes | None,
         condition: Condition | None,
         context: EntryContext,
+        lifetime: Lifetime | None = None,
     ) -> ResultFields:
-        existed, create_index, mod_index, version, create_revision = 0, 0, 0, 0, 0
-        if previous is not None:
+        """Like ``write``, for a key whose record has just been looked up.
+
+        Only a put may have a ``lifetime``, which needs revisions, and a session that exists.
+        """
+        if previous is None:
+            existed = create_index = mod_index = version = create_revision = 0
+        else:
             existed = EXISTED
             create_index, mod_index, version, create_revision, _ = unpack_header(previous)
         revision, index = self.revision, context.mod_index
@@ -238,8 +244,13 @@ class StagedKv:
                 )
             else:
                 trace = pack_value_header(FORMAT, create_index, index, version)
+            if lifetime is not None:
+                expiry = compute_expiry(lifetime, previous, context.clock_ms)
+                trace = with_expiry(trace, expiry)
+                self.expiry_index.replace(stored_key, previous, expiry, len(trace) + len(value))
             record = trace + value
-        if previous is not None and previous[0] > FORMAT_WITH_REVISIONS:  # ``expires``, inlined
+        # The second test is ``expires``, inlined.
+        if previous is not None and previous[0] > FORMAT_WITH_REVISIONS and lifetime is None:
             self.expiry_index.remove(stored_key, previous)
         self.changes[stored_key] = record
         context.trace.append(trace)
@@ -282,7 +293,7 @@ class StagedKv:
     ) -> ResultFields | None:
         """Rewrite a key with a TTL whose queue entry can stay. Return None in any other case.
 
-        This fast path has the effect of ``write_expiring`` at the cost of a plain write, since
+        This fast path has the effect of ``replace`` at the cost of a plain write, since
         renewals may be frequent.
         """
         key, value, condition, _ = write
@@ -302,27 +313,6 @@ class StagedKv:
         self.events.append((revision, stored_key, record, previous))
         return EXISTED, create_index, index, version, revision, b""
 
-    def write_expiring(
-        self, write: WriteFields, lifetime: Lifetime, context: EntryContext
-    ) -> ResultFields:
-        """Put a key with a TTL or a session, if its condition holds."""
-        key, value, condition, _ = write
-        stored_key = KEY_PREFIX + key
-        previous = self.record(stored_key)
-        # The key may keep its index entry, so hide its expiry from ``_write``, which would remove
-        # it.
-        visible = permanent_header(previous) if previous and expires(previous) else previous
-        result = self._write(stored_key, visible, value, condition, context)
-        if result[RESULT_FLAGS] > EXISTED:  # the condition failed
-            return result
-        written = self.changes[stored_key] or b""
-        record = with_expiry(written, compute_expiry(lifetime, previous, context.clock_ms))
-        self.changes[stored_key] = record
-        context.trace[-1] = record[: header_bytes(record)]
-        self.events[-1] = result[RESULT_REVISION], stored_key, record, previous
-        self.expiry_index.replace(stored_key, previous, record)
-        return result
-
     def requeue(
         self, stored_key: bytes, record: bytes, expiry: Expiry, context: EntryContext
     ) -> None:
@@ -332,11 +322,11 @@ class StagedKv:
         record = with_value(stored_key, record, self._store.get)
         after = self.changes[stored_key] = with_expiry(record, expiry)
         context.trace.append(after[: header_bytes(after)])
-        self.expiry_index.replace(stored_key, record, after)
+        self.expiry_index.replace(stored_key, record, expiry, len(after))
 
     def delete_expired(self, stored_key: bytes, record: bytes, context: EntryContext) -> None:
         """Delete an expired key whose index entry the caller has removed."""
-        result = self._write(stored_key, permanent_header(record), None, None, context)
+        result = self.replace(stored_key, permanent_header(record), None, None, context)
         self.events[-1] = result[RESULT_REVISION], stored_key, None, as_expired(record)
 
     def delete_expired_many(self, stored_keys: list[bytes], context: EntryContext) -> None:

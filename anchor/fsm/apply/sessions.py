@@ -314,15 +314,20 @@ class Sessions:
         self._attached_undo_log.append((full_id, before))
         self._staged_numbers.add(full_id[:NUMBER_BYTES])
         self._dirty.append(full_id)
-        totals = before or NO_KEYS
-        if totals.keys + keys:
-            size_bytes += totals.size_bytes
-            self._attached[full_id] = tuple.__new__(AttachedKeys, (totals.keys + keys, size_bytes))
-            if before is None:
-                self._mark_as_lease(full_id)
-                self._classify(full_id)
+        if before is not None:
+            keys += before.keys
+            size_bytes += before.size_bytes
+        if keys:
+            self._attached[full_id] = make_tuple(AttachedKeys, (keys, size_bytes))
         else:
             del self._attached[full_id]
+        holder = self._holders.get(full_id)
+        if holder is not None and holder.is_lease:  # It is protected with or without keys.
+            return
+        if before is None:
+            self._mark_as_lease(full_id)
+            self._classify(full_id)
+        elif not keys:
             self._classify(full_id)
             self._without_keys.push(full_id)
 

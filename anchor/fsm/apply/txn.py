@@ -15,6 +15,7 @@ from anchor.fsm.commands import (
     RESULT_VERSION,
     AbortReason,
     Status,
+    make_tuple,
 )
 from anchor.fsm.encoding.records import (
     KEY_PREFIX,
@@ -67,8 +68,8 @@ _HEADER_POSITIONS = {
 }
 _ABSENT = 0, 0, 0, 0, 0
 
-Step: TypeAlias = "bool | Put | Range | dict[bytes, bytes]"
-"""The branch that a nested transaction took, an operation, or records to delete by stored key."""
+Step: TypeAlias = "Put | dict[bytes, bytes] | int"
+"""A put, the records to delete by stored key, or the result of a range or a nested transaction."""
 
 
 class AbortError(Exception):
@@ -96,20 +97,16 @@ class TransactionExecutor:
             result = self._swap(comparisons[0], success[0], failure, context)
             if result is not None:
                 return result
-        plan = _Plan(kv, self._history)
-        try:
+        plan = _Plan(kv, self._sessions)
+        try:  # If several errors apply, etcd reports the first in this order.
             holds = plan.choose(transaction)
-            if plan.may_abort:  # If several errors apply, etcd reports the first in this order.
-                plan.check_puts()
-                self._check_lifetimes(plan.steps, context)
-                plan.check_ranges()
+            if plan.puts_to_check:
+                self._check_puts(plan.puts_to_check, context)
+            for revision in plan.read_revisions:
+                self._check_revision(revision)
         except AbortError as error:
             return Status.ABORTED << 1, 0, 0, error.reason, kv.revision, b""
-        kv.begin_shared_revision()
-        try:
-            counts = [self._execute(step, context) for step in plan.steps]
-        finally:
-            kv.end_shared_revision()
+        counts = self._execute(plan.steps, context)
         flags = EXISTED if holds else 0
         return flags, 0, context.mod_index, 0, kv.revision, encode_counts(counts)
 
@@ -135,48 +132,64 @@ class TransactionExecutor:
                 if type(each) is not Range or each.revision:
                     return None
             return 0, 0, context.mod_index, 0, self._kv.revision, encode_counts([0] * len(failure))
-        if lifetime:
-            try:
-                self._check_lifetimes([put], context)
-            except AbortError:
+        kv, stored_key = self._kv, KEY_PREFIX + key
+        if lifetime and (lifetime := self._sessions.with_full_id(lifetime)):
+            if self._expiring_keys.abort_reason([(key, len(value), lifetime)], context):
                 return None
-            version = self._execute(put, context)
-        else:
-            version = self._kv.replace(KEY_PREFIX + key, record, value, context)[RESULT_VERSION]
-        return EXISTED, 0, context.mod_index, 0, self._kv.revision, encode_counts([version])
+            record = kv.record(stored_key)  # The history takes a stub, not the compared value.
+        version = kv.replace(stored_key, record, value, None, context, lifetime)[RESULT_VERSION]
+        return EXISTED, 0, context.mod_index, 0, kv.revision, encode_counts([version])
 
-    def _execute(self, step: Step, context: EntryContext) -> int:
-        kv = self._kv
-        if type(step) is Put:
-            key, value, lifetime, keeps_lifetime = step
-            if value is None:
-                value = value_of(kv.whole_record(KEY_PREFIX + key) or b"")
-            if (lifetime or keeps_lifetime) and (lifetime := self._lifetime_of(step)):
-                result = kv.write_expiring((key, value, None, None), lifetime, context)
-                return result[RESULT_VERSION]
-            return kv.write((key, value, None, None), context)[RESULT_VERSION]
-        if type(step) is dict:
-            kv.delete_many(step, context)
-            return len(step)
-        return int(step is True)
-
-    def _check_lifetimes(self, steps: list[Step], context: EntryContext) -> None:
-        """Raise AbortError if a put's session does not exist or is full."""
-        puts = []
+    def _execute(self, steps: list[Step], context: EntryContext) -> list[int]:
+        """Run the steps at one revision, and return the result of each."""
+        kv, counts = self._kv, []
+        kv.begin_shared_revision()
         for step in steps:
-            if type(step) is Put and (lifetime := self._lifetime_of(step)) is not None:
-                value = step.value
+            if isinstance(step, Put):
+                key, value, lifetime, keeps_lifetime = step
                 if value is None:
-                    value = value_of(self._kv.whole_record(KEY_PREFIX + step.key) or b"")
-                puts.append((step.key, len(value), lifetime))
-        if puts and (reason := self._expiring_keys.abort_reason(puts, context)):
+                    value = self._value_of(key)
+                if keeps_lifetime:
+                    lifetime = self._lifetime_of(key)
+                stored_key = KEY_PREFIX + key
+                previous = kv.record(stored_key)
+                result = kv.replace(stored_key, previous, value, None, context, lifetime)
+                counts.append(result[RESULT_VERSION])
+            elif isinstance(step, int):
+                counts.append(step)
+            else:
+                kv.delete_many(step, context)
+                counts.append(len(step))
+        kv.end_shared_revision()
+        return counts
+
+    def _check_puts(self, puts: list[Put], context: EntryContext) -> None:
+        """Raise AbortError if a put needs a missing key, or its session is missing or full."""
+        expiring = []
+        for key, value, new_lifetime, keeps_lifetime in puts:
+            needs_key = value is None or keeps_lifetime
+            if needs_key and self._kv.record(KEY_PREFIX + key) is None:
+                raise AbortError(AbortReason.NO_VALUE)
+            lifetime = self._lifetime_of(key) if keeps_lifetime else new_lifetime
+            if lifetime is not None:
+                value_bytes = len(self._value_of(key) if value is None else value)
+                expiring.append((key, value_bytes, lifetime))
+        if reason := self._expiring_keys.abort_reason(expiring, context):
             raise AbortError(reason)
 
-    def _lifetime_of(self, put: Put) -> Lifetime | None:
-        """Return the lifetime that the key has after the put, or None if it is permanent."""
-        if not put.keeps_lifetime:
-            return self._sessions.with_full_id(put.lifetime)
-        record = self._kv.record(KEY_PREFIX + put.key)
+    def _check_revision(self, revision: int) -> None:
+        """Raise AbortError if a range cannot read this revision."""
+        if revision > self._kv.revision:
+            raise AbortError(AbortReason.FUTURE_REVISION)
+        if revision < self._history.compacted:
+            raise AbortError(AbortReason.COMPACTED)
+
+    def _value_of(self, key: bytes) -> bytes:
+        return value_of(self._kv.whole_record(KEY_PREFIX + key) or b"")
+
+    def _lifetime_of(self, key: bytes) -> Lifetime | None:
+        """Return the lifetime of a key, or None if it is permanent."""
+        record = self._kv.record(KEY_PREFIX + key)
         if record is None or not expires(record):
             return None
         expiry = expiry_of(record)
@@ -187,55 +200,50 @@ class _Plan:
     """The operations that a transaction will run, determined before any of them does."""
 
     # These defaults spare most transactions the assignments.
-    may_abort = False  # whether a step has anything for the ``check`` methods to examine
     _scanned_keys = _scanned_bytes = 0
 
-    def __init__(self, kv: StagedKv, history: StagedHistory) -> None:
+    def __init__(self, kv: StagedKv, sessions: Sessions) -> None:
         self._kv = kv
-        self._history = history
+        self._sessions = sessions
         self.steps: list[Step] = []
+        self.puts_to_check: list[Put] = []  # those that depend on a key or have a lifetime
+        self.read_revisions: list[int] = []  # of the ranges that name one
         self._deleted: set[bytes] = set()
 
     def choose(self, transaction: Transaction) -> bool:
         """Select the branches, with all comparisons seeing the state before the transaction."""
-        holds = all(map(self._holds, transaction.comparisons))
+        steps, holds = self.steps, self._all_hold(transaction.comparisons)
         for operation in transaction.success if holds else transaction.failure:
             if isinstance(operation, Put):
-                _, value, lifetime, keeps_lifetime = operation
+                put = key, value, lifetime, keeps_lifetime = operation
                 if value is None or lifetime or keeps_lifetime:
-                    self.may_abort = True
-                self.steps.append(operation)
+                    lifetime = self._sessions.with_full_id(lifetime)
+                    put = make_tuple(Put, (key, value, lifetime, keeps_lifetime))
+                    self.puts_to_check.append(put)
+                steps.append(put)
             elif isinstance(operation, Range):
-                self.may_abort |= operation.revision != 0
-                self.steps.append(operation)
+                if operation.revision:
+                    self.read_revisions.append(operation.revision)
+                steps.append(0)
             elif isinstance(operation, DeleteRange):
-                self.steps.append(self._to_delete(operation))
+                steps.append(self._to_delete(operation))
             else:
-                position = len(self.steps)
-                self.steps.append(False)
-                self.steps[position] = self.choose(operation)
+                position = len(steps)
+                steps.append(0)
+                steps[position] = int(self.choose(operation))
         return holds
 
-    def check_puts(self) -> None:
-        """Raise AbortError if a put keeps the value or lifetime of a key that does not exist."""
-        for put in self.steps:
-            if type(put) is not Put or (put.value is not None and not put.keeps_lifetime):
-                continue
-            if self._kv.record(KEY_PREFIX + put.key) is None:
-                raise AbortError(AbortReason.NO_VALUE)
+    def _all_hold(self, comparisons: tuple[Comparison, ...]) -> bool:
+        for comparison in comparisons:
+            if comparison.range_end:
+                holds = self._holds_in_range(comparison)
+            else:
+                holds = matches(_compared_record(self._kv, comparison), comparison)
+            if not holds:
+                return False
+        return True
 
-    def check_ranges(self) -> None:
-        """Raise AbortError if a range reads a compacted or future revision."""
-        for step in self.steps:
-            if type(step) is Range and step.revision:
-                if step.revision > self._kv.revision:
-                    raise AbortError(AbortReason.FUTURE_REVISION)
-                if step.revision < self._history.compacted:
-                    raise AbortError(AbortReason.COMPACTED)
-
-    def _holds(self, comparison: Comparison) -> bool:
-        if not comparison.range_end:
-            return matches(_compared_record(self._kv, comparison), comparison)
+    def _holds_in_range(self, comparison: Comparison) -> bool:
         found = False
         for _, record in self._scan(comparison.key, comparison.range_end):
             found = True

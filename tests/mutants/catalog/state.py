@@ -51,8 +51,8 @@ STATE = (
         "configuration-not-stored",
         "a snapshot has the bootstrap configuration instead of the newest (pitfall 10)",
         "fsm/apply/batch.py",
-        "if self.configuration is not None:",
-        "if self.configuration is not None and self.configuration[0] == 1:",
+        "self.changes[records.CONFIGURATION_KEY] = record",
+        "self.changes |= {records.CONFIGURATION_KEY: record} if entry.index == 1 else {}",
         Simulated(plans.REJOINING, "not the newest configuration"),
     ),
     Mutant(
@@ -87,8 +87,8 @@ STATE = (
         "digest-of-the-log-alone",
         "members that apply an entry differently have the same digest",
         "fsm/apply/batch.py",
-        'parts = head, content, b"".join(trace)',
-        "parts = head, content",
+        "head, content, *trace]",
+        "head, content]",
         Tested("tests/fsm/test_machine.py::test_the_digest_covers_the_state_that_an_entry_touches"),
     ),
     Mutant(
