@@ -73,15 +73,18 @@ class Follower:
         if core.role is Role.LEADER and message.term == core.term:
             raise InvalidMessage(f"{message.sender} claims to lead term {core.term} too")
         commit_index = self._log.commit_index
-        index, term = message.prev_log_index, message.prev_log_term
-        for entry in (None, *message.entries):
-            if entry is not None:
-                index, term = entry.index, entry.term
-            if index > commit_index:
+        if message.prev_log_index > commit_index:
+            return
+        self._check_committed_term(message, message.prev_log_index, message.prev_log_term)
+        for entry in message.entries:
+            if entry.index > commit_index:
                 break
-            # Compacted entries cannot be compared, and are committed anyway.
-            if self._term_or_zero(index) not in {0, term}:
-                raise InvalidMessage(f"{message.sender} contradicts committed entry {index}")
+            self._check_committed_term(message, entry.index, entry.term)
+
+    def _check_committed_term(self, message: AppendEntries, index: int, term: int) -> None:
+        # Compacted entries cannot be compared, and are committed anyway.
+        if self._term_or_zero(index) not in {0, term}:
+            raise InvalidMessage(f"{message.sender} contradicts committed entry {index}")
 
     def _term_or_zero(self, index: int) -> int:
         try:

@@ -87,15 +87,13 @@ class Raft:
         self._follower = Follower(self)
         self._leader: Leader | None = None
         self._elections = Elections(self, rng)
-        self._ready_number = 0
+        self._ready = Ready(1)  # collects the output until ``ready`` returns it
+        # Whether output was queued since the last Ready, or the role, term, vote or leader was set.
+        self._has_output = False
         self._writes: deque[PendingWrite] = deque()
         self._hard_state = hard_state  # the last one returned in a Ready
         self._durable_term = hard_state.term
-        self._snapshot: InstallSnapshot | None = None
-        self._messages: list[Message] = []
-        self._after_persist: list[Message] = []  # sent only after the next fsync
-        self._confirmed_reads: list[ReadState] = []
-        self._aborted_reads: list[Hashable] = []
+        self._to_self: list[Message] = []  # delivered after the next fsync
         self._reported: tuple[Role, int, str | None] = (self.role, self.term, self.leader_id)
 
     def _load_configurations(self, storage: LogStorage) -> ConfigurationHistory:
@@ -383,40 +381,41 @@ class Raft:
         """Become a follower of ``leader_id``, or of no leader yet if it is None (§5.2)."""
         if self._leader is not None:
             self._leader.record_acks()
-            self._aborted_reads += self._leader.abort()
+            self._ready.aborted_reads += self._leader.abort()
             self._leader = None
             self._elections.start_timer()
         # Otherwise the timer keeps running: only a leader's message or a granted vote resets it.
         if term > self.term:
             self.term = term
             self.voted_for = None
-        self.role = Role.FOLLOWER
-        self.leader_id = leader_id
+        self._set_role(Role.FOLLOWER, leader_id)
 
     def become_pre_candidate(self) -> None:
         """Enter the pre-vote phase, which does not change the term (thesis §9.6)."""
-        self.role = Role.PRE_CANDIDATE
-        self.leader_id = None
+        self._set_role(Role.PRE_CANDIDATE, None)
 
     def become_candidate(self) -> None:
         """Increment the term and vote for this member (§5.2)."""
-        self.role = Role.CANDIDATE
-        self.leader_id = None
+        self._set_role(Role.CANDIDATE, None)
         self.term += 1
         self.voted_for = self.id
 
     def become_leader(self) -> None:
         """Become the leader after winning an election (§5.2)."""
-        self.role = Role.LEADER
-        self.leader_id = self.id
+        self._set_role(Role.LEADER, self.id)
         self._leader = Leader(self)
         self._leader.start_term()
+
+    def _set_role(self, role: Role, leader_id: str | None) -> None:
+        self.role, self.leader_id = role, leader_id
+        self._has_output = True
 
     # ----------------------------------------------------------------- messages
 
     def send(self, message: Message) -> None:
         """Queue a message for the next Ready, to be sent without waiting for an fsync."""
-        self._messages.append(message)
+        self._ready.messages.append(message)
+        self._has_output = True
 
     def step(self, message: Message) -> None:
         """Process a received message. Raises InvalidMessage without changing any state."""
@@ -452,6 +451,7 @@ class Raft:
     def vote_for(self, candidate: str) -> None:
         """Record this term's only vote (§5.2)."""
         self.voted_for = candidate
+        self._has_output = True
 
     def on_witness_read(self, record: WitnessRecord) -> WitnessRecord | None:
         """Return what the current role replaces a trusted witness record with, if anything."""
@@ -468,11 +468,17 @@ class Raft:
 
     def complete_reads(self, reads: Sequence[ReadState]) -> None:
         """Queue reads that a quorum has confirmed for the next Ready."""
-        self._confirmed_reads += reads
+        if reads:
+            self._ready.reads += reads
+            self._has_output = True
 
     def send_after_persist(self, message: Message) -> None:
         """Queue a message to be sent once all earlier state changes are durable."""
-        self._after_persist.append(message)
+        if message.recipient == self.id:
+            self._to_self.append(message)
+        else:
+            self._ready.messages_after_persist.append(message)
+        self._has_output = True
 
     @property
     def durable_term(self) -> int:
@@ -483,7 +489,8 @@ class Raft:
         """Accept the sender as the leader of the message's term (§5.2)."""
         if message.term > self.term or self.role is not Role.FOLLOWER:
             self.become_follower(message.term, message.sender)
-        self.leader_id = message.sender
+        elif message.sender != self.leader_id:
+            self._set_role(Role.FOLLOWER, message.sender)
         self.is_marked_removed = False
         self._elections.on_leader_contact()
 
@@ -516,7 +523,8 @@ class Raft:
     def install_snapshot(self, message: InstallSnapshot) -> None:
         """Replace the log and the configuration with those of a snapshot (§7)."""
         snapshot = message.snapshot
-        self._snapshot = message
+        self._ready.snapshot = message
+        self._has_output = True
         self.log.restore(snapshot)
         self._configurations = ConfigurationHistory(
             snapshot.configuration, snapshot.configuration_index
@@ -531,58 +539,41 @@ class Raft:
 
         On a leader, this queues due appends.
         """
-        leader, hard_state = self._leader, self._hard_state
+        leader = self._leader
         if leader is not None and leader.needs_replication:
             leader.replicate()
-        return bool(
-            self._messages
-            or self._after_persist
-            or self.log.has_pending_entries
-            or self._confirmed_reads
-            or self._aborted_reads
-            or self._snapshot is not None
-            or self.witness.request is not None
-            or self.term != hard_state.term
-            or self.voted_for != hard_state.voted_for
-            or self._reported != (self.role, self.term, self.leader_id)
-        )
+        return self._has_output or self.log.has_pending_entries or self.witness.request is not None
 
     def ready(self) -> Ready:
         """Return the pending work. Call ``has_ready`` first; see :mod:`anchor.raft` for duties."""
-        self._ready_number += 1
-        ready, hard_state = Ready(self._ready_number), self._hard_state
-        ready.reads, self._confirmed_reads = self._confirmed_reads, []
-        ready.aborted_reads, self._aborted_reads = self._aborted_reads, []
-        ready.messages, self._messages = self._messages, []
+        ready, hard_state = self._ready, self._hard_state
+        self._ready, self._has_output = Ready(ready.number + 1), False
         if self.term != hard_state.term or self.voted_for != hard_state.voted_for:
             self._hard_state = ready.hard_state = HardState(self.term, self.voted_for)
         ready.entries = self.log.take_unwritten()
-        ready.snapshot, self._snapshot = self._snapshot, None
-        ready.witness_request, self.witness.request = self.witness.request, None
-        self._take_deferred_messages(ready)
+        if self.witness.request is not None:
+            ready.witness_request, self.witness.request = self.witness.request, None
+        self._plan_write(ready)
         ready.committed = self.log.take_committed(self.options.max_committed_bytes)
         reported = (self.role, self.term, self.leader_id)
-        ready.role_changed, self._reported = reported != self._reported, reported
+        if reported != self._reported:
+            ready.role_changed, self._reported = True, reported
         return ready
 
-    def _take_deferred_messages(self, ready: Ready) -> None:
-        deferred: list[Message] = self._after_persist
-        to_self: list[Message] = []
-        to_others: list[Message] = []
-        if deferred:
-            self._after_persist = []
-            for message in deferred:
-                (to_self if message.recipient == self.id else to_others).append(message)
-        ready.must_persist = bool(
+    def _plan_write(self, ready: Ready) -> None:
+        """Decide whether a Ready must be persisted. If not, none of its messages has to wait."""
+        to_self, self._to_self = self._to_self, []
+        deferred = ready.messages_after_persist or to_self
+        if (
             ready.entries
             or ready.hard_state
             or ready.snapshot
             # The state that these messages acknowledge may be in an earlier, unfinished write.
             or (deferred and self._writes)
-        )
-        if ready.must_persist:
-            ready.messages_after_persist = to_others
+        ):
+            ready.must_persist = True
             self._writes.append(PendingWrite(ready.number, self.term, to_self))
             self.log.begin_write(ready.number)
-        else:
-            ready.messages += to_others
+        elif deferred:
+            ready.messages += ready.messages_after_persist
+            ready.messages_after_persist = []

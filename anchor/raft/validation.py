@@ -34,10 +34,10 @@ def validate_message(message: Message, own_term: int) -> None:
     match message:
         case AppendEntries():
             _check_append(message)
-        case RequestVote():
-            _check_candidate(message)
         case AppendEntriesResponse():
             _check_response(message)
+        case RequestVote():
+            _check_candidate(message)
         case InstallSnapshotResponse():
             _check_position(message, message.match_index, 0)
         case InstallSnapshot():

@@ -22,6 +22,7 @@ from anchor.raft import (
     InstallSnapshot,
     InstallSnapshotResponse,
     ProgressState,
+    Ready,
     RequestVote,
     RequestVoteResponse,
     Role,
@@ -30,7 +31,7 @@ from anchor.raft import (
 if TYPE_CHECKING:
     from collections.abc import Hashable, Sequence
 
-    from anchor.raft import Entry, Message, Ready
+    from anchor.raft import Entry, Message
     from tests.raft.disk import SimulatedDisk
     from tests.raft.server import Server
 
@@ -76,6 +77,18 @@ class NoUnsentMessages(Checker):
             commit_due &= progress.state is ProgressState.REPLICATE
             is_due = progress.must_send or entries_due or commit_due
             require(not is_due, "an idle leader has an unsent message", server.id, member_id)
+
+
+class NoWithheldOutput(Checker):
+    """When ``has_ready`` is false, the core has no output and no unreported change of state."""
+
+    def changed(self, server: Server) -> None:
+        """Check the state itself, without relying on the flag that ``has_ready`` reads."""
+        raft = server.raft
+        is_empty = raft._ready == Ready(raft._ready.number) and not raft._to_self
+        is_written = raft._hard_state == HardState(raft.term, raft.voted_for)
+        is_reported = raft._reported == (raft.role, raft.term, raft.leader_id)
+        require(is_empty and is_written and is_reported, "an idle core has output", server.id)
 
 
 class ElectionSafety(Checker):
@@ -415,6 +428,7 @@ class Invariants(Checker):
         self.checkers: list[Checker] = [
             DurableBeforeSend(),
             NoUnsentMessages(),
+            NoWithheldOutput(),
             self.elections,
             LeaderAppendOnly(),
             LogMatching(),

@@ -194,13 +194,18 @@ class Scenario:
 def observable_state(raft: Raft) -> tuple[object, ...]:
     """Return all state that a message could change."""
     slots = [name for name in Progress.__slots__ if name != "_options"]
-    elections, log = raft._elections, raft.log
+    elections, log, ready = raft._elections, raft.log, raft._ready
     return (
         (raft.term, raft.voted_for, raft.role, raft.leader_id, raft.is_marked_removed),
         (log.last_index, log.last_term, log.commit_index, log.applying_index, log._next_unwritten),
-        (raft.configuration_index, raft.configuration, raft._confirmed_reads),
+        (raft.configuration_index, raft.configuration, len(ready.reads)),
         (elections._withholding_ticks, elections._elapsed_ticks, elections._timeout_ticks),
-        (len(raft._messages), len(raft._after_persist), raft._snapshot),
+        (
+            len(ready.messages),
+            len(ready.messages_after_persist),
+            len(raft._to_self),
+            ready.snapshot,
+        ),
         [(i, [str(getattr(p, name)) for name in slots]) for i, p in raft.progress.items()],
     )
 
