@@ -161,7 +161,7 @@ class Node:
             history=deps.history,
             load=DirectoryLoad(deps.directory),
         )
-        loop = WorkLoop(self.replica, signal, deps.tick_seconds, self._after_work, self._on_fatal)
+        loop = WorkLoop(self.replica, signal, deps.tick_seconds, self._on_applied, self._on_fatal)
         self.loop = loop
         self.wan_pipelining = WanPipelining(
             self.replica, deps.transport, (writes, reads, lease_reads)
@@ -463,7 +463,7 @@ class Node:
     def _load_alarms(self) -> None:
         self.space.set_alarms(alarms_in(self._machine.access()))
 
-    def _after_work(self) -> None:
+    def _on_applied(self) -> None:
         """Publish what was applied: first new permissions, then watch events."""
         if self._machine.access_version != self._access_version:
             self._access_version = self._machine.access_version

@@ -44,8 +44,8 @@ if hasattr(time, "CLOCK_BOOTTIME"):
 class WorkLoop:
     """Runs the replica whenever ``signal`` is set.
 
-    ``after_work`` is called after each run of the replica. ``on_fatal`` is called at most once,
-    with the reason and the exit status.
+    ``on_applied`` is called after each run that has applied entries or a snapshot. ``on_fatal`` is
+    called at most once, with the reason and the exit status.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class WorkLoop:
         replica: Replica,
         signal: Signal,
         tick_seconds: float,
-        after_work: Callable[[], None],
+        on_applied: Callable[[], None],
         on_fatal: Callable[[str, int], None],
     ) -> None:
         self.replica = replica
@@ -62,10 +62,10 @@ class WorkLoop:
         self.heartbeat_seconds = tick_seconds * replica.raft.options.heartbeat_ticks
         self.timeline = Timeline(replica, self.heartbeat_seconds)
         self.read_guard = ReadGuard(self.stop_on_error)
-        self._raft = replica.raft
+        self._raft, self._raft_log, self._machine = replica.raft, replica.raft.log, replica.machine
         self._signal = signal
         self._tick_seconds = tick_seconds
-        self._after_work = after_work
+        self._on_applied = on_applied
         self._on_fatal = on_fatal
         self._is_working = False
         self._has_read_log = False  # whether the last run read entries from the disk
@@ -94,18 +94,17 @@ class WorkLoop:
         if self._is_working or self.is_dead:
             return False
         self._is_working = True
-        applied_index = self.replica.machine.applied_index
-        read_bytes = self.replica.raft.log.read_bytes
+        applied_index, read_bytes = self._machine.applied_index, self._raft_log.read_bytes
         self.timeline.resume()
         try:
             return self.replica.work()
         finally:
             self.timeline.update()
-            if self.replica.machine.applied_index != applied_index:
-                note_write()
-            self._has_read_log = self.replica.raft.log.read_bytes != read_bytes
+            self._has_read_log = self._raft_log.read_bytes != read_bytes
             self._is_working = False
-            self._after_work()
+            if self._machine.applied_index != applied_index:
+                note_write()
+                self._on_applied()
 
     # ----------------------------------------------------------------- time
 

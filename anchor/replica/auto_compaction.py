@@ -52,7 +52,6 @@ class AutoCompactor:
         self._machine = machine
         self._wall_clock = wall_clock
         self._proposed_index = 0
-        self._checked_work_bytes = 0
         self.limits = limits
 
     def suffix(self) -> bytes:
@@ -89,14 +88,15 @@ class AutoCompactor:
         return UNIQUE_ETAGS_SUFFIX if may_jump or may_be_restored(machine.revision) else b""
 
     def has_fallen_behind(self) -> bool:
-        """Return whether the entries applied since the last call leave too much for a sweep."""
-        before_bytes, self._checked_work_bytes = self._checked_work_bytes, self._machine.work_bytes
-        return before_bytes != self._checked_work_bytes and self._commands_needed() > 1
+        """Return whether the history exceeds its limit by more than one command removes."""
+        return self._excess_bytes() >= MAX_TRIMMED_BYTES
+
+    def _excess_bytes(self) -> int:
+        kept_bytes = self.limits.kept_bytes
+        return max(0, self._machine.history_bytes() - kept_bytes) if kept_bytes else 0
 
     def _commands_needed(self) -> int:
-        kept_bytes = self.limits.kept_bytes
-        excess_bytes = max(0, self._machine.history_bytes() - kept_bytes) if kept_bytes else 0
-        return min(1 + excess_bytes // MAX_TRIMMED_BYTES, MAX_COMPACTIONS)
+        return min(1 + self._excess_bytes() // MAX_TRIMMED_BYTES, MAX_COMPACTIONS)
 
     def next_proposals(self) -> list[bytes]:
         """Return the batches to propose now, if any. Call ``proposed`` after proposing them."""

@@ -38,6 +38,7 @@ class ReadQueue:
     def __init__(self, policy: BatchPolicy = IMMEDIATE, lease: BatchPolicy = IMMEDIATE) -> None:
         self.max_rounds = 1  # requests in flight at once; each kind of read may always have one
         self.waiting_reason = ""  # what this node needs before it can serve, for timeout errors
+        self.needs_dispatch = False  # If not, ``take_due`` has nothing more for the same leader.
         self._policies = {False: policy, True: lease}
         self._queued: dict[bool, list[Pending]] = {False: [], True: []}  # by lease
         self._in_flight: dict[int, ReadIndexRequest] = {}
@@ -48,6 +49,7 @@ class ReadQueue:
     def add(self, waiter: Pending, *, lease: bool = False) -> None:
         """Let a read wait for a read index."""
         self._queued[lease].append(waiter)
+        self.needs_dispatch = True
 
     def add_confirmed(self, waiter: Pending, index: int) -> None:
         """Let a read wait for an index that is already known."""
@@ -76,8 +78,6 @@ class ReadQueue:
         if leader != self._leader:
             self._leader = leader
             self.connection_lost()
-        if not (self._queued[False] or self._queued[True]):
-            return []
         requests = []
         for lease, waiters in self._queued.items():
             if (
@@ -90,6 +90,7 @@ class ReadQueue:
                 waiters.clear()
                 self._in_flight[request.number] = request
                 requests.append(request)
+        self.needs_dispatch = any(self._queued.values())
         return requests
 
     def _has_capacity(self, lease: bool) -> bool:  # noqa: FBT001 - the kind of read
@@ -114,6 +115,7 @@ class ReadQueue:
         request = self._in_flight.pop(number, None)
         if request is not None:
             self._queued[request.lease][:0] = request.waiters
+            self.needs_dispatch = True
 
     def connection_lost(self) -> None:
         """Requeue all pending requests, because the connection to the leader was lost."""

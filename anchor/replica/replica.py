@@ -76,6 +76,8 @@ HUNG_ELECTION_TIMEOUTS = 5
 
 KEEP_ALL_HISTORY = Compact()
 
+_LEADER = Role.LEADER  # Looking up an enum member costs as much as a call.
+
 # One round of writes at a time, so that writes queued meanwhile share the next messages and fsync.
 # With 64 clients, two rounds were no faster and sent more messages. See ``set_max_rounds``.
 ROUNDS_IN_FLIGHT = 1
@@ -216,7 +218,7 @@ class Replica:
         self.propose_expiry()
         self._propose_compaction()
         others = self.raft.configuration.voters - {self.raft.id}
-        if self.raft.role is Role.LEADER and others and self._another_should_lead():
+        if self.raft.role is _LEADER and others and self._another_should_lead():
             give_up_leadership(self.raft)
 
     def expire(self, now: float) -> None:
@@ -303,7 +305,7 @@ class Replica:
         """Return whether a lease read may be served now. ``tick`` must be up to date."""
         raft = self.raft
         return (
-            raft.role is Role.LEADER
+            raft.role is _LEADER
             and self._lease_valid()
             and self.machine.applied_index >= raft.commit_index
         )
@@ -337,7 +339,7 @@ class Replica:
         them.
         """
         check_auth_revision(auth_revision, self.raft, self.machine)
-        if self.raft.role is Role.LEADER:
+        if self.raft.role is _LEADER:
             self.back_pressure.admit_forwarded(batches)
         proposed = self._append(batches)
         # That node is waiting to apply them, so notify it as soon as they are committed.
@@ -404,18 +406,18 @@ class Replica:
 
     def work(self) -> bool:
         """Do a bounded amount of work. If it returns True, yield and then call it again."""
-        machine, back_pressure = self.machine, self.back_pressure
+        raft, machine, back_pressure = self.raft, self.machine, self.back_pressure
         work_limit_bytes = machine.work_bytes + MAX_WORK_BYTES
-        read_limit_bytes = self.raft.log.read_bytes + MAX_WORK_BYTES
+        read_limit_bytes = raft.log.read_bytes + MAX_WORK_BYTES
         if self._postponed and not back_pressure.is_full and not self._may_postpone():
             self._apply_postponed()
         for _ in range(MAX_READYS_PER_CALL):
             is_spent = machine.work_bytes >= work_limit_bytes
-            self.raft.log.is_apply_paused = is_spent or self._is_unfinished or back_pressure.is_full
-            is_leader = self.raft.role is Role.LEADER
+            raft.log.is_apply_paused = is_spent or self._is_unfinished or back_pressure.is_full
+            is_leader = raft.role is _LEADER
             if is_leader:
-                self._propose_due()  # its proposals are sent with the next Ready
-            if not self.raft.has_ready():
+                self._dispatch_queued()  # its proposals are sent with the next Ready
+            if not raft.has_ready():
                 if not is_leader:
                     self._dispatch_queued()  # last: the leader is waiting for the responses above
                 if is_spent or (self._is_unfinished and not back_pressure.is_full):
@@ -424,19 +426,13 @@ class Replica:
                 if self._last_appended and not has_purged:
                     self._prepare()
                 return has_purged
-            self._process_ready(self.raft.ready())
-            if self.machine.has_more_to_expire:
+            self._process_ready(raft.ready())
+            if machine.has_more_to_expire:
                 self.propose_expiry()
-            if self.raft.log.read_bytes >= read_limit_bytes:
+            if raft.log.read_bytes >= read_limit_bytes:
                 break
         self._dispatch_queued()
         return True
-
-    def _propose_due(self) -> None:
-        """As leader, propose the queued writes, after any compaction that cannot wait."""
-        if self.auto_compactor.has_fallen_behind():
-            self._propose_compaction()
-        self._dispatch_queued()
 
     def _process_ready(self, ready: Ready) -> None:  # noqa: C901 - one branch per field
         """Process one Ready, in the order that ``anchor.raft`` prescribes."""
@@ -486,7 +482,7 @@ class Replica:
         partial commit discards the work.
         """
         entries, self._last_appended = self._last_appended, ()
-        if self.raft.role is Role.LEADER or self.writes:
+        if self.raft.role is _LEADER or self.writes:
             options = self.raft.options
             max_bytes = min(options.max_append_bytes, options.max_committed_bytes)
             self.machine.prepare(limit_size(entries, max_bytes))
@@ -523,12 +519,13 @@ class Replica:
 
     def _apply(self, entries: Sequence[Entry]) -> None:
         """Apply as many entries as fit the budget of one ``work`` call, and postpone the rest."""
-        before_bytes = self.machine.work_bytes
-        outcomes = self.machine.apply(entries)
+        machine = self.machine
+        before_bytes = machine.work_bytes
+        outcomes = machine.apply(entries)
         self._postponed = entries[len(outcomes) :]
         self._is_unfinished = bool(self._postponed)
-        self.back_pressure.wrote(self.machine.work_bytes - before_bytes)
-        applied_index = self.machine.applied_index
+        self.back_pressure.wrote(machine.work_bytes - before_bytes)
+        applied_index = machine.applied_index
         self.raft.applied(applied_index)
         for outcome in outcomes:
             if outcome is not None and outcome.origin == self._origin:
@@ -536,6 +533,8 @@ class Replica:
         if self.machine.access_version != self._access_version:
             self._check_access_version()
         self.reads.applied(applied_index)
+        if self.raft.role is _LEADER and self.auto_compactor.has_fallen_behind():
+            self._propose_compaction()  # before any queued write
 
     def _check_access_version(self) -> None:
         """Return the queued writes for authorization again if the permissions have changed."""
@@ -543,43 +542,46 @@ class Replica:
             self._access_version = self.machine.access_version
             self.writes.reauthorize_queued()
 
-    def _dispatch_queued(self) -> None:  # noqa: C901 - the hot path, where calls cost time
+    def _dispatch_queued(self) -> None:
         """Send the queued writes and reads to the leader: the local core or another node."""
-        leader_id = self.raft.leader_id
+        leader_id, term = self.raft.leader_id, self.raft.term
         if leader_id is None or self._retry_after_tick:
             return
-        term = self.raft.term
         if term != self._dispatched_term:
             self._dispatched_term = term
             self.drop_abandoned()
-        leader = (term, leader_id)
-        is_leader = leader_id == self.raft.id
-        batches: Sequence[Batch] = ()
-        if (
-            self.writes.has_unsent(leader)
-            and not self.back_pressure.is_full
-            and not self._awaits_upgrade()
-            and (self.writes.sends_authors or not self.wall_clock.is_undecided)
-            and (
-                not (is_leader and self.machine.access_version)
-                or has_current_permissions(self.raft, self.machine)
-            )
-        ):
-            if not self.writes.sends_authors:
-                self.writes.sends_authors = self.wall_clock.is_enabled
-            batches = self.writes.take_due(leader, with_bulk=self.back_pressure.admits_bulk)
-        if batches:
-            for batch in batches:
-                self.on_dispatch(batch.waiters)
-            if self._access_version:
-                stamp_auth_revision(batches, self._access_version)
-            if is_leader:
-                self._propose(batches)
-            else:
-                self._host.forward_writes(leader_id, batches)
-        for request in self.reads.take_due(leader):
+            self.writes.needs_dispatch = self.reads.needs_dispatch = True
+        if self.writes.needs_dispatch and self._may_dispatch_writes():
+            self._dispatch_writes(term, leader_id)
+        if self.reads.needs_dispatch:
+            self._dispatch_reads(term, leader_id)
+
+    def _may_dispatch_writes(self) -> bool:
+        if self.back_pressure.is_full or self._awaits_upgrade():
+            return False
+        if not self.writes.sends_authors and self.wall_clock.is_undecided:
+            return False
+        return self.raft.role is not _LEADER or has_current_permissions(self.raft, self.machine)
+
+    def _dispatch_writes(self, term: int, leader_id: str) -> None:
+        if not self.writes.sends_authors:
+            self.writes.sends_authors = self.wall_clock.is_enabled
+        batches = self.writes.take_due((term, leader_id), with_bulk=self.back_pressure.admits_bulk)
+        if not batches:
+            return
+        for batch in batches:
+            self.on_dispatch(batch.waiters)
+        if self._access_version:
+            stamp_auth_revision(batches, self._access_version)
+        if leader_id == self.raft.id:
+            self._propose(batches)
+        else:
+            self._host.forward_writes(leader_id, batches)
+
+    def _dispatch_reads(self, term: int, leader_id: str) -> None:
+        for request in self.reads.take_due((term, leader_id)):
             self.on_dispatch(request.waiters)
-            if is_leader:
+            if leader_id == self.raft.id:
                 self._request_read_index(partial(self._on_local_read_index, request.number))
             else:
                 self._host.forward_read(leader_id, request.number, lease=request.lease)

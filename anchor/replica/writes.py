@@ -192,6 +192,7 @@ class WriteQueue:
         """``replaced_bytes`` estimates the size of the value that a write of a key replaces."""
         self.waiting_reason = ""  # what this node needs before it can serve, for timeout errors
         self.sends_authors = False  # Members before protocol 5 cannot decode them.
+        self.needs_dispatch = False  # If not, ``take_due`` has nothing more for the same leader.
         # Called before each dispatch. It returns the limit of a lane's bytes in flight, and may
         # reject queued writes.
         self.round_bytes: Callable[[], int] = lambda: MAX_ROUND_BYTES
@@ -296,14 +297,11 @@ class WriteQueue:
         if self._queued_bytes + size_bytes > max_bytes:
             raise Overloaded("too many writes are waiting for this node; try again later")
         self._queued_bytes += size_bytes
+        self.needs_dispatch = True
 
     def unsent_waiters(self) -> list[Pending]:
         """Return the waiters of the queued writes, which no leader can apply."""
         return [waiter for batch in self._queued for waiter in batch.waiters]
-
-    def has_unsent(self, leader: Hashable) -> bool:
-        """Return whether any batch is queued, or may have to be sent to ``leader`` again."""
-        return bool(self._small or self._bulk or (self._in_flight and leader != self._sent_to))
 
     def take_due(self, leader: Hashable, *, with_bulk: bool = True) -> list[Batch]:
         """Return the batches to send to ``leader`` now, in number order, and mark them as sent.
@@ -325,6 +323,7 @@ class WriteQueue:
         for batch in to_send:
             batch.sent_to = leader
             batch.was_in_doubt, batch.in_doubt = batch.in_doubt, True
+        self.needs_dispatch = bool(self._small or self._bulk)
         return to_send
 
     def _may_begin(self) -> bool:
@@ -387,6 +386,7 @@ class WriteQueue:
         that they had no effect.
         """
         self._sent_to = None
+        self.needs_dispatch = True
         for batch in reversed(batches):
             batch.sent_to = None
             batch.in_doubt = batch.was_in_doubt
@@ -422,6 +422,7 @@ class WriteQueue:
         for batch in self._in_flight.values():
             batch.sent_to = None
         self._sent_to = None
+        self.needs_dispatch = True
 
     def applied(self, outcome: BatchOutcome) -> None:
         """Resolve the waiters of an applied batch, or requeue one that was skipped as replayed."""
@@ -469,6 +470,7 @@ class WriteQueue:
         lane.appendleft(fresh)
         lane.deferred = 0
         self._queued_bytes += fresh.size_bytes
+        self.needs_dispatch = True
 
     def expire(self, now: float, leader_known: Callable[[], bool]) -> None:
         """Fail the writes whose deadline has passed, and drop batches without waiters."""

@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 
 from anchor.fsm.errors import MalformedStateError
 from anchor.node.sync import Signal
 from anchor.node.work_loop import ReadGuard, WorkLoop
-from anchor.raft import Options
 from anchor.replica.errors import Stopping
 from anchor.storage import StorageError
+from tests.replica.replicas import World
 
 
 @pytest.mark.parametrize("error", [StorageError("failed disk"), MalformedStateError("bad record")])
 def test_an_unreadable_state_stops_the_node(error):
     fatal = []
-    replica = SimpleNamespace(raft=SimpleNamespace(options=Options(), log=None))
+    replica = World().elect("n1")
     loop = WorkLoop(replica, Signal(), 0.02, lambda: None, lambda *cause: fatal.append(cause))
     with pytest.raises(Stopping, match="the node is stopping"), loop.read_guard:
         raise error

@@ -244,8 +244,9 @@ class Timeline:
     def __init__(
         self, replica: Replica, heartbeat_seconds: float, clock: Callable[[], float] = monotonic
     ) -> None:
-        self._replica = replica
+        self._raft = replica.raft
         self._log = replica.raft.log
+        self._back_pressure = replica.back_pressure
         self._clock = clock
         self._max_idle_seconds = heartbeat_seconds + _LATE_TIMER_SECONDS
         self._seen_at = clock()
@@ -274,9 +275,9 @@ class Timeline:
 
     def update(self) -> None:
         """Call this after the replica has run."""
-        log, replica = self._log, self._replica
+        log = self._log
         applied_index = log.applied_index
-        if replica.back_pressure.is_full or log.persisted_index <= applied_index < log.last_index:
+        if self._back_pressure.is_full or log.persisted_index <= applied_index < log.last_index:
             stage = DISK  # even a committed entry is applied only once it is durable here
         else:
             stage = APPLY if applied_index < log.commit_index else REPLICATION
@@ -286,10 +287,10 @@ class Timeline:
 
     def update_queue(self, *, reclaims_space: bool) -> None:
         """Note why requests are held back. Call this periodically and after a change of leader."""
-        if self._replica.raft.leader_id is None:
+        if self._raft.leader_id is None:
             stage = REPLICATION
         else:
-            stage = DISK if reclaims_space or self._replica.back_pressure.is_behind else QUEUEING
+            stage = DISK if reclaims_space or self._back_pressure.is_behind else QUEUEING
         if stage != self._queued.stage:
             self._queued.enter(stage, self._clock())
 

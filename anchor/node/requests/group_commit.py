@@ -247,6 +247,8 @@ class SharedRounds:
         if not self._is_local_due and _LOCAL not in self._arrived:
             if not self._policy.may_begin(waiting):
                 return False
+            if not self._may_be_held(waiting):
+                return True
             self._arrive(_LOCAL, waiting)
         is_due, self._is_local_due = self._is_local_due, False
         return is_due
@@ -255,6 +257,9 @@ class SharedRounds:
         self, member_id: str, writes: int, size_bytes: int, propose: Callable[[], None]
     ) -> None:
         """Call ``propose`` for a member's writes, now or when the round starts, in order."""
+        if not self._may_be_held(writes):
+            propose()
+            return
         self._held.append(propose)
         self._held_bytes += size_bytes
         self._arrive(member_id, writes)
@@ -269,9 +274,13 @@ class SharedRounds:
             self._start_round()
             self._wake()
 
+    def _may_be_held(self, writes: int) -> bool:
+        """Return whether a batch joins a wait or may begin one, which a single write never does."""
+        return writes > 1 or bool(self._arrived)
+
     def _arrive(self, member_id: str, writes: int) -> None:
         arrived = self._arrived
-        if not arrived and writes > 1:
+        if not arrived:
             self._plan_wait(member_id)
         arrived[member_id] = arrived.get(member_id, 0) + writes
         if len(arrived) < self._expected and not self._is_full:
