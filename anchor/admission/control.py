@@ -88,8 +88,8 @@ class AdmissionControl:
 
     def release(self, requester: Requester) -> None:
         """Free the slot of a request. This does nothing for one that is not running."""
-        self._ordinary.release(requester)
-        self._urgent.release(requester)
+        if not self._ordinary.release(requester):
+            self._urgent.release(requester)
         if self.is_active and not self._is_scheduled:
             self._schedule()
 

@@ -123,13 +123,13 @@ class AdmissionPolicy:
         self._running[ticket.requester] = now
         return True
 
-    def release(self, requester: Requester) -> None:
-        """Stop counting a request. This does nothing if the request is not counted."""
-        if (started_at := self._running.pop(requester, None)) is not None:
-            self._completed += 1
-            self._sum_of_starts += started_at
-        else:
-            self._overdue.pop(requester, None)
+    def release(self, requester: Requester) -> bool:
+        """Stop counting a request, and return whether it was counted."""
+        if (started_at := self._running.pop(requester, None)) is None:
+            return self._overdue.pop(requester, None) is not None
+        self._completed += 1
+        self._sum_of_starts += started_at
+        return True
 
     def note_unread(self, now: float) -> None:
         """Record that requests wait unread, on connections that the node has not set up yet.

@@ -31,22 +31,22 @@ class ServiceContext:
 
     def header(self, revision: int = 0) -> pb.ResponseHeader:
         """Build a response header for this revision, or for the current one if it is 0."""
-        store = self.store
+        state = self.store.state
         return pb.ResponseHeader(
-            cluster_id=numeric_id(store.state.cluster_id),
-            member_id=numeric_id(store.state.member_id),
-            revision=revision or store.state.revision,
-            raft_term=store.state.term,
+            cluster_id=numeric_id(state.cluster_id),
+            member_id=numeric_id(state.member_id),
+            revision=revision or state.revision,
+            raft_term=state.term,
         )
 
     def encode_header(self, revision: int = 0) -> bytes:
         """Like ``header``, but serialized as field 1, which is its place in every response."""
-        store = self.store
-        key = revision or store.state.revision, store.state.term
+        state = self.store.state
+        key = revision or state.revision, state.term
         if key != self._encoded_header_key:
             header = self._template_header
-            if store.state.cluster_id != self._template_cluster_id:
-                self._template_cluster_id = store.state.cluster_id
+            if state.cluster_id != self._template_cluster_id:
+                self._template_cluster_id = state.cluster_id
                 header.CopyFrom(self.header())
             header.revision, header.raft_term = self._encoded_header_key = key
             self._encoded_header = self._template.SerializeToString()

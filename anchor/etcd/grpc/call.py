@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from anchor.etcd.grpc.request_body import RequestBody
 from anchor.http2.connection import Stream
@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from gevent.event import Event
     from google.protobuf.message import Message
 
+    from anchor.etcd.grpc.frames import RequestHead
     from anchor.etcd.grpc.request_body import BodyQueue, RequestQueue
     from anchor.event_loop.budget import Budget
 
@@ -24,7 +25,8 @@ KEEP_ALIVE = "lease_keep_alive"
 PLAIN_HTTP = "HTTP/2"  # the handler name of the requests that are not gRPC
 
 
-class Handler(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Handler:
     """The implementation of an RPC method. ``status_counts`` counts ended calls by status code."""
 
     parse: Callable[[bytes], Message]
@@ -39,10 +41,8 @@ class Call(Stream):
     """One call on one HTTP/2 stream. Once ``is_closed``, nothing more is sent for it."""
 
     handler: Handler
-    deadline: float  # the client's
-    requires_leader: bool
-    token: bytes | None
-    history_message: str = ""
+    head: RequestHead
+    deadline: float = NEVER  # the client's
     started_at: float = 0.0  # on the monotonic clock
     timeout_seconds: float = NEVER  # the client's, from then on
     upload_seconds: float = 0.0  # how long its client took to send a message of several frames

@@ -155,7 +155,8 @@ class Connection(ReceiveFlowControl):
 
     def add_call(self, call: Call, stream_id: int) -> None:
         """Register an accepted call. A streaming call may raise the stream limit."""
-        self.client.mark_busy()
+        if not self.calls:
+            self.client.mark_busy()
         self.http.add_stream(call, stream_id)
         if self._refusals:  # occasional refusals must not add up to a disconnect
             self._refusals -= 1

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 import struct
+from dataclasses import dataclass
 from functools import lru_cache
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from anchor.conventions.effects import Effect
 from anchor.http2.frames import (
@@ -44,14 +45,14 @@ def unary_response(stream_id: int, message: bytes) -> bytes:
     """Encode a whole response: the headers, a message that fits one frame, and OK trailers."""
     size = len(message)
     payload_size = size + PREFIX_BYTES
-    return b"%b%b%b" % (
+    return b"".join((
         _HEADERS_AND_PREFIX.pack(
             0, len(_RESPONSE), HEADERS, END_HEADERS, stream_id, _RESPONSE,
             payload_size >> 8, payload_size & 0xFF, DATA, 0, stream_id, 0, size,
         ),
         message,
         _OK_TRAILERS.pack(0, len(_OK), HEADERS, END_HEADERS | END_STREAM, stream_id, _OK),
-    )  # fmt: skip
+    ))  # fmt: skip
 
 
 def response_headers(stream_id: int) -> bytes:
@@ -141,7 +142,8 @@ MAX_HEADER_BYTES = 32 << 10  # enough for a listing with two percent-encoded key
 _MAX_HTTP1_BYTES = 36 << 10  # exceeds the header list size that the connection announces
 
 
-class RequestHead(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class RequestHead:
     """The request headers of a call, except for its timeout."""
 
     path: bytes = b""

@@ -215,13 +215,12 @@ class GrpcServer:
             return
         # The clock lags by up to one sweep, so leave a margin: the client times out first.
         deadline = self.now + timeout + 2 * SWEEP_SECONDS
-        call = Call(handler, deadline, head.requires_leader, head.token, head.history_message)
-        call.started_at, call.timeout_seconds = connection.received_at, timeout
+        call = Call(handler, head, deadline, connection.received_at, timeout)
         if not head.is_ordinary:
             call.assembler = RequestBody(head.content_length, head.encoding)
         connection.add_call(call, stream_id)
         if handler.is_streaming:
-            call.requests = RequestQueue(handler.parse, lambda: connection.request_taken(call))
+            call.requests = RequestQueue(handler.parse, partial(connection.request_taken, call))
             self._count_stream(connection, call)
             self._streams[call] = gevent.spawn(self._run_streaming, connection, call, call.requests)
         else:
@@ -236,7 +235,7 @@ class GrpcServer:
         if is_full or not head.http1:
             connection.write(frames.http_error(stream_id, 503 if is_full else 431))
             return
-        call = Call(_HTTP_HANDLER, NEVER, requires_leader=False, token=None)
+        call = Call(_HTTP_HANDLER, head)
         call.assembler = PlainBody(head.content_length)
         call.requests = body = BodyQueue(lambda: connection.request_taken(call))
         connection.add_call(call, stream_id)
@@ -335,7 +334,7 @@ class GrpcServer:
         call.uncounted = message
         submit = self._callback_handlers.get(call.handler.name)
         if submit is not None and not (
-            call.requires_leader and self._store.state.leader_id is None
+            call.head.requires_leader and self._store.state.leader_id is None
         ):
             # The memory of a request stays in use until its outcome, even if the client cancels.
             call.is_running = bool(call.held_bytes or call.reserved_bytes)
@@ -394,9 +393,9 @@ class GrpcServer:
     def _identify(self, connection: Connection, call: Call) -> None:
         """Make the call's client that of the current greenlet. Raises EtcdError."""
         client_address.set(connection.client.host)
-        current_message.set(call.history_message)
+        current_message.set(call.head.history_message)
         try:
-            self._authenticate(call.token, connection.client, call.handler.name)
+            self._authenticate(call.head.token, connection.client, call.handler.name)
         except EtcdError:
             call.uncounted = b""  # It counts for its client only, and is never parsed.
             self.accounting.count(connection.client.host, call)
@@ -406,7 +405,7 @@ class GrpcServer:
         try:
             if call.resume is None:  # After a write, no error may claim that it had no effect.
                 self._identify(connection, call)
-                if call.requires_leader:
+                if call.head.requires_leader:
                     check_leader(self._store)
             response = self._execute(connection, call)
             if response is not None:
@@ -463,7 +462,7 @@ class GrpcServer:
             self._identify(connection, call)
             call.uncounted = b""
             self.accounting.count(connection.client.host, call)
-            with require_leader(self._store) if call.requires_leader else nullcontext():
+            with require_leader(self._store) if call.head.requires_leader else nullcontext():
                 call.handler.execute(requests, _StreamSender(connection, call))
             connection.finish(call)
         except EtcdError as error:
@@ -538,12 +537,14 @@ class _StreamSender:
 class _CallbackCall:
     """A call that is served without a greenlet: a ``services.fast_path.UnaryCall``."""
 
-    __slots__ = ("_call", "_connection", "_server")
+    __slots__ = ("_call", "_connection", "_server", "cert_user", "history_message", "host", "token")
 
     def __init__(self, server: GrpcServer, connection: Connection, call: Call) -> None:
         self._server = server
         self._connection = connection
         self._call = call
+        self.token, self.history_message = call.head.token, call.head.history_message
+        self.cert_user, self.host = connection.client.user, connection.client.host
 
     @property
     def connection_id(self) -> int:
@@ -554,11 +555,6 @@ class _CallbackCall:
         """Return whether the call was cancelled, has timed out or has lost its connection."""
         return self._call.has_cancelled(others_wait=others_wait)
 
-    def origin(self) -> tuple[bytes | None, str, str, str]:
-        """Return the client's token, the user of its certificate, its host and its message."""
-        socket, call = self._connection.client, self._call
-        return call.token, socket.user, socket.host, call.history_message
-
     def respond(self, response: bytes) -> None:
         """Send the response, from a new greenlet if it has to wait for flow control."""
         call, connection, accounting = self._call, self._connection, self._server.accounting
@@ -566,9 +562,9 @@ class _CallbackCall:
             call.is_running = False
             connection.release_request(call)
         if connection.try_respond(call, response):
-            accounting.finish(connection.client.host, call, None, len(response))
+            accounting.finish(self.host, call, None, len(response))
         else:
-            accounting.count(connection.client.host, call, len(response))
+            accounting.count(self.host, call, len(response))
             trace = Trace.of_callback(call.started_at, call.upload_seconds)
             spawn_with_context(self._send, response, trace)
         connection.running_calls -= 1
@@ -581,7 +577,7 @@ class _CallbackCall:
         if connection.send(call, response):
             connection.finish(call)
         connection.responses.release(call)
-        self._server.accounting.finish(connection.client.host, call, trace)
+        self._server.accounting.finish(self.host, call, trace)
 
     def fail(self, error: EtcdError) -> None:
         """End the call with an error."""
@@ -590,7 +586,7 @@ class _CallbackCall:
         self._connection.finish(self._call, error.code, error.text)
         if self._call.is_running:
             self._connection.release_request(self._call)
-        self._server.accounting.finish(self._connection.client.host, self._call)
+        self._server.accounting.finish(self.host, self._call)
 
     def run_on_greenlet(self, request: bytes, resume: Callable[[Any], Any] | None = None) -> None:
         """Continue the call in a worker greenlet, with ``resume`` or else its ordinary handler."""

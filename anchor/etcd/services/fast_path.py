@@ -79,10 +79,12 @@ _LINEARIZABLE, _STALE, _ABORTED = Consistency.LINEARIZABLE, Consistency.STALE, S
 
 
 class UnaryCall(Requester, Protocol):
-    """A call that waits for its response. It is ended by one of the last three methods."""
+    """A call that waits for its response. It is ended by one of these methods."""
 
-    def origin(self) -> tuple[bytes | None, str, str, str]:
-        """Return the client's token, the user of its certificate, its host and its message."""
+    token: bytes | None
+    cert_user: str  # the user of the client's certificate
+    host: str
+    history_message: str
 
     def respond(self, response: bytes) -> None:
         """Send a serialized response. Never blocks."""
@@ -205,14 +207,14 @@ class FastPathService:
 
     def _author_of(self, call: UnaryCall) -> bytes:
         """Return the author of a call's write, which ``submit_as`` replaces with a user."""
-        _, _, host, message = call.origin()
-        return author_tag(host, message)
+        return author_tag(call.host, call.history_message)
 
     def _submit(self, request: Read | Write | Txn, call: UnaryCall, on_done: OnDone) -> bool:
         if not self._store.state.revision:  # enabling revisions blocks
             return False
-        token, cert_user, host, message = call.origin()
-        return self._submit_as(token, cert_user, host, request, on_done, message)
+        return self._submit_as(
+            call.token, call.cert_user, call.host, request, on_done, call.history_message
+        )
 
     def _on_read(
         self, call: UnaryCall, key: bytes, outcome: tuple[KeyValue | None, int] | Exception

@@ -22,12 +22,10 @@ from anchor.etcd.responses.large import (
     split_range,
     with_records,
 )
-from anchor.etcd.services.lease import lease_expiry
 from anchor.etcd.services.range import build_range_response, check_range
 from anchor.etcd.services.range_source import RangeSource, RevisionAdvancedError
 from anchor.etcd.services.txn import (
     TxnResponseBuilder,
-    check_put,
     is_serializable,
     iter_puts,
     to_delete_operation,
@@ -182,8 +180,8 @@ class KvService:
 
     def put(self, request: pb.PutRequest) -> pb.PutResponse | LargeResponse:
         """Write a key."""
-        check_put(request)
-        key, value, lease = request.key, request.value, request.lease
+        put = to_put_operation(request)
+        key, value = put.key, put.value or b""
         _check_size(len(key) + len(value))
         _check_size(len(value), self._max_value_bytes)
         if not self._store.state.revision:
@@ -192,11 +190,11 @@ class KvService:
             if request.prev_kv:
                 self._check_previous(request)
             if request.ignore_value or request.ignore_lease:
-                result = self._transact(Transaction((), (to_put_operation(request),)))
+                result = self._transact(Transaction((), (put,)))
             else:
                 command = encode_put(key, value)
-                if lease and (expiry := lease_expiry(lease)) is not None:
-                    command += encode_lifetime(expiry)
+                if put.lifetime is not None:
+                    command += encode_lifetime(put.lifetime)
                 result = _checked_result(self._store.write(command, key, self._timeout))
             response = pb.PutResponse(header=self._member.header(result.revision))
             if request.prev_kv:

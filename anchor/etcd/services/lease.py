@@ -54,7 +54,7 @@ MAX_TTL_SECONDS = MAX_TTL_MS // 1000
 
 def lease_expiry(lease: int) -> Lifetime | None:
     """Return the expiry of a key that is attached to this lease, or None for lease 0."""
-    return Lifetime(session=session_id(_session_number(lease))) if lease else None
+    return Lifetime(0, session_id(_session_number(lease))) if lease else None
 
 
 def lease_id(expiry: Expiry | None) -> int:

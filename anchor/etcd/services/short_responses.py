@@ -8,6 +8,7 @@ instead, and the tests compare the two.
 
 from __future__ import annotations
 
+from functools import lru_cache
 from time import monotonic
 from typing import TYPE_CHECKING
 
@@ -53,7 +54,8 @@ class LongRanges:
         self._expiries: dict[int, float] = {}
 
     def __contains__(self, key_range: KeyRange) -> bool:
-        return self._expiries.get(hash(key_range[1]), 0.0) > monotonic()
+        expiry = self._expiries.get(hash(key_range[1]))
+        return expiry is not None and expiry > monotonic()
 
     def add(self, key_range: KeyRange) -> None:
         """Record a range for ``LONG_RANGE_SECONDS``."""
@@ -220,5 +222,10 @@ def _encode_revision(revision: int) -> bytes:
 
 def _encode_operation(tag: int, response: bytes) -> bytes:
     """Encode an element of ``TxnResponse.responses``."""
-    size = varint(len(response))
-    return b"\x1a%b%c%b%b" % (varint(1 + len(size) + len(response)), tag, size, response)
+    return _operation_prefix(tag, len(response)) + response
+
+
+@lru_cache(maxsize=4096)
+def _operation_prefix(tag: int, response_bytes: int) -> bytes:
+    size = varint(response_bytes)
+    return b"\x1a%b%c%b" % (varint(1 + len(size) + response_bytes), tag, size)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from functools import partial
-from itertools import repeat
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
@@ -103,8 +102,8 @@ def _convert_transaction(request: pb.TxnRequest, max_operations: int) -> Transac
     # A repeated field has no iterator of its own, and a slice is faster than the generic one.
     fields = (
         tuple(map(_convert_comparison, compare[:])),
-        tuple(map(_convert_operation, success[:], repeat(left))),
-        tuple(map(_convert_operation, failure[:], repeat(left))),
+        _convert_branch(success[:], left),
+        _convert_branch(failure[:], left),
         None,
     )
     transaction: Transaction = make_tuple(Transaction, fields)
@@ -124,42 +123,43 @@ def _convert_comparison(compare: pb.Compare) -> Comparison:
     return comparison
 
 
-def _convert_operation(request: pb.RequestOp, max_operations: int) -> Operation:
-    kind = request.WhichOneof("request")
-    if kind == "request_put":
-        return to_put_operation(request.request_put)
-    if kind == "request_range":
-        read = request.request_range
-        check_range(read)
-        operation: Range = make_tuple(Range, (read.key, read.range_end, max(0, read.revision)))
-        return operation
-    if kind == "request_delete_range":
-        return to_delete_operation(request.request_delete_range)
-    if kind == "request_txn":
-        return _convert_transaction(request.request_txn, max_operations)
-    raise server_error(Code.INVALID_ARGUMENT, "key not found")
+def _convert_branch(requests: list[pb.RequestOp], max_operations: int) -> tuple[Operation, ...]:
+    operations: list[Operation] = []
+    for request in requests:
+        kind = request.WhichOneof("request")
+        if kind == "request_put":
+            operations.append(to_put_operation(request.request_put))
+        elif kind == "request_range":
+            operations.append(_to_range_operation(request.request_range))
+        elif kind == "request_delete_range":
+            operations.append(to_delete_operation(request.request_delete_range))
+        elif kind == "request_txn":
+            operations.append(_convert_transaction(request.request_txn, max_operations))
+        else:
+            raise server_error(Code.INVALID_ARGUMENT, "key not found")
+    return tuple(operations)
+
+
+def _to_range_operation(request: pb.RangeRequest) -> Range:
+    check_range(request)
+    operation: Range = make_tuple(Range, (request.key, request.range_end, max(0, request.revision)))
+    return operation
 
 
 def to_put_operation(request: pb.PutRequest) -> Put:
     """Convert a put to an operation. Raises an EtcdError if it is invalid."""
-    check_put(request)
-    value = None if request.ignore_value else request.value
-    fields = request.key, value, lease_expiry(request.lease), request.ignore_lease
-    put: Put = make_tuple(Put, fields)
-    return put
-
-
-def check_put(request: pb.PutRequest) -> None:
-    """Raise an EtcdError if the request is invalid."""
-    key_bytes = len(request.key)
-    if not key_bytes:
+    key, ignore_value, ignore_lease = request.key, request.ignore_value, request.ignore_lease
+    if not key:
         raise server_error(Code.INVALID_ARGUMENT, "key is not provided")
-    if request.ignore_value and request.value:
+    if ignore_value and request.value:
         raise server_error(Code.INVALID_ARGUMENT, "value is provided")
-    if request.ignore_lease and request.lease:
+    if ignore_lease and request.lease:
         raise server_error(Code.INVALID_ARGUMENT, "lease is provided")
-    if key_bytes > MAX_KEY_BYTES:  # the HTTP API could not read, delete or import such a key
+    if len(key) > MAX_KEY_BYTES:  # the HTTP API could not read, delete or import such a key
         raise server_error(Code.INVALID_ARGUMENT, "request is too large")
+    value = None if ignore_value else request.value
+    put: Put = make_tuple(Put, (key, value, lease_expiry(request.lease), ignore_lease))
+    return put
 
 
 def iter_puts(request: pb.TxnRequest) -> Iterator[pb.PutRequest]:

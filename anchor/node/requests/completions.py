@@ -41,8 +41,9 @@ class PendingRequest:
     __slots__ = (
         "_completions",
         "_decided_at",
-        "_entry",
+        "_on_done",
         "deadline",
+        "request",
         "sent_at",
         "started_at",
     )
@@ -52,24 +53,20 @@ class PendingRequest:
         self.sent_at = 0.0
         self.deadline = now + request.timeout_seconds
         self._completions = completions
-        self._entry: tuple[Request, OnDone] | None = request, on_done
+        self.request: Request | None = request  # until there is an outcome
+        self._on_done: OnDone | None = on_done
 
     @property
     def is_decided(self) -> bool:
         """Whether there is an outcome."""
-        return self._entry is None
-
-    @property
-    def request(self) -> Request | None:
-        """The request, until there is an outcome."""
-        return None if self._entry is None else self._entry[0]
+        return self._on_done is None
 
     def resolve(self, outcome: object) -> None:
         """Queue the completion, unless there is one already, and drop the request's data."""
-        entry, self._entry = self._entry, None
-        if entry is not None:
+        if self._on_done is not None:
             self._decided_at = monotonic()
-            self._completions.add((entry[0], entry[1], self, outcome))
+            self._completions.add((self.request, self._on_done, self, outcome))
+            self.request = self._on_done = None
 
     def stages(self) -> WaitStages:
         """Split the time until the outcome was decided."""
@@ -121,9 +118,10 @@ class CompletionQueue:
         """Deliver without a break, so that the responses to one connection share a system call."""
         queue, delivered = self._queue, 0
         now = monotonic()
+        ends_at = now + MAX_ITERATION_SECONDS
         # A backlog gets as long as other work took, or requests could start faster than they end.
-        owed_seconds = min(now - (self._paused_at or now), MAX_BACKLOG_SECONDS)
-        ends_at = now + max(MAX_ITERATION_SECONDS, owed_seconds)
+        if self._paused_at:
+            ends_at = max(ends_at, now + min(now - self._paused_at, MAX_BACKLOG_SECONDS))
         try:
             while queue and delivered < self._max_per_iteration:
                 if len(queue) <= self._chunk_size:

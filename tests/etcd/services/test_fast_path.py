@@ -27,6 +27,9 @@ KEYS = {b"a": b"1", b"k" * 127: b"2", b"k" * 128: b"3", b"large": LARGE}
 class Call:
     """A ``UnaryCall`` that records how it ended."""
 
+    token: bytes | None = None
+    cert_user = host = history_message = ""
+
     def __init__(self) -> None:
         self.outcome: AsyncResult[bytes] = AsyncResult()
         self.retried = b""
@@ -34,9 +37,6 @@ class Call:
 
     def has_cancelled(self, **_: bool) -> bool:
         return self.is_cancelled
-
-    def origin(self) -> tuple[bytes | None, str, str, str]:
-        return None, "", "", ""
 
     def respond(self, response: bytes) -> None:
         self.outcome.set(response)

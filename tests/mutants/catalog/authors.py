@@ -22,8 +22,8 @@ AUTHORS = (
         "message-outlives-call",
         "a gRPC call without a message gets that of an earlier call on the same greenlet",
         "etcd/grpc/server.py",
-        "current_message.set(call.history_message)",
-        "current_message.set(call.history_message or current_message.get())",
+        "current_message.set(call.head.history_message)",
+        "current_message.set(call.head.history_message or current_message.get())",
         Tested(
             f"{_TESTS}::test_without_authentication_the_author_is_the_address",
             "all/plain",
