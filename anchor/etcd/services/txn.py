@@ -164,7 +164,7 @@ def to_put_operation(request: pb.PutRequest) -> Put:
 
 def iter_puts(request: pb.TxnRequest) -> Iterator[pb.PutRequest]:
     """Yield the puts of both branches, including those of nested transactions."""
-    for each in (*request.success, *request.failure):
+    for each in request.success[:] + request.failure[:]:
         if each.HasField("request_put"):
             yield each.request_put
         elif each.HasField("request_txn"):
@@ -182,7 +182,7 @@ def is_serializable(request: pb.TxnRequest) -> bool:
 
 def iter_ranges(request: pb.TxnRequest) -> Iterator[pb.RangeRequest]:
     """Yield the ranges of both branches, including those of nested transactions."""
-    for each in (*request.success, *request.failure):
+    for each in request.success[:] + request.failure[:]:
         if each.HasField("request_range"):
             yield each.request_range
         elif each.HasField("request_txn"):
@@ -199,11 +199,12 @@ def to_delete_operation(request: pb.DeleteRangeRequest) -> DeleteRange:
 def writes_with_prev_kv(request: pb.TxnRequest) -> Iterator[pb.PutRequest | pb.DeleteRangeRequest]:
     """Yield the writes with ``prev_kv`` in both branches, including nested transactions."""
     for each in request.success[:] + request.failure[:]:
-        if each.request_put.prev_kv:
+        kind = each.WhichOneof("request")  # Reading an unset field would build an empty message.
+        if kind == "request_put" and each.request_put.prev_kv:
             yield each.request_put
-        elif each.request_delete_range.prev_kv:
+        elif kind == "request_delete_range" and each.request_delete_range.prev_kv:
             yield each.request_delete_range
-        elif each.HasField("request_txn"):
+        elif kind == "request_txn":
             yield from writes_with_prev_kv(each.request_txn)
 
 
