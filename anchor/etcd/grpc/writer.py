@@ -52,6 +52,25 @@ _FRAME_COST_BYTES = 256  # the CPU time of a frame, expressed in bytes
 class ResponseWriter:
     """The sending half of a connection."""
 
+    # Attribute access is slower in CPython once an object has 30 attributes outside of slots.
+    __slots__ = (
+        "_bytes_since_yield",
+        "_is_corked",
+        "_is_scheduled",
+        "_output",
+        "_ready_large",
+        "_ready_small",
+        "_sent_bytes",
+        "_streamed_bytes",
+        "_streaming_calls",
+        "blocked",
+        "client",
+        "http",
+        "is_closed",
+        "is_socket_full",
+        "resources",
+    )
+
     http: Http2Connection[Call, Request]
 
     def __init__(self, client: ClientSocket, resources: NodeResources) -> None:
