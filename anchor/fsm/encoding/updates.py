@@ -46,7 +46,8 @@ _KEY_OFFSET = 6
 _STORE_TAG, _RANGE_TAG = 0x0A, 0x1A
 _SESSION_HEAD = bytes((0x2A, SESSION_ID_BYTES))
 _command_head = re.compile(rb"\x4a%b" % _LENGTH).match
-_head_in_batch = re.compile(rb"\x0a%b\x4a%b" % (_LENGTH, _LENGTH)).match
+# The last group is set if the transaction begins by comparing a mod revision for equality.
+_head_in_batch = re.compile(rb"\x0a%b\x4a%b(\x0a[\x01-\x7f]\x10\x02)?" % (_LENGTH, _LENGTH)).match
 _MOD_REVISION, _EQUAL = Target.MOD_REVISION, Relation.EQUAL
 _is_revision_field = re.compile(rb"(?:\x30%b)?" % _REVISION).fullmatch
 
@@ -165,11 +166,12 @@ def read_updates(batch: bytes, begin: int) -> tuple[list[Transaction | None], by
         found = _head_in_batch(batch, begin)
         if found is None:
             break
-        start = found.end()
-        end = start + _length_of(found[2])
-        if end > len(batch) or found.end(1) + _length_of(found[1]) != end:
+        command_length, transaction_length, may_be_update = found.groups()
+        start = found.end(2)
+        end = start + _length_of(transaction_length)
+        if end > len(batch) or found.end(1) + _length_of(command_length) != end:
             break
-        update = _decode_update(batch, begin, start, end)
+        update = _decode_update(batch, begin, start, end) if may_be_update else None
         if update is None:
             left.append(batch[begin:end])
         updates.append(update)

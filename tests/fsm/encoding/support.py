@@ -15,9 +15,9 @@ def read(encoded: bytes) -> tuple[int, int, int, list[AnyCommand]]:
 
 
 def decode_and_check(encoded: bytes) -> tuple[object, ...]:
-    """Return the result or error text of decoding a batch, and of checking it."""
+    """Return the result or error text of checking a batch and then decoding it, like a leader."""
     outcomes: list[object] = []
-    for function in (read, check_batch):
+    for function in (check_batch, read):
         try:
             outcomes.append(function(encoded))
         except MalformedPayloadError as error:
