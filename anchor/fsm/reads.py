@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, TypeAlias
 from anchor.fsm.bodies import with_value
 from anchor.fsm.encoding import records
 from anchor.fsm.mvcc.key_counts import END_OF_KEYS
+from anchor.fsm.mvcc.reader import mod_revision_of
 from anchor.fsm.mvcc.records import CHANGE_KEY, CHANGE_REVISION
 from anchor.fsm.mvcc.revocations import LiveKeys, PurgeNeededError, SkipLimit, without_revoked
 from anchor.fsm.store import ITEM_KEY, ITEM_RECORD
@@ -76,13 +77,16 @@ class KeyReader:
     def record_as_of(self, key: bytes, revision: int) -> bytes | None:
         """Like ``get_as_of``, but return the raw record."""
         stored_key = b"k" + key
-        if revision >= self.recent.since:
-            # Undo the key's changes since that revision, if there are any.
-            if changes := self.recent.within(revision, stored_key, stored_key + b"\0"):
-                _, _, _, previous = changes[-1]
-                return with_value(stored_key, previous, self._store.get)
-            return self._live.get(stored_key)
-        return self._history.get(stored_key, revision)
+        if revision < self.recent.since:
+            return self._history.get(stored_key, revision)
+        record = (self._live if self.revocations else self._store).get(stored_key)
+        if record is not None and mod_revision_of(record) <= revision:
+            return record
+        # Undo the key's changes since that revision, if there are any.
+        if changes := self.recent.within(revision, stored_key, stored_key + b"\0"):
+            _, _, _, previous = changes[-1]
+            return with_value(stored_key, previous, self._store.get)
+        return record
 
     def get_range(  # noqa: PLR0913 - a range and its limits
         self,
