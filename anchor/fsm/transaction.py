@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 from enum import IntEnum
+from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias, Union
 
 if TYPE_CHECKING:
@@ -272,7 +273,7 @@ def encode_counts(counts: list[int]) -> bytes:
     """Encode the per-operation results of a transaction."""
     if len(counts) == 1:
         return counts[0].to_bytes(8, "big")
-    return struct.pack(f">{len(counts)}Q", *counts)
+    return _counts_format(len(counts)).pack(*counts)
 
 
 def decode_counts(encoded: bytes) -> tuple[int, ...]:
@@ -281,4 +282,9 @@ def decode_counts(encoded: bytes) -> tuple[int, ...]:
     A nested transaction has 1 if its comparisons held and otherwise 0, followed by the results of
     its operations.
     """
-    return struct.unpack(f">{len(encoded) // 8}Q", encoded)
+    return _counts_format(len(encoded) // 8).unpack(encoded)
+
+
+@lru_cache(maxsize=MAX_OPERATIONS)
+def _counts_format(count: int) -> struct.Struct:
+    return struct.Struct(f">{count}Q")

@@ -103,8 +103,7 @@ def encode_command(command: Command) -> bytes:
 
 def decode_write_options(options: bytes) -> WriteOptions:
     """Decode the part of an encoded write that follows its key and value."""
-    message = _Command.FromString(options)
-    return *_conditions(message), decode_lifetime(message)
+    return _options_of(_Command.FromString(options))
 
 
 def encode_write_options(
@@ -161,14 +160,17 @@ def stores_value(command: Command) -> bool:
 def command_from_message(command: _Command) -> Command:
     """Convert a protobuf message to a command. Raises MalformedPayloadError."""
     operation = command.WhichOneof("operation")
-    condition, dedup = _conditions(command)
-    lifetime = decode_lifetime(command)
+    condition, dedup, lifetime = _options_of(command)
+    write: Write
     if operation == "put":
-        return Write(command.put.key, command.put.value, condition, dedup, lifetime)
+        put = command.put
+        write = make_tuple(Write, (put.key, put.value, condition, dedup, lifetime))
+        return write
     if lifetime:
         raise MalformedPayloadError("only a put can have a TTL or a session")
     if operation == "delete":
-        return Write(command.delete.key, None, condition, dedup)
+        write = make_tuple(Write, (command.delete.key, None, condition, dedup, None))
+        return write
     if operation == "transaction" and condition is None:
         return decode_transaction(command.transaction, dedup)
     if condition or dedup:
@@ -198,15 +200,17 @@ _PLAIN_COMMANDS: dict[str | None, type[SessionCommand | Compact | BumpRevision]]
 _FIELD_NAMES: dict[type, str] = {kind: str(name) for name, kind in _PLAIN_COMMANDS.items()}
 
 
-def _conditions(command: _Command) -> tuple[Condition | None, Dedup | None]:
-    """Return a command's precondition and deduplication marker."""
+def _options_of(command: _Command) -> WriteOptions:
+    lifetime = decode_lifetime(command)
     condition: Condition | None = None
     if command.HasField("condition"):
         message = command.condition
-        condition = Condition(tuple(message.mod_indexes), message.absent, message.present)
+        condition = make_tuple(
+            Condition, (tuple(message.mod_indexes[:]), message.absent, message.present)
+        )
     in_session = command.in_session
     if not command.HasField("by_key"):
-        return condition, decode_session_sequence(in_session) if in_session else None
+        return condition, decode_session_sequence(in_session) if in_session else None, lifetime
     key = command.by_key
     by_key = IdempotencyKey(key.digest, key.fingerprint, key.other_digest)
     for digest in (by_key.digest, by_key.other_digest or by_key.digest):
@@ -214,7 +218,7 @@ def _conditions(command: _Command) -> tuple[Condition | None, Dedup | None]:
             raise MalformedPayloadError(
                 f"an idempotency key with a session, or with a digest of {len(digest)} bytes"
             )
-    return condition, by_key
+    return condition, by_key, lifetime
 
 
 # --------------------------------------------------------------------- transactions

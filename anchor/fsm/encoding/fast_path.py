@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 import struct
-from functools import partial
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.fsm.commands import MAX_TTL_MS, SESSION_ID_BYTES, make_tuple
@@ -33,6 +33,7 @@ _SHORT = 0x80  # a length below it takes one byte
 _MEDIUM = _SHORT**2  # a length below it takes two bytes
 _MAX_VARINT_BYTES = 10
 _ONE_BYTE = [bytes((number,)) for number in range(_SHORT)]
+_two_bytes = struct.Struct("BB").pack
 
 # A short write starts with six bytes: the tag and length of the command, of the operation and of
 # the key. They determine the layout of the rest, and most writes repeat an earlier layout. Each
@@ -81,9 +82,12 @@ def varint(number: int) -> bytes:
     if number < _SHORT:
         return _ONE_BYTE[number]
     if number < _MEDIUM:
-        return bytes((number & 0x7F | 0x80, number >> 7))
-    if number < _MEDIUM << 7:
-        return bytes((number & 0x7F | 0x80, number >> 7 & 0x7F | 0x80, number >> 14))
+        return _two_bytes(number & 0x7F | 0x80, number >> 7)
+    return _two_bytes(number & 0x7F | 0x80, number >> 7 & 0x7F | 0x80) + _upper_digits(number >> 14)
+
+
+@lru_cache(maxsize=4096)  # Those of revisions, indexes and times rarely change.
+def _upper_digits(number: int) -> bytes:
     encoded = bytearray()
     while number >= _SHORT:
         encoded.append(number & 0x7F | 0x80)
@@ -142,6 +146,7 @@ def wrap_put(fields: bytes) -> bytes:
     return _ONE_BYTE[PUT_TAG] + varint(len(fields)) + fields
 
 
+@lru_cache(maxsize=4096)
 def _value_in(field_bytes: int) -> tuple[int, bytes]:
     """Return the size of the value that fills such a field, or 0, and its tag and length."""
     # The length takes one to three bytes.

@@ -62,6 +62,7 @@ _HEADER_BYTES = {
     FORMAT_WITH_TTL: HEADER_WITH_REVISIONS_BYTES + _TTL.size,
     FORMAT_WITH_SESSION: HEADER_WITH_REVISIONS_BYTES + SESSION_ID_BYTES,
 }
+_SESSION_ID = slice(HEADER_WITH_REVISIONS_BYTES, _HEADER_BYTES[FORMAT_WITH_SESSION])
 MAX_HEADER_BYTES = max(_HEADER_BYTES.values())
 _PERMANENT_MARK, _TTL_MARK, _SESSION_MARK = (
     bytes((number,)) for number in (FORMAT_WITH_REVISIONS, FORMAT_WITH_TTL, FORMAT_WITH_SESSION)
@@ -174,13 +175,14 @@ class Origin(NamedTuple):
 def unpack_header(record: bytes) -> Header:
     """Decode the header of a value record. Raises MalformedStateError."""
     try:
-        if record[0] == FORMAT_WITH_REVISIONS:
+        record_format = record[0]
+        if record_format == FORMAT_WITH_REVISIONS:
             return _unpack_revisions(record)
-        record_format, create_index, mod_index, version = _VALUE_HEADER.unpack_from(record)
+        if record_format == FORMAT:
+            _, create_index, mod_index, version = _VALUE_HEADER.unpack_from(record)
+            return create_index, mod_index, version, create_index, mod_index
     except (struct.error, IndexError):
         raise MalformedStateError(f"a value record is truncated at {len(record)} bytes") from None
-    if record_format == FORMAT:
-        return create_index, mod_index, version, create_index, mod_index
     if record_format not in _HEADER_BYTES or len(record) < _HEADER_BYTES[record_format]:
         raise MalformedStateError(f"a value record of format {record_format} is invalid or unknown")
     return _unpack_revisions(record)
@@ -214,15 +216,14 @@ def expires(record: bytes) -> bool:
 def expiry_of(record: bytes) -> Expiry:
     """Return the expiry of a record that has a TTL or a session."""
     if record[0] & ~EXPIRED_FLAG == FORMAT_WITH_TTL:
-        return Expiry(*_TTL.unpack_from(record, HEADER_WITH_REVISIONS_BYTES))
-    end = HEADER_WITH_REVISIONS_BYTES + SESSION_ID_BYTES
-    return tuple.__new__(Expiry, (0, 0, 0, record[HEADER_WITH_REVISIONS_BYTES:end]))
+        ttl_ms, since_ms, due_ms = _TTL.unpack_from(record, HEADER_WITH_REVISIONS_BYTES)
+        return tuple.__new__(Expiry, (ttl_ms, since_ms, due_ms, b""))
+    return tuple.__new__(Expiry, (0, 0, 0, record[_SESSION_ID]))
 
 
 def session_of(record: bytes) -> bytes:
     """Return the ID of the session that a live key is attached to, or ``b""``."""
-    end = HEADER_WITH_REVISIONS_BYTES + SESSION_ID_BYTES
-    return record[HEADER_WITH_REVISIONS_BYTES:end] if record[0] == FORMAT_WITH_SESSION else b""
+    return record[_SESSION_ID] if record[0] == FORMAT_WITH_SESSION else b""
 
 
 def with_expiry(record: bytes, expiry: Expiry) -> bytes:
