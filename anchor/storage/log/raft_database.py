@@ -13,6 +13,7 @@ import platform
 import struct
 import sys
 import zlib
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from rocksdict import ReadOptions, WriteBatch
@@ -205,14 +206,15 @@ class RaftDatabase:
         """The file descriptor that becomes readable when a background sync has finished."""
         return None if self._kernel is None else self._kernel.event_file
 
-    def end_sync(self) -> None:
-        """Collect the result of a finished background sync. Non-blocking."""
+    def end_sync(self) -> WriteCounts:
+        """Collect a finished background sync, and return the counts it covered. Non-blocking."""
         assert self._kernel is not None  # noqa: S101 - ``begin_sync`` succeeded
         try:
             self._kernel.end()
         except OSError as error:
             raise self._sync_error(error) from None
         self._durable, self._synced_counts = self._syncing
+        return self._synced_counts
 
     def receipts_in(self, write_ahead_log: Path) -> Iterator[WriteCounts]:
         """Yield the counts that this database's receipts in the file state as synced. Blocking."""
@@ -377,40 +379,43 @@ class KernelSync:
     def __init__(self) -> None:
         if sys.platform != "linux" or platform.machine() not in _SYSCALLS:
             raise OSError("AIO is not supported on this platform")
-        setup, self._destroy, get, submit = _SYSCALLS[platform.machine()]
+        setup, destroy, get, submit = _SYSCALLS[platform.machine()]
         # PyDLL keeps the GIL: these calls take 1 µs, and reacquiring it may take much longer.
-        self._call = ctypes.PyDLL(None, use_errno=True).syscall
-        self._call.restype = ctypes.c_long
-        self._context = ctypes.c_ulong(0)
-        self._syscall(setup, ctypes.c_long(1), ctypes.byref(self._context))
+        syscall = ctypes.PyDLL(None, use_errno=True).syscall
+        syscall.restype = ctypes.c_long
+        context, one = ctypes.c_ulong(0), ctypes.c_long.from_param(1)
+        _check_result(syscall(setup, one, ctypes.byref(context)))
         self.event_file = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         self._request = _Request(opcode=_FDSYNC, flags=_WITH_EVENT, event_file=self.event_file)
         self._requests = ctypes.pointer(self._request)
         self._event = _Event()
-        # The system call arguments are the same for every sync.
-        one = ctypes.c_long(1)
-        self._submit_arguments = submit, self._context, one, ctypes.byref(self._requests)
-        self._getevents_arguments = (get, self._context, one, one, ctypes.byref(self._event), None)
+        # The arguments are the same for every sync, so ctypes converts them only once.
+        handle = ctypes.c_ulong.from_param(context.value)
+        self._submit = partial(syscall, submit, handle, one, ctypes.byref(self._requests))
+        self._get_event = partial(syscall, get, handle, one, one, ctypes.byref(self._event), None)
+        self._destroy = partial(syscall, destroy, handle)
 
     def begin(self, file: int) -> None:
         """Start syncing the file. ``event_file`` becomes readable when the sync has finished."""
         self._request.file = file
-        self._syscall(*self._submit_arguments)
+        _check_result(self._submit())
 
     def end(self) -> None:
         """Collect the result of the finished sync. Raises OSError if it failed."""
         os.eventfd_read(self.event_file)
-        self._syscall(*self._getevents_arguments)
+        _check_result(self._get_event())
         if self._event.result < 0:
             number = -self._event.result
             raise OSError(number, os.strerror(number))
 
     def close(self) -> None:
         """Wait for any running sync and release the AIO context."""
-        self._syscall(self._destroy, self._context)
+        _check_result(self._destroy())
         os.close(self.event_file)
 
-    def _syscall(self, *arguments: object) -> None:
-        if self._call(*arguments) < 0:
-            number = ctypes.get_errno()
-            raise OSError(number, os.strerror(number))
+
+def _check_result(result: int) -> None:
+    """Raise OSError if this result of a system call means that it failed."""
+    if result < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))

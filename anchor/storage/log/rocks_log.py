@@ -43,7 +43,6 @@ class RocksLog:
         self.before_write: Callable[[], None] = lambda: None  # called often, so at most a few µs
         # Called with each configuration entry before it is written; it may append stable records.
         self.before_configuration: Callable[[Entry], None] = lambda _entry: None
-        self._syncing = mark.counts
         self.sizes = LogSizes()
         self._rocks_sizes = rocks.sizes_on(database.path.parent)
         try:
@@ -144,11 +143,11 @@ class RocksLog:
                 self.before_configuration(entry)
                 changes.put(_configuration_key(entry.index), b"")
                 configuration_indexes = [*configuration_indexes, entry.index]
+        if records:
+            for key, record in records.items():
+                changes.put(key, record)
         if hard_state is not None:
             changes.put(stable.HARD_STATE, stable.encode_hard_state(hard_state))
-        for key, record in (records or {}).items():
-            changes.put(key, record)
-        if hard_state is not None:
             point("vote.before")
         self._write(changes)
         if entries:
@@ -172,12 +171,8 @@ class RocksLog:
         If this returns True, call ``end_sync`` once ``synced_event`` is readable; otherwise call
         ``sync``.
         """
-        counts = self._database.counts
         point("background.before")
-        if not self._database.begin_sync():
-            return False
-        self._syncing = counts
-        return True
+        return self._database.begin_sync()
 
     @property
     def synced_event(self) -> int | None:
@@ -189,9 +184,9 @@ class RocksLog:
 
         Errors are fatal. Non-blocking.
         """
-        self._database.end_sync()
+        synced = self._database.end_sync()
         point("background.after")
-        self._mark.record(self._syncing)
+        self._mark.record(synced)
 
     def backlog(self) -> float:
         """Return :func:`rocks.log_backlog`. Raises the error of a failed flush. Non-blocking."""
