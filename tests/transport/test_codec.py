@@ -13,6 +13,7 @@ from anchor.raft.entry import Entry, EntryKind
 from anchor.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
+    FreeSpace,
     RequestVote,
     RequestVoteResponse,
     TimeoutNow,
@@ -61,6 +62,22 @@ def test_append_round_trips(message: AppendEntries) -> None:
     assert header == HEADER
 
 
+def test_stream_encoders_keep_nothing_of_the_previous_message() -> None:
+    requests, responses = codec.AppendEncoder(HEADER), codec.AppendResponseEncoder(HEADER)
+    entries = (Entry(5, 3, EntryKind.COMMAND, b"x"),)
+    for request in (
+        AppendEntries(3, "a", "b", 4, 2, entries, 5, 6, 7),
+        AppendEntries(1, "a", "b", 0, 0, (), 0, 0, 0),
+    ):
+        assert codec.decode_append(b"".join(requests.encode(request))) == (HEADER, request)
+    for response in (
+        AppendEntriesResponse(3, "a", "b", True, 1, 2, 3, 4, 5, 6, FreeSpace.VOTES_ONLY, True),
+        AppendEntriesResponse(2, "a", "b", True, 6, 5, 4, 3, 2, 1, FreeSpace.LOW, True),
+        AppendEntriesResponse(1, "a", "b", False, 0, 0, 0, 0, 0, 0),
+    ):
+        assert codec.decode_append_response(responses.encode(response)) == (HEADER, response)
+
+
 BOOLEAN = st.booleans()
 
 
@@ -71,7 +88,7 @@ BOOLEAN = st.booleans()
     )
 )
 def test_append_response_round_trips(message: AppendEntriesResponse) -> None:
-    wire = codec.encode_append_response(HEADER, message)
+    wire = codec.AppendResponseEncoder(HEADER).encode(message)
     assert codec.decode_append_response(wire) == (HEADER, message)
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 import tracemalloc
 from random import Random
 from typing import TYPE_CHECKING
@@ -13,7 +12,7 @@ from anchor.raft.entry import Entry, EntryKind
 from anchor.raft.messages import AppendEntries
 from anchor.transport import codec, forward_pb2
 from anchor.transport.codec import Malformed, large_fields
-from anchor.transport.rpc.backlog import Backlog, NativeSocket
+from anchor.transport.rpc.backlog import Backlog
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -60,7 +59,7 @@ def test_a_proposal_is_encoded_as_the_library_does(version: int, *, renewals: bo
 
 
 def test_an_append_is_encoded_without_a_copy_and_decoded_with_one() -> None:
-    assert any(part is PAYLOADS[1] for part in codec.encode_append_parts(HEADER, APPEND))
+    assert any(part is PAYLOADS[1] for part in codec.AppendEncoder(HEADER).encode(APPEND))
     tracemalloc.start()
     try:
         _, decoded = codec.decode_append(DECODERS["append"][1])
@@ -75,11 +74,9 @@ def test_a_backlog_arrives_whole_and_in_order() -> None:
     random, backlog, received = Random(1), Backlog(), bytearray()
     parts = [random.randbytes(random.choice((0, 9, 9, 3000, 20_000))) for _ in range(1500)]
     backlog.extend(parts)
-    ours, theirs = socket.socketpair()
-    with NativeSocket(fileno=ours.detach()) as sender, theirs:
-        sender.settimeout(0)
-        while len(received) < sum(map(len, parts)):
-            backlog.send_to(sender)
-            received += theirs.recv(100_000)
+    while backlog:
+        sent = b"".join(backlog.parts)[: random.randrange(300_000)]
+        backlog.remove(len(sent))
+        received += sent
     assert received == b"".join(parts)
-    assert not backlog
+    assert not backlog.parts

@@ -11,14 +11,14 @@ term.
 
 from anchor.transport.codec.header import PROTOCOL_VERSION, Header, Malformed, header
 from anchor.transport.codec.messages import (
+    AppendEncoder,
+    AppendResponseEncoder,
     decode_append,
     decode_append_response,
     decode_timeout_now,
     decode_vote,
     decode_vote_response,
     encode_append,
-    encode_append_parts,
-    encode_append_response,
     encode_timeout_now,
     encode_vote,
     encode_vote_response,

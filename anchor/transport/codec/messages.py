@@ -96,28 +96,34 @@ def decode_timeout_now(wire: bytes) -> tuple[Header, TimeoutNow]:
     return request.header, TimeoutNow(request.term, request.header.sender, request.header.recipient)
 
 
+class AppendEncoder:
+    """Encodes the AppendEntries of one stream.
+
+    It reuses one protobuf message, because building that and its header would double the cost.
+    """
+
+    def __init__(self, header: Header) -> None:
+        self._request = raft_pb2.AppendEntriesRequest(header=header)
+
+    def encode(self, message: AppendEntries) -> list[bytes]:
+        """Return the message as consecutive parts, without copying the payloads."""
+        request = self._request
+        request.term = message.term
+        request.prev_log_index = message.prev_log_index
+        request.prev_log_term = message.prev_log_term
+        request.commit_index = message.commit_index
+        request.read_round = message.read_round
+        request.session = message.epoch
+        parts = [request.SerializeToString()]
+        for entry in message.entries:  # The library would copy each payload three more times.
+            head, payload = entry.encode_header(), entry.payload
+            parts += _ENTRIES_TAG + varint(len(head) + len(payload)) + head, payload
+        return parts
+
+
 def encode_append(header: Header, message: AppendEntries) -> bytes:
-    """Encode an AppendEntries."""
-    return b"".join(encode_append_parts(header, message))
-
-
-def encode_append_parts(header: Header, message: AppendEntries) -> list[bytes]:
-    """Encode an AppendEntries as consecutive parts, without copying the payloads."""
-    parts = [
-        raft_pb2.AppendEntriesRequest(
-            header=header,
-            term=message.term,
-            prev_log_index=message.prev_log_index,
-            prev_log_term=message.prev_log_term,
-            commit_index=message.commit_index,
-            read_round=message.read_round,
-            session=message.epoch,
-        ).SerializeToString()
-    ]
-    for entry in message.entries:  # The protobuf library would copy each payload three more times.
-        head, payload = entry.encode_header(), entry.payload
-        parts += _ENTRIES_TAG + varint(len(head) + len(payload)) + head, payload
-    return parts
+    """Encode a single AppendEntries."""
+    return b"".join(AppendEncoder(header).encode(message))
 
 
 def decode_append(wire: bytes) -> tuple[Header, AppendEntries]:
@@ -169,22 +175,26 @@ def _decode_entries(
     return tuple(entries)
 
 
-def encode_append_response(header: Header, message: AppendEntriesResponse) -> bytes:
-    """Encode an AppendEntriesResponse."""
-    return raft_pb2.AppendEntriesResponse(
-        header=header,
-        term=message.term,
-        success=message.success,
-        match_index=message.match_index,
-        rejected_index=message.rejected_index,
-        conflict_index=message.conflict_index,
-        conflict_term=message.conflict_term,
-        read_round=message.read_round,
-        session=message.epoch,
-        no_room=message.free_space <= FreeSpace.VOTES_ONLY,
-        little_room=message.free_space is FreeSpace.LOW,
-        eager=message.eager,
-    ).SerializeToString()
+class AppendResponseEncoder:
+    """Encodes the responses of one stream, in the same way as :class:`AppendEncoder`."""
+
+    def __init__(self, header: Header) -> None:
+        self._response = raft_pb2.AppendEntriesResponse(header=header)
+
+    def encode(self, message: AppendEntriesResponse) -> bytes:
+        response = self._response
+        response.term = message.term
+        response.success = message.success
+        response.match_index = message.match_index
+        response.rejected_index = message.rejected_index
+        response.conflict_index = message.conflict_index
+        response.conflict_term = message.conflict_term
+        response.read_round = message.read_round
+        response.session = message.epoch
+        response.no_room = message.free_space <= FreeSpace.VOTES_ONLY
+        response.little_room = message.free_space is FreeSpace.LOW
+        response.eager = message.eager
+        return response.SerializeToString()
 
 
 def _low_disk_level(response: raft_pb2.AppendEntriesResponse) -> FreeSpace:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from functools import partial
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 import gevent
@@ -65,8 +66,10 @@ class InboundStream(Generic[R]):
         self._ended = False
         self._authenticated_header: codec.Header | None = None
         self._generation = -1
-        self._header = codec.Header()  # for responses; set once the sender is authenticated
-        OutboxSender(call, self.outbox, self._encode, self._finish)  # registers with both
+        # The encoder gets the real header once the sender is authenticated.
+        self._responses: OutboxSender[R] = OutboxSender(
+            call, self.outbox, self._encoder_for(codec.Header()), self._finish
+        )
         call.on_cancelled = self.end
 
     def start(self) -> None:
@@ -80,12 +83,12 @@ class InboundStream(Generic[R]):
 
     def _on_request(self, wire: bytes | None) -> None:
         if self._ended:
+            self._call.pause_receiving()
             return
         if wire is None:
             self.outbox.close()  # queued responses are still sent
             self._notify_ended()
             return
-        self._call.receive(self._on_request)
         try:
             self._on_message(wire)
         except (Malformed, InvalidMessage) as error:
@@ -113,7 +116,8 @@ class InboundStream(Generic[R]):
         self.sender = header.sender
         self._authenticated_header = header
         self._generation = self._authenticator.generation
-        self._header = self._authenticator.header_to(self.sender, header.sender_incarnation)
+        response_header = self._authenticator.header_to(self.sender, header.sender_incarnation)
+        self._responses.encode = self._encoder_for(response_header)
         return is_first
 
     def end(self, rejection: Rejection | None = None) -> None:
@@ -135,7 +139,7 @@ class InboundStream(Generic[R]):
         else:
             self._call.finish(self.rejection.status, self.rejection.detail)
 
-    def _encode(self, response: R) -> bytes:
+    def _encoder_for(self, header: codec.Header) -> Callable[[R], bytes]:
         raise NotImplementedError
 
 
@@ -144,8 +148,8 @@ class InboundAppends(InboundStream[AppendEntriesResponse]):
 
     is_from_leader = True
 
-    def _encode(self, response: AppendEntriesResponse) -> bytes:
-        return codec.encode_append_response(self._header, response)
+    def _encoder_for(self, header: codec.Header) -> Callable[[AppendEntriesResponse], bytes]:
+        return codec.AppendResponseEncoder(header).encode
 
 
 class InboundForward(InboundStream[ForwardResponse]):
@@ -155,8 +159,8 @@ class InboundForward(InboundStream[ForwardResponse]):
         """Send or queue a response, unless the stream has ended."""
         self.outbox.send_or_put(response, 64)
 
-    def _encode(self, response: ForwardResponse) -> bytes:
-        return codec.encode_forward_response(self._header, response)
+    def _encoder_for(self, header: codec.Header) -> Callable[[ForwardResponse], bytes]:
+        return partial(codec.encode_forward_response, header)
 
 
 class _PendingVote:

@@ -24,7 +24,6 @@ from __future__ import annotations
 import logging
 import time
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.http2.grpc_framing import CallFailed, Status
@@ -156,7 +155,7 @@ class Peer:
         self._validated_header = self._last_response = None
         self._supports_heartbeat_rpc = True
         try:
-            encode = partial(codec.encode_append_parts, self.link.header())
+            encode = codec.AppendEncoder(self.link.header()).encode
             channel = self.link.channel(TrafficClass.LOG)
             self._stream = channels.Stream(
                 channel, channels.APPEND_ENTRIES, outbox, encode, self._on_response

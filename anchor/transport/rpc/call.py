@@ -20,7 +20,7 @@ from anchor.http2.connection import Stream
 from anchor.http2.grpc_framing import PREFIX_BYTES, CallFailed, MessageAssembler, Status, prefix_for
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
 
     from anchor.http2.connection import Http2Connection
     from anchor.http2.headers import Headers
@@ -40,6 +40,7 @@ class CallConnection(Protocol):
     is_open: bool
     write: Callable[[bytes | memoryview], None]
 
+    def send(self, parts: Sequence[bytes | memoryview], size_bytes: int) -> None: ...
     def flush(self) -> None: ...
     def replenish(self, size: int) -> None: ...
 
@@ -85,18 +86,18 @@ class Call(Stream):
         """Send a message, whole or as its parts. What exceeds the send window is sent later."""
         if self.is_closed or self._final_headers is not None:
             return
-        parts = message if isinstance(message, list) else [message]
-        message_bytes = sum(map(len, parts))
+        if isinstance(message, list):
+            parts, message_bytes = message, sum(map(len, message))
+        else:
+            parts, message_bytes = [message], len(message)
         size, connection = PREFIX_BYTES + message_bytes, self._connection
         if (
             connection is not None
             and not self._unsent
             and connection.http.reserve_frame(self, size)
         ):
-            connection.write(frames.data_header(self.stream_id, size) + prefix_for(message_bytes))
-            for part in parts:
-                connection.write(part)
-            connection.flush()
+            head = frames.data_header(self.stream_id, size) + prefix_for(message_bytes)
+            connection.send([head, *parts], len(head) + message_bytes)
             return
         self._unsent += map(memoryview, (prefix_for(message_bytes), *parts))
         self._send_buffered()
@@ -156,28 +157,37 @@ class Call(Stream):
     # --- Receiving ---
 
     def receive(self, on_message: Callable[[bytes | None], None]) -> None:
-        """Request the next message. ``on_message`` gets it, or None at the end of the stream."""
+        """Pass each message to ``on_message``, and then None at the end of the stream."""
         self._consumer = on_message
         if self._received:
             self._deliver()
 
+    def pause_receiving(self) -> None:
+        """Queue the messages until the next ``receive``. They keep the window from opening."""
+        self._consumer = None
+
     def messages(self) -> Iterator[bytes]:
         """Yield the messages, blocking the calling greenlet for each."""
-        while True:
-            result: AsyncResult[bytes | None] = AsyncResult()
-            self.receive(result.set)
-            message = result.get()
-            if message is None:
-                return
+        while (message := self._next_message()) is not None:
             yield message
+
+    def _next_message(self) -> bytes | None:
+        result: AsyncResult[bytes | None] = AsyncResult()
+
+        def on_message(message: bytes | None) -> None:
+            self.pause_receiving()
+            result.set(message)
+
+        self.receive(on_message)
+        return result.get()
 
     def on_data(self, data: bytes | memoryview, window_bytes: int) -> None:
         """Handle received data. ``window_bytes`` is its flow-control size, including padding."""
         self._consumed_bytes += window_bytes
         try:
-            messages = self._assembler.feed(data)
-            self.has_received = self.has_received or bool(messages)
-            self._received.extend(messages)
+            if messages := self._assembler.feed(data):
+                self.has_received = True
+                self._received.extend(messages)
         except CallFailed as failure:
             self._reject(failure)
         if self.remote_ended:
@@ -195,14 +205,16 @@ class Call(Stream):
         self._deliver()
 
     def _deliver(self) -> None:
-        """Deliver messages while the consumer requests them. Re-entrant calls do nothing."""
+        """Deliver messages while there is a consumer. Re-entrant calls do nothing."""
         if self._delivering:
             return
         self._delivering = True
         try:
             while self._received and self._consumer is not None:
-                consumer, self._consumer = self._consumer, None
-                consumer(self._received.popleft())
+                consumer, message = self._consumer, self._received.popleft()
+                if message is None:
+                    self._consumer = None  # It refers to this call, which would be a cycle.
+                consumer(message)
         except (Exception, gevent.Timeout):
             _LOGGER.exception("failed to handle a message")
         finally:
@@ -319,7 +331,7 @@ class OutboxSender(Generic[T]):
     ) -> None:
         self._call = call
         self._outbox = outbox
-        self._encode = encode
+        self.encode = encode
         self._finish = finish
         self._finished = False
         outbox.listener = call.on_writable = self.drain
@@ -330,7 +342,7 @@ class OutboxSender(Generic[T]):
         call = self._call
         if not call.is_writable:
             return False
-        call.send(self._encode(item))
+        call.send(self.encode(item))
         return True
 
     def drain(self) -> None:
@@ -340,7 +352,7 @@ class OutboxSender(Generic[T]):
             item = outbox.pop()
             if item is None:
                 break
-            call.send(self._encode(item))
+            call.send(self.encode(item))
         if outbox.closed and not outbox and not self._finished:
             self._finished = True
             self._finish()

@@ -197,7 +197,6 @@ class ClientCall(Call):
         if message is None:
             self._finish()
         elif not self.is_closed:  # the handler of an earlier message may have cancelled the call
-            self.receive(self._on_received)
             self._on_message(message)
 
     def on_headers(self, headers: Headers) -> None:

@@ -14,17 +14,19 @@ import sys
 import termios
 from contextlib import suppress
 from fcntl import ioctl
+from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple, cast
 
 import gevent
 from gevent import get_hub
+from gevent.monkey import get_original
 
 from anchor.http2 import frames
 from anchor.http2.connection import Http2Connection, Limits
 from anchor.http2.frames import INADEQUATE_SECURITY, NO_ERROR, ProtocolError
 from anchor.http2.grpc_framing import STOPPING, TIMED_OUT, CallFailed, Status
 from anchor.system.listening import enable_keepalive
-from anchor.transport.rpc.backlog import Backlog, NativeSocket
+from anchor.transport.rpc.backlog import Backlog
 from anchor.transport.rpc.call import INITIAL_WINDOW_BYTES
 
 if TYPE_CHECKING:
@@ -34,6 +36,7 @@ if TYPE_CHECKING:
     from anchor.security.tls import TlsHandshake
     from anchor.transport.rpc.call import Call
 
+NativeSocket: type[socket.socket] = get_original("socket", "socket")
 LIMITS = Limits(
     max_streams=64,
     stream_window=INITIAL_WINDOW_BYTES,
@@ -46,6 +49,7 @@ _READ, _WRITE = 1, 2  # libev's events
 # A read is processed without a pause, so only large messages raise its size.
 _RECEIVE_BYTES, _LARGE_RECEIVE_BYTES = 64 << 10, 256 << 10
 _MAX_JOINED_BYTES = 32 << 10  # copying this much output is cheaper than sending it in parts
+_MAX_PARTS_PER_CALL = 256  # below every system's IOV_MAX
 _PAUSE_READING_BYTES = 1 << 20  # the server stops reading from a client with this much backlog
 _MAX_BACKLOG_BYTES = 64 << 20
 _CONGESTED_BYTES = 16 << 10  # with this much unacknowledged, the connection counts as congested
@@ -159,40 +163,48 @@ class RpcConnection:
     # --- Sending ---
 
     def flush(self) -> None:
-        """Write the queued frames to the socket, and keep what it does not accept."""
-        if not self._output or not self.is_open:
+        """Send the frames that were passed to ``write``."""
+        if self._output:
+            self.send((), 0)
+
+    def send(self, parts: Sequence[bytes | memoryview], size_bytes: int) -> None:
+        """Send the frames that were passed to ``write``, and then parts of this total size.
+
+        What the socket does not accept becomes the backlog.
+        """
+        if not self.is_open:
             return
-        output, backlog = self._output, self.backlog
-        is_joined = self._has_tls or sum(map(len, output)) <= _MAX_JOINED_BYTES
-        parts = [b"".join(output)] if is_joined else output.copy()
-        output.clear()
-        if backlog.size_bytes:
-            backlog.extend(parts)
-            if backlog.size_bytes > _MAX_BACKLOG_BYTES:
+        if self._output:
+            parts = [*self._output, *parts]
+            size_bytes += sum(map(len, self._output))
+            self._output.clear()
+        if size_bytes <= _MAX_JOINED_BYTES or self._has_tls:
+            parts = [b"".join(parts)]
+        if self.backlog.size_bytes:
+            self.backlog.extend(parts)
+            if self.backlog.size_bytes > _MAX_BACKLOG_BYTES:
                 self.close(CallFailed(Status.UNAVAILABLE, "the peer does not read responses"))
             return
-        try:
-            sent = self._send_or_queue(parts)
-        except OSError as error:
-            self.close(_connection_error(error))
-            return
-        self._written_bytes += sent
-        TRAFFIC.sent_bytes += sent
-        if self.backlog.size_bytes:
+        sent = self._write_socket(parts)
+        if sent < size_bytes and self.is_open:
+            self.backlog.extend(parts)
+            self.backlog.remove(sent)
             self._backlog_writer = gevent.spawn(self._write_backlog)
 
-    def _send_or_queue(self, parts: Sequence[bytes | memoryview]) -> int:
-        """Send what the socket accepts and return its size. The rest becomes the backlog."""
-        if len(parts) > 1:
-            self.backlog.extend(parts)
-            return self.backlog.send_to(self._socket)
-        data = parts[0]
+    def _write_socket(self, parts: Sequence[bytes | memoryview]) -> int:
+        """Return how many of these bytes the socket accepted. An error closes the connection."""
         try:
-            sent = self._socket.send(data)
+            if len(parts) == 1 or self._has_tls:  # A TLS stream cannot gather buffers.
+                sent = self._socket.send(parts[0])
+            else:
+                sent = self._socket.sendmsg(islice(parts, _MAX_PARTS_PER_CALL))
         except BlockingIOError:
-            sent = 0
-        if sent < len(data):
-            self.backlog.extend((memoryview(data)[sent:],))
+            return 0
+        except OSError as error:
+            self.close(_connection_error(error))
+            return 0
+        self._written_bytes += sent
+        TRAFFIC.sent_bytes += sent
         return sent
 
     def _write_backlog(self) -> None:
@@ -202,9 +214,7 @@ class RpcConnection:
         try:
             while self.backlog.size_bytes and self.is_open:
                 hub.wait(writable)
-                sent = self.backlog.send_to(self._socket)
-                self._written_bytes += sent
-                TRAFFIC.sent_bytes += sent
+                self.backlog.remove(self._write_socket(self.backlog.parts))
         except OSError as error:
             self.close(_connection_error(error))
         finally:
@@ -282,7 +292,7 @@ class RpcConnection:
                 self._read_count += 1
                 TRAFFIC.received_bytes += len(data)
                 self._on_received(data)
-                if self._on_request is not None and self.backlog.size_bytes > _PAUSE_READING_BYTES:
+                if self.backlog.size_bytes > _PAUSE_READING_BYTES and self._on_request is not None:
                     assert self._backlog_writer is not None  # noqa: S101 - it sends the backlog
                     self._backlog_writer.join()
         except OSError as error:

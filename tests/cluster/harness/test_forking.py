@@ -37,7 +37,6 @@ NATIVE = {
     "anchor.node.log_sync.SimpleQueue",
     "anchor.storage.formats.RLock",
     "anchor.storage.state.database.RLock",
-    "anchor.transport.rpc.backlog.NativeSocket",
     "anchor.transport.rpc.connection.NativeSocket",
 }
 # Every node imports this module before it patches, and so has the native ones too.

@@ -47,7 +47,6 @@ FILES = SnapshotManifest(
 )
 NAMES: dict[type[Message], str] = {
     AppendEntries: "append",
-    AppendEntriesResponse: "append_response",
     RequestVote: "vote",
     RequestVoteResponse: "vote_response",
     TimeoutNow: "timeout_now",
@@ -94,6 +93,8 @@ def _encoded(header: codec.Header, message: Message) -> tuple[str, bytes]:
     if isinstance(message, InstallSnapshotResponse):
         response = codec.SnapshotResult(message, SnapshotPosition(2, 0))
         return "decode_snapshot_result", codec.encode_snapshot_result(header, response)
+    if isinstance(message, AppendEntriesResponse):
+        return "decode_append_response", codec.AppendResponseEncoder(header).encode(message)
     name = NAMES[type(message)]
     return f"decode_{name}", getattr(codec, f"encode_{name}")(header, message)
 
