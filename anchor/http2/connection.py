@@ -19,7 +19,8 @@ The owner of the socket creates an :class:`Http2Connection`, calls ``start``, an
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, Protocol, TypeVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, Protocol, TypeVar
 
 from anchor.http2 import frames
 from anchor.http2.frames import (
@@ -28,7 +29,6 @@ from anchor.http2.frames import (
     END_HEADERS,
     END_STREAM,
     FLOW_CONTROL_ERROR,
-    FRAME_HEADER,
     FRAME_SIZE_ERROR,
     HAS_PRIORITY,
     MAX_UINT31,
@@ -65,7 +65,8 @@ R = TypeVar("R")
 S_contra = TypeVar("S_contra", bound=Stream, contravariant=True)
 
 
-class Limits(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Limits:
     """What this endpoint initially allows its peer to send."""
 
     max_streams: int  # the handler enforces this one
@@ -256,16 +257,16 @@ class Http2Connection(Generic[S, R]):
             data = self._strip_preface(data)
         if self._unparsed:
             data = self._unparsed + data
-        offset, end, max_frame_bytes = 0, len(data), self._limits.max_frame_bytes
+        offset, end = 0, len(data)
         if self._open_frame is not None and data:
             offset = self._on_piece(data, 0, *self._open_frame)
             if should_pause is not None and should_pause():
                 self._unparsed = data[offset:]
                 return False
         while end - offset >= 9:
-            high, low, frame_type, flags, stream_id = FRAME_HEADER.unpack_from(data, offset)
+            high, low, frame_type, flags, stream_id = frames.parse_header(data, offset)
             start, size = offset + 9, high << 8 | low
-            if size > max_frame_bytes:
+            if size > self._limits.max_frame_bytes:
                 raise ProtocolError(FRAME_SIZE_ERROR, f"a frame of {size} bytes is too large")
             is_piece = (
                 size >= _MIN_PIECE_BYTES

@@ -25,6 +25,7 @@ DEFAULT_FRAME_BYTES = 16_384
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"  # §3.4
 MAX_UINT31 = 2**31 - 1  # the largest stream ID and the largest window
 FRAME_HEADER = struct.Struct(">HBBBL")  # a 3-byte length, the type, the flags and the stream ID
+parse_header = FRAME_HEADER.unpack_from
 _UINT32 = struct.Struct(">L")
 _SETTING = struct.Struct(">HL")
 

@@ -285,16 +285,7 @@ class RpcConnection:
                 self._on_received(self._early_data)
             while self.is_open:
                 hub.wait(readable)
-                try:
-                    data = self._socket.recv(self._receive_bytes)
-                except BlockingIOError:
-                    continue
-                self._read_count += 1
-                TRAFFIC.received_bytes += len(data)
-                self._on_received(data)
-                if self.backlog.size_bytes > _PAUSE_READING_BYTES and self._on_request is not None:
-                    assert self._backlog_writer is not None  # noqa: S101 - it sends the backlog
-                    self._backlog_writer.join()
+                self._read_socket()
         except OSError as error:
             self.close(_connection_error(error))
         finally:
@@ -307,6 +298,19 @@ class RpcConnection:
             assert self._failure is not None  # noqa: S101 - ``close`` sets it
             for call in list(self.http.streams.values()):
                 call.on_connection_lost(self._failure)
+
+    def _read_socket(self) -> None:
+        """Handle one read. A server then waits for a client that does not read its responses."""
+        try:
+            data = self._socket.recv(self._receive_bytes)
+        except BlockingIOError:
+            return
+        self._read_count += 1
+        TRAFFIC.received_bytes += len(data)
+        self._on_received(data)
+        if self.backlog.size_bytes > _PAUSE_READING_BYTES and self._on_request is not None:
+            assert self._backlog_writer is not None  # noqa: S101 - it sends the backlog
+            self._backlog_writer.join()
 
     def _on_received(self, data: bytes) -> None:
         if not data:
