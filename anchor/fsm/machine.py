@@ -388,12 +388,16 @@ class StateMachine(KeyReader):
 
     def _extend(self, staged: StagedEntries, entries: Sequence[AppliedEntry]) -> None:
         for entry in entries:
-            history = staged.history
-            if history.work_bytes > self.max_apply_bytes or (self.may_pause and history.is_large):
-                return
-            if self.may_pause and history.revoked_at:  # The next entry may have to await the purge.
+            if staged.entries and self._is_full(staged.history):
                 return
             staged.append(entry)
+
+    def _is_full(self, history: StagedHistory) -> bool:
+        """Return whether the next entry must wait for another call."""
+        if history.work_bytes > self.max_apply_bytes:
+            return True
+        # After a revocation, the next entry may have to await the purge.
+        return self.may_pause and (history.is_large or history.revoked_at > 0)
 
     def _new_staged(self) -> StagedEntries:
         grace, has_more = self._grace, self.has_more_to_expire

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.fsm import SessionSequence, StateMachine, Status, Write, session_id
+from anchor.fsm import SessionSequence, StateMachine, Status, Write, encode_batch, session_id
 from anchor.fsm.write_buffer import MAX_BYTES, WriteBuffer
 from anchor.raft import Entry, EntryKind
 from tests.fsm.driver import TOKEN, Driver
@@ -119,3 +119,16 @@ def test_a_configuration_is_stored_at_once() -> None:
     assert not store.records
     machine.apply([Entry(2, machine.applied_term, EntryKind.CONFIGURATION, b"members")])
     assert StateMachine(store).configuration == b"members"
+
+
+@pytest.mark.parametrize("entries_per_write", [1, 3, 100])
+def test_origins_that_are_evicted_or_return_between_writes_are_stored_correctly(
+    entries_per_write: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("anchor.fsm.apply.batch.MAX_ORIGINS", 2)
+    store = DictStore()
+    machine = StateMachine(store, entries_per_write)
+    for index, origin in enumerate([1, 2, 3, 4, 2], 1):
+        machine.apply([Entry(index, 1, EntryKind.COMMAND, encode_batch(origin, index, []))])
+    machine.flush()
+    assert [*map(StateMachine(store).last_number, [1, 2, 3, 4])] == [0, 5, 0, 4]

@@ -182,27 +182,30 @@ class StagedKv:
         ``found`` has their records by stored key; staged changes take precedence. The effect is
         that of a ``write`` for each key.
         """
-        changes = self.changes
-        previous = {key: changes.get(key) or record for key, record in found.items()}
-        # The history takes over the bodies of large records instead of copying them.
-        large = [key for key, record in previous.items() if is_large(key, record)]
-        previous.update({key: self.record(key) or previous[key] for key in large})
-        if expiring := {key: record for key, record in previous.items() if expires(record)}:
+        previous, expiring = {}, {}
+        for stored_key, found_record in found.items():
+            record = self.changes.get(stored_key) or found_record
+            if is_large(stored_key, record):  # The history takes over its body instead of a copy.
+                record = self.record(stored_key) or record
+            if expires(record):
+                expiring[stored_key] = record
+            previous[stored_key] = record
+            context.trace.append(record[:VALUE_HEADER_BYTES])
+        if expiring:
             self.expiry_index.remove_many(expiring)
-        context.trace.extend([record[:VALUE_HEADER_BYTES] for record in previous.values()])
         self._record_deletions(previous)
 
     def _record_deletions(self, previous: Mapping[bytes, bytes]) -> None:
         """Delete keys at the shared revision, and add their previous records to the history."""
         if not previous:
             return
-        for record in previous.values():
-            unpack_header(record)  # raises if the record is malformed
+        revision = self.revision = self._shared_revision
         self.has_deleted = True
-        self.changes.update(dict.fromkeys(previous))
-        if revision := self._shared_revision:
-            self.revision = revision
-            self.events += [(revision, key, None, record) for key, record in previous.items()]
+        for stored_key, record in previous.items():
+            unpack_header(record)  # raises if the record is malformed
+            self.changes[stored_key] = None
+            if revision:
+                self.events.append((revision, stored_key, None, record))
 
     def replace(  # noqa: C901, PLR0912, PLR0913, PLR0917 - calls would slow down every write
         self,
