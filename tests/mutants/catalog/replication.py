@@ -113,7 +113,7 @@ REPLICATION = (
         "raft/follower.py",
         "if message.term < core.term:\n            self._reject_append(message, 0, 0)",
         "if message.term < core.term - 1:\n            self._reject_append(message, 0, 0)",
-        Simulated(plans.PAUSED_LEADERS, "InvalidMessage in _check_against_committed"),
+        Simulated(plans.PAUSED_LEADERS, "InvalidMessage in _check_committed_term"),
     ),
     Mutant(
         "applied-before-durable",
