@@ -107,7 +107,7 @@ def sources_without(case: SpecialCase, directory: Path) -> Path:
 
 
 def rewrite_stored_keys(cluster: Cluster, seconds: float) -> None:
-    """Put the values of random loaded keys again, which invalidates their cached blocks."""
+    """Put the values of random loaded keys again, which makes them stale in the range cache."""
     began = time.monotonic()
     with closing(http.client.HTTPConnection(cluster.endpoints()[0], timeout=10)) as connection:
         for number in range(int(seconds * REWRITES_PER_SECOND)):

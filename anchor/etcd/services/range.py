@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, server_error
-from anchor.etcd.responses.key_values import encode_key_values, without_values
+from anchor.etcd.responses.key_values import encode_key_values, to_key_value, without_values
 from anchor.etcd.responses.large import Encoded, Records, collect, collect_encoded, with_records
 from anchor.etcd.responses.sorting import (
     descending_key,
@@ -19,7 +19,7 @@ from anchor.etcd.responses.sorting import (
     sorted_keys,
 )
 from anchor.fsm import key_range_of, prefix_end, reads
-from anchor.fsm.encoding.records import unpack_header
+from anchor.fsm.encoding.records import decode_value, unpack_header
 from anchor.fsm.reads import Scan, batches_of
 from anchor.node.reads.caches import Block
 from anchor.node.reads.snapshot import MAX_UNSCANNED_BYTES
@@ -313,7 +313,13 @@ def find_in_queue(request: pb.RangeRequest, source: RangeSource) -> tuple[list[b
 MIN_CACHED_KEYS = 16
 """A shorter range is cheap to read, and would only fragment the cache."""
 
-# Beyond these, a range needs a snapshot so that it can yield. A step takes one cached block.
+MAX_STALE_KEYS = 12
+"""A block with more stale keys is read again, because a lookup costs more than a step of a scan."""
+
+MAX_REFRESHED_KEYS, MAX_REFRESHED_BYTES = 256, 128 << 10
+"""A block that has outgrown these is read again, which splits it."""
+
+# Beyond these, a range needs a snapshot so that it can yield. A step takes one block or stale key.
 _MAX_BYTES_AT_ONCE, _MAX_STEPS_AT_ONCE, _STEPS_PER_READ = 5 << 18, 200, 10
 
 _AFTER_ALL_KEYS = b"\xff" * (MAX_KEY_BYTES + 1)
@@ -340,7 +346,12 @@ def encode_range(
         ):
             source.pin(key_range)
         wanted = limit and limit - count
-        if (block := cache.get(start, source.revision)) is not None:
+        block, stale_keys = cache.get(start, source.revision) or (None, [])
+        if block is not None and stale_keys:
+            block = _refresh(source, cache, key_range, block, stale_keys)
+            steps += min(len(stale_keys), MAX_STALE_KEYS)
+        del stale_keys
+        if block is not None:
             parts: Iterable[Encoded] = _part_of(block, start, end, wanted)
             start, steps = block.end, steps + 1
             context.read_bytes += len(block.data)
@@ -366,6 +377,45 @@ def encode_range(
             yield part
             del part
         del block, parts  # The next step may wait, and a request that waits holds nothing.
+
+
+def _refresh(
+    source: RangeSource,
+    cache: RangeCache,
+    key_range: KeyRange,
+    block: Block,
+    stale_keys: list[bytes],
+) -> Block | None:
+    """Return a block with its stale keys in a range read again, or None if that needs a scan."""
+    start, end = key_range[0], key_range[1] or _AFTER_ALL_KEYS
+    is_small = block.keys <= MAX_REFRESHED_KEYS and len(block.data) <= MAX_REFRESHED_BYTES
+    records = None
+    # A lookup reads the value, which a request for keys only must not do.
+    if is_small and len(stale_keys) <= MAX_STALE_KEYS and not source.keys_only:
+        within = [key for key in stale_keys if start <= key < end]
+        records = source.look_up(key_range, within, MAX_REFRESHED_BYTES)
+    if records is None:
+        cache.discard(block, source.revision)
+        return None
+    refreshed = _replace_records(block, records)
+    if len(records) == len(stale_keys):
+        cache.discard(block, source.revision)
+        cache.add(refreshed, source.revision)
+    return refreshed
+
+
+def _replace_records(block: Block, records: dict[bytes, bytes | None]) -> Block:
+    """Return a block in which these keys have these records. None removes a key."""
+    message = pb.RangeResponse.FromString(block.data)
+    kvs = message.kvs
+    for key, record in records.items():
+        position = bisect_left(kvs, key, key=_key_of)
+        if position < len(kvs) and kvs[position].key == key:
+            del kvs[position]
+        if record is not None:
+            kvs.insert(position, to_key_value(key, decode_value(record)))
+    last_key = kvs[-1].key if kvs else b""
+    return Block(block.start, block.end, len(kvs), last_key, message.SerializeToString())
 
 
 def _encode_gap(

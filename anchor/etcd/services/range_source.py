@@ -53,6 +53,12 @@ class RangeSource:
         self._advance()
         return records
 
+    def look_up(
+        self, key_range: KeyRange, keys: list[bytes], max_bytes: int
+    ) -> dict[bytes, bytes | None] | None:
+        """Read some keys of a range that the caches can serve: see ``Cursor.look_up``."""
+        return self._scan(key_range).look_up(keys, max_bytes)
+
     def pin(self, key_range: KeyRange) -> None:
         """Give the context a snapshot, so that the revision stays readable while it yields."""
         self._scan(key_range).pin()

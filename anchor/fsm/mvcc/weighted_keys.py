@@ -87,13 +87,17 @@ class WeightedKeys:
         edges = sum(self._weights[first][skipped:]) + sum(self._weights[last][:taken])
         return edges + sum(self._totals[first + 1 : last])
 
-    def heaviest(self, start: bytes, end: bytes) -> int:
-        """Return the largest weight from ``start`` until ``end``, or 0 if there is no key."""
+    def heavier(self, start: bytes, end: bytes, weight: int) -> list[bytes]:
+        """Return the keys from ``start`` until ``end`` that have more than ``weight``."""
         (first, skipped), (last, taken) = self._locate(start), self._locate(end)
-        largest = 0
-        for group in range(first, last):
-            largest, skipped = max([largest, *self._weights[group][skipped:]]), 0
-        return max([largest, *self._weights[last][skipped:taken]])
+        found: list[bytes] = []
+        for group in range(first, last + 1):
+            keys = self._keys[group]
+            weights = self._weights[group][skipped : taken if group == last else None]
+            if weights and max(weights) > weight:
+                found += [keys[at] for at, each in enumerate(weights, skipped) if each > weight]
+            skipped = 0
+        return found
 
     def following(self, start: bytes, limit: int = MAX_GROUP_KEYS) -> list[tuple[bytes, int]]:
         """Return the next keys from ``start`` on with their weights, at most ``limit``."""

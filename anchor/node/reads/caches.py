@@ -209,12 +209,13 @@ class CreationOrder:
 # Reading and encoding a record takes microseconds, whereas sending its bytes again takes almost no
 # time. Programs list the same prefixes repeatedly, and most keys do not change in between.
 #
-# A *block* has the encoding of all keys between two bounds, and blocks do not overlap. While the
-# cache is in use, it records the revision of the last change to each key. A block is valid from the
-# last change within its bounds on, until there is another. A write therefore costs one insertion,
-# and invalidates one block. A full cache admits nothing until ``discard_unused`` has freed space,
-# so a scan that is larger than the cache keeps hitting its first part instead of evicting
-# everything.
+# A *block* has the encoding of all keys between two bounds at one revision, and blocks do not
+# overlap. While the cache is in use, it records the revision of the last change to each key, so a
+# write costs one insertion. A key is the same at two revisions if it last changed at or before
+# both. A reader at another revision than the block's therefore reads only the other, *stale* keys.
+#
+# A full cache admits nothing until ``discard_unused`` has freed space, so a scan that is larger
+# than the cache keeps hitting its first part instead of evicting everything.
 
 MAX_BLOCKS = 8192
 MAX_CHANGED_BYTES = 2 << 20
@@ -249,27 +250,43 @@ class RangeCache:
         self._machine = machine
         self._budget = budget
         self._starts: list[bytes] = []
-        self._blocks: list[tuple[Block, int]] = []  # each with the last change within its bounds
+        self._blocks: list[tuple[Block, int]] = []  # each with its revision, from ``_since`` on
         self._used: set[bytes] = set()  # the starts of blocks
         self._since = 0  # the revision after which changes are recorded
         self._changed = WeightedKeys()  # A key's weight is the revision of its last change.
         self._changed_bytes = 0
 
-    def get(self, key: bytes, revision: int) -> Block | None:
-        """Return the block whose bounds include a key, if it is valid at a revision."""
+    def get(self, key: bytes, revision: int) -> tuple[Block, list[bytes]] | None:
+        """Return the block whose bounds include a key, and its stale keys at a revision."""
         position = bisect_right(self._starts, key) - 1
-        if position < 0 or self not in self._machine.listeners:
+        if position < 0 or revision < self._since or self not in self._machine.listeners:
             return None
-        block, valid_from = self._blocks[position]
-        if key >= block.end or revision < valid_from:
+        block, read_at = self._blocks[position]
+        if key >= block.end:
             return None
-        if self._last_change(block) > valid_from:
+        stale_keys = self._stale_keys(position, revision)
+        if revision > read_at and not stale_keys:
+            # A long response gets each block twice, and later writes must not make it stale.
+            self._blocks[position] = block, revision
+        self._used.add(block.start)
+        return block, stale_keys
+
+    def _stale_keys(self, position: int, revision: int) -> list[bytes]:
+        block, read_at = self._blocks[position]
+        if revision == read_at:
+            return []
+        return self._changed.heavier(block.start, block.end, min(revision, read_at))
+
+    def discard(self, block: Block, revision: int) -> None:
+        """Free a block if it is still cached, and older than the revision that is to replace it."""
+        position = bisect_right(self._starts, block.start) - 1
+        if position < 0:
+            return
+        cached, read_at = self._blocks[position]
+        if cached is block and read_at < revision:
             del self._starts[position], self._blocks[position]
             self._used.discard(block.start)
             self._budget.shrink(self, block.size_bytes)
-            return None
-        self._used.add(block.start)
-        return block
 
     def next_start(self, key: bytes, end: bytes) -> bytes:
         """Return the start of the first block after a key, or ``end`` if that is earlier."""
@@ -277,7 +294,7 @@ class RangeCache:
         return min(self._starts[position], end) if position < len(self._starts) else end
 
     def add(self, block: Block, revision: int) -> bool:
-        """Keep a block that was read at a revision, if it is current. Return whether it is kept."""
+        """Keep a block that was read at a revision, if it fits. Return whether it is kept."""
         if self not in self._machine.listeners:
             self.clear()
             self._since = self._machine.revision
@@ -287,41 +304,38 @@ class RangeCache:
             len(self._blocks) >= MAX_BLOCKS
             or (position and self._blocks[position - 1][0].end > block.start)
             or self.next_start(block.start, block.end) < block.end
-            or (valid_from := self._last_change(block)) > revision
+            or revision < self._since
             or not self._budget.try_grow(self, block.size_bytes)
         ):
             return False
         self._starts.insert(position, block.start)
-        self._blocks.insert(position, (block, valid_from))
+        self._blocks.insert(position, (block, revision))
         self._used.add(block.start)
         if position + 1 < len(self._blocks):
-            self._join(position)
+            self._join(position, revision)
         if position:
-            self._join(position - 1)
+            self._join(position - 1, revision)
         return True
 
-    def _join(self, position: int) -> None:
-        """Join a block and the next one if they are adjacent, small and current."""
-        (first, first_from), (second, second_from) = self._blocks[position : position + 2]
+    def _join(self, position: int, revision: int) -> None:
+        """Join a block and the next one if they are adjacent, small and valid at a revision."""
+        (first, _), (second, _) = self._blocks[position : position + 2]
         keys = first.keys + second.keys
         if (
             first.end != second.start
             or keys > MAX_JOINED_KEYS
             or len(first.data) + len(second.data) > MAX_JOINED_BYTES
-            or self._last_change(first) > first_from
-            or self._last_change(second) > second_from
+            or self._stale_keys(position, revision)
+            or self._stale_keys(position + 1, revision)
         ):
             return
         last_key = second.last_key or first.last_key
         joined = Block(first.start, second.end, keys, last_key, first.data + second.data)
-        self._blocks[position : position + 2] = [(joined, max(first_from, second_from))]
+        self._blocks[position : position + 2] = [(joined, revision)]
         del self._starts[position + 1]
         self._used.discard(second.start)
         self._used.add(first.start)
         self._budget.shrink(self, first.size_bytes + second.size_bytes - joined.size_bytes)
-
-    def _last_change(self, block: Block) -> int:
-        return max(self._since, self._changed.heaviest(block.start, block.end))
 
     def on_changes(self, changes: list[Change]) -> None:
         """Record the changes of an applied entry."""

@@ -147,6 +147,30 @@ class Cursor:
         scan = self.pin(head).between(key_range, revision, limit, head, keys_only=keys_only)
         return Scan(scanner.checked(scan.batches))
 
+    def look_up(self, keys: list[bytes], max_bytes: int) -> dict[bytes, bytes | None] | None:
+        """Return the records of a few keys of the range, with None for those that do not exist.
+
+        It returns None above ``max_bytes``, or if only a scan can read them, and never waits for a
+        slot. It reads the live state, because a lookup in a snapshot seeks in every level.
+        """
+        loop, machine, revision = self._scanner.loop, self._scanner.machine, self._revision
+        snapshot = self._context.snapshot
+        records: dict[bytes, bytes | None] = {}
+        size_bytes = 0
+        for key in keys:
+            if snapshot is not None:
+                self._pause()
+            elif revision < machine.recent.since:
+                return None  # Reading the history may take too long without yielding.
+            if not machine.can_read(revision):
+                return None
+            with loop.read_guard:
+                record = records[key] = machine.record_as_of(key, revision)
+            size_bytes += len(key) + len(record or b"")
+            if size_bytes > max_bytes:
+                return None
+        return records
+
     def pin(self, held: Batch | None = None) -> ReadSnapshot:
         """Return the context's snapshot, which keeps the revision readable while it yields.
 
@@ -184,9 +208,12 @@ class Cursor:
             steps_at_once -= 1
             if steps_at_once <= 0:
                 self.pin()
-                self._context.yielder.maybe_yield()
-                loop.check_serving()
-                self._context.check_cancelled()
+                self._pause()
+
+    def _pause(self) -> None:
+        self._context.yielder.maybe_yield()
+        self._scanner.loop.check_serving()
+        self._context.check_cancelled()
 
 
 # --------------------------------------------------------------------- counting

@@ -4,6 +4,7 @@ import random
 import tracemalloc
 from contextlib import closing
 
+import gevent
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
@@ -12,6 +13,7 @@ from anchor.etcd.errors import EtcdError
 from anchor.etcd.responses import large
 from anchor.etcd.services import range as ranges
 from anchor.etcd.services.locks import Queues
+from anchor.event_loop.yielding import Yielder
 from anchor.fsm import reads
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
@@ -21,6 +23,7 @@ from anchor.node.reads.context import SPARE_BYTES, ReadContext
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService
 from tests.etcd.services.support import delete, put
 from tests.etcd.services.value_reads import record_value_reads
+from tests.waiting import run_until
 
 CREATE, ASCEND, DESCEND = pb.RangeRequest.CREATE, pb.RangeRequest.ASCEND, pb.RangeRequest.DESCEND
 WHOLE = {"key": b"c/", "range_end": b"c0"}
@@ -77,14 +80,26 @@ class Model:
         self.states[revision] = dict(self.state)
 
     def revoke(self):
-        revision = self.service.lease_revoke(pb.LeaseRevokeRequest(ID=self.lease)).header.revision
+        response = self.service.lease_revoke(pb.LeaseRevokeRequest(ID=self.lease))
+        self.replace_lease(response.header.revision)
+
+    def expire(self, node):
+        node.replica.clock._now_ms += 700_000
+        self.service.delete_range(pb.DeleteRangeRequest(key=b"absent"))  # It logs the time.
+        leases = pb.LeaseLeasesRequest()
+        run_until(lambda: not self.service.lease_leases(leases).leases, TIMEOUT_SECONDS)
+        self.replace_lease(node.state.revision)
+
+    def replace_lease(self, revision):
         self.state = {key: each for key, each in self.state.items() if not each.lease}
         self.states[revision] = dict(self.state)
         self.lease = self.service.lease_grant(pb.LeaseGrantRequest(TTL=600)).ID
 
     def check(self, request):
         request.revision = self.rng.choice((0, self.rng.choice(list(self.states)[-6:])))
-        state = self.states[request.revision] if request.revision else self.state
+        newest, response = max(self.states), self.service.range(request)
+        assert response.header.revision >= newest
+        state = self.states[request.revision or response.header.revision]
         end = b"d" if request.range_end == b"\0" else request.range_end
         within = [state[key] for key in sorted(state) if request.key <= key < end]
         lowest, highest = request.min_create_revision, request.max_create_revision or 2**63
@@ -95,9 +110,20 @@ class Model:
         expected = pb.RangeResponse(kvs=page, count=len(within), more=len(page) < len(found))
         for each in expected.kvs if request.keys_only else ():
             each.value = b""
-        response = self.service.range(request)
         response.ClearField("header")
         assert response == expected, request
+
+    def check_list(self):
+        rng = self.rng
+        start, end = sorted(rng.sample([b"c/", b"c0", *KEYS], 2))
+        self.check(
+            pb.RangeRequest(
+                key=start,
+                range_end=rng.choice((end, b"\0")),
+                limit=rng.choice((0, 0, 1, 7, 40)),
+                keys_only=rng.random() < 0.3,
+            )
+        )
 
 
 @pytest.mark.system
@@ -124,15 +150,7 @@ def test_cached_ranges_and_queues_agree_with_a_model(node, service, monkeypatch,
         if rng.random() < 0.1:
             node.scanner.caches.discard_unused()
         for _ in range(3):
-            start, end = sorted(rng.sample([b"c/", b"c0", *KEYS], 2))
-            model.check(
-                pb.RangeRequest(
-                    key=start,
-                    range_end=rng.choice((end, b"\0")),
-                    limit=rng.choice((0, 0, 1, 7, 40)),
-                    keys_only=rng.random() < 0.3,
-                )
-            )
+            model.check_list()
             prefix, revisions = rng.choice((b"c/", b"c/1/")), list(model.states)
             model.check(
                 pb.RangeRequest(
@@ -147,8 +165,95 @@ def test_cached_ranges_and_queues_agree_with_a_model(node, service, monkeypatch,
             )
 
 
+def reload_state(node):
+    """Do to the state machine what the installation of a snapshot does."""
+    node.replica.machine.flush()
+    node.replica.machine.load(node._deps.directory.state)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("seed", range(2))
+def test_lists_agree_with_a_model_whatever_happens_while_they_yield(
+    node, service, monkeypatch, seed
+):
+    monkeypatch.setattr(reads, "BATCH_BYTES", 5000)
+    monkeypatch.setattr(reads, "MAX_RANGE_KEYS", 12)
+    monkeypatch.setattr(range_cache, "MAX_JOINED_KEYS", 12)
+    monkeypatch.setattr(ranges, "MIN_CACHED_KEYS", 2)
+    monkeypatch.setattr(ranges, "MAX_STALE_KEYS", 4)
+    monkeypatch.setattr(large, "INLINE_BYTES", 500)
+    monkeypatch.setattr(context, "MAX_CACHED_BYTES", 2000)
+    if seed % 2:
+        monkeypatch.setattr(ranges, "MAX_REFRESHED_BYTES", 1000)
+        monkeypatch.setattr(expiry, "MAX_DELETED_AT_ONCE", AttachedKeys(8, 1 << 20))
+        monkeypatch.setattr(SPARE_BYTES, "limit", 15_000)
+    rng, lister = random.Random(seed), gevent.getcurrent()
+    model = Model(service, rng)
+    weights = {
+        lambda: model.write(rng.randint(1, 5)): 30,
+        model.check_list: 20,
+        model.revoke: 1,
+        lambda: model.expire(node): 1,
+        lambda: reload_state(node): 1,
+        node.scanner.caches.discard_unused: 1,
+    }
+
+    def interfere():
+        (action,) = rng.choices(list(weights), list(weights.values()))
+        gevent.spawn(action).get()
+
+    def maybe_yield(_yielder):
+        if gevent.getcurrent() is lister and rng.random() < 0.1:
+            interfere()
+        return True
+
+    monkeypatch.setattr(Yielder, "maybe_yield", maybe_yield)
+    for _ in range(60):
+        interfere()
+        model.check_list()
+        model.check(pb.RangeRequest(**WHOLE))
+
+
+def test_a_list_reads_no_changed_key_outside_of_its_range(node, service, monkeypatch):
+    fill(service, 125)
+    service.range(pb.RangeRequest(**WHOLE))
+    service.txn(pb.TxnRequest(success=[put(b"c/%04d" % each, b"new") for each in (9, 10, 40)]))
+    keys, machine = [], node.replica.machine
+    read = machine.record_as_of
+    monkeypatch.setattr(machine, "record_as_of", lambda key, at: keys.append(key) or read(key, at))
+    assert service.range(pb.RangeRequest(key=b"c/0010", range_end=b"c/0040")).kvs[0].value
+    assert keys == [b"c/0010"]
+    assert sum(each.value == b"new" for each in service.range(pb.RangeRequest(**WHOLE)).kvs) == 3
+
+
+@pytest.mark.parametrize("value_bytes", [5000, 40_000])
+def test_a_block_whose_values_grow_is_split(node, service, value_bytes):
+    fill(service, 125)
+    for first in range(0, 80, 10):
+        service.range(pb.RangeRequest(**WHOLE))
+        assert max(len(each.data) for each in blocks_of(node)) < 2 * ranges.MAX_REFRESHED_BYTES
+        puts = [put(b"c/%04d" % (first + each), bytes(value_bytes)) for each in range(10)]
+        service.txn(pb.TxnRequest(success=puts))
+    assert SPARE_BYTES.used == sum(block.size_bytes for block in blocks_of(node))
+
+
+def test_stale_keys_are_read_from_the_snapshot_once_their_revision_is_compacted(
+    node, service, monkeypatch
+):
+    monkeypatch.setattr(context, "MAX_CACHED_BYTES", 100_000)
+    fill(service, 1000, bytes(200))
+    expected = service.range(pb.RangeRequest(**WHOLE))
+    with closing(large.serialize(service.streamed_range(pb.RangeRequest(**WHOLE)))) as message:
+        for _ in range(3):
+            service.put(pb.PutRequest(key=b"c/0900", value=bytes(70_000)))
+        service.compact(pb.CompactionRequest(revision=node.state.revision))
+        assert not node.state.can_read(expected.header.revision)
+        assert service.range(pb.RangeRequest(**WHOLE)).kvs[900].version == 4
+        assert pb.RangeResponse.FromString(b"".join(message.chunks)) == expected
+
+
 @pytest.mark.parametrize("keys_only", [False, True])
-def test_a_repeated_list_reads_only_the_block_that_has_changed(service, values_read, keys_only):
+def test_a_repeated_list_reads_only_what_has_changed(service, values_read, keys_only):
     fill(service, 1000, bytes(200))
     request = pb.RangeRequest(**WHOLE, keys_only=keys_only)
     first = service.range(request)
@@ -159,7 +264,7 @@ def test_a_repeated_list_reads_only_the_block_that_has_changed(service, values_r
     assert not values_read
     service.put(pb.PutRequest(key=b"c/0500"))
     assert [each.key for each in service.range(request).kvs if each.version == 2] == [b"c/0500"]
-    assert 0 < len(values_read) < 150
+    assert len(values_read) <= (150 if keys_only else 0)  # A lookup is no scan.
 
 
 def test_a_list_keeps_its_revision_while_its_blocks_are_overwritten_and_compacted(
@@ -226,7 +331,7 @@ def test_a_long_queue_is_scanned_only_once(node, service, values_read):
 def blocks_of(node):
     cache, start, blocks = node.scanner.caches.with_values, b"c/", []
     while start < b"c0":
-        block = cache.get(start, node.state.revision)
+        block, _ = cache.get(start, node.state.revision) or (None, [])
         blocks += [block] if block else []
         start = block.end if block else cache.next_start(start, b"c0")
     return blocks
@@ -239,6 +344,17 @@ def test_a_prefix_that_grows_between_lists_keeps_few_blocks(node, service):
         assert len(service.range(pb.RangeRequest(**WHOLE)).kvs) == 126 + number
     assert len(blocks_of(node)) <= 3
     assert SPARE_BYTES.used == sum(block.size_bytes for block in blocks_of(node))
+
+
+@pytest.mark.parametrize("changed", [b"c/0010", b"c/0050"])
+def test_a_new_block_is_not_joined_with_a_stale_neighbour(service, changed):
+    fill(service, 125)
+    service.range(pb.RangeRequest(key=b"c/0000", range_end=b"c/0020"))
+    service.range(pb.RangeRequest(key=b"c/0040", range_end=b"c/0060"))
+    service.put(pb.PutRequest(key=changed, value=b"new"))
+    service.range(pb.RangeRequest(key=b"c/0020", range_end=b"c/0040"))
+    listed = service.range(pb.RangeRequest(**WHOLE)).kvs
+    assert [each.key for each in listed if each.value] == [changed]
 
 
 def test_short_pages_add_no_blocks_before_a_cached_one(node, service):
@@ -328,9 +444,7 @@ def test_the_caches_do_not_outlive_an_installed_snapshot(node, service, values_r
     fill(service, 125)
     requests = pb.RangeRequest(**WHOLE), pb.RangeRequest(**WHOLE, limit=1, sort_target=CREATE)
     before = [service.range(each) for each in requests]
-    machine = node.replica.machine
-    machine.flush()
-    machine.load(node._deps.directory.state)
+    reload_state(node)
     for request, expected in zip(requests, before, strict=True):
         values_read.clear()
         assert service.range(request) == expected

@@ -218,15 +218,15 @@ def test_a_listener_gets_every_change_until_it_is_removed(monkeypatch, max_chang
 
 
 @pytest.mark.usefixtures("tiny_limits")
-def test_the_heaviest_key_of_a_range_agrees_with_a_model():
+def test_the_heavier_keys_of_a_range_agree_with_a_model():
     rng, keys, model = random.Random(0), weighted_keys.WeightedKeys(), {}
     for key in rng.choices(KEYS, k=100):
         model[key] = rng.randrange(1000)
         keys.put(key, model[key])
         start, end = sorted(rng.sample(KEYS, 2))
-        assert keys.heaviest(start, end) == max(
-            map(model.get, within(model, start, end)), default=0
-        )
+        weight = rng.choice(list(model.values()))
+        expected = [each for each in within(model, start, end) if model[each] > weight]
+        assert keys.heavier(start, end, weight) == sorted(expected)
 
 
 def test_each_page_at_an_old_revision_reads_only_the_new_history(monkeypatch):
