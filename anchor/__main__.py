@@ -18,7 +18,7 @@ def main() -> int:
     if sys.modules["anchor"].__file__ is None:  # __init__.py is gone, and the client with it
         sys.exit(
             "anchor: uninstalling anchor-client removed files that anchor needs too; "
-            "install anchor again with pip install --force-reinstall --no-deps"
+            "in a checkout of anchor, run `pip install --force-reinstall --no-deps .`"
         )
     # These come first, because they affect the remaining imports.
     gc_tuning.raise_threshold()

@@ -191,7 +191,7 @@ def test_both_distributions_work_with_the_oldest_dependencies(tmp_path, s3):
     )
 
     new.shell("python3 -m pip uninstall --yes anchor-client")
-    assert "install anchor again" in new.shell("anchor --version", status=1)
+    assert "--force-reinstall --no-deps ." in new.shell("anchor --version", status=1)
 
 
 def check_secure_cluster(new: Environment) -> None:
