@@ -16,7 +16,7 @@ from urllib.parse import unquote_to_bytes
 if TYPE_CHECKING:
     from pathlib import Path
 
-VERSION = "0.6.0"
+VERSION = "0.7.0"
 
 # Peer protocol versions. This release supports all of them, and a cluster uses the newest one that
 # all its members support (anchor.node.membership.protocol_version).

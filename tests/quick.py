@@ -16,6 +16,7 @@ TESTS = (
     "tests/released/test_doctor.py::test_doctor_knows_every_flag_that_a_release_lacks",
     "tests/released/test_responses.py::test_the_released_interface_is_unchanged",
     "tests/test_architecture.py",
+    "tests/test_version.py",
 )
 _ROOT = Path(__file__).resolve().parent.parent
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tomllib
 from pathlib import Path
 
 import pytest
@@ -10,20 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.settings import (
-    VERSION,
     Settings,
     is_wildcard,
     join_address,
     parse_host,
     split_address,
 )
-
-ROOT = Path(__file__).resolve().parent.parent
-
-
-def test_version_matches_pyproject() -> None:
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    assert project["version"] == VERSION
 
 
 def test_advertised_addresses_default_to_the_listen_address() -> None:

@@ -13,6 +13,7 @@ if sys.version_info < (3, 11):
 import base64
 import hashlib
 import io
+import re
 import tarfile
 import tomllib
 import zipfile
@@ -30,12 +31,13 @@ PATTERNS = (
 
 PROJECT = tomllib.loads((HERE / "pyproject.toml").read_text("utf-8"))["project"]
 MAIN_PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
-STEM = f"{PROJECT['name'].replace('-', '_')}-{MAIN_PROJECT['version']}"
+[VERSION] = re.findall(r'(?m)^VERSION = "(.+)"', (ROOT / "anchor/settings.py").read_text("utf-8"))
+STEM = f"{PROJECT['name'].replace('-', '_')}-{VERSION}"
 
 METADATA = f"""\
 Metadata-Version: 2.4
 Name: {PROJECT["name"]}
-Version: {MAIN_PROJECT["version"]}
+Version: {VERSION}
 Summary: {PROJECT["description"]}
 License-Expression: {PROJECT["license"]}
 License-File: LICENSE

@@ -18,7 +18,6 @@ from anchor.cli.commands.backups.snapshot import RunSnapshot
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunNode, RunSubcommand
 from anchor.cli.usage import manual
-from anchor.settings import VERSION
 from tests.kubernetes import plain
 from tests.kubernetes.rendering import CHART, ROOT, Release, releases
 from tests.kubernetes.rendering import render_errors as refused
@@ -531,7 +530,6 @@ def test_the_restore_job_writes_the_first_members_volume(rendered: dict[str, Rel
     assert claim == members["volumeClaimTemplates"][0]["spec"]
 
 
-def test_the_chart_versions_match_anchor_and_the_tested_kubernetes() -> None:
+def test_the_chart_requires_the_oldest_tested_kubernetes() -> None:
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
-    assert chart["version"] == chart["appVersion"] == VERSION
     assert chart["kubeVersion"] == f">={OLDEST}.0-0"

@@ -9,8 +9,6 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
-from anchor.settings import VERSION
-
 ROOT = Path(__file__).resolve().parent.parent.parent
 LOCKS = {path.stem: path.read_text() for path in (ROOT / ".build").glob("*.txt")}
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
@@ -71,7 +69,3 @@ def test_cpython_is_pinned_by_hash_and_file_name_for_both_architectures() -> Non
     lock = (ROOT / ".build" / "cpython.sha256").read_text()
     assert re.fullmatch(r"([0-9a-f]{64}  [\w-]+/[\w.+-]+\n)+", lock)
     assert re.findall(r"(\S+)/python-3\.14\..*_cp314\.", lock) == ["linux-64", "linux-aarch64"]
-
-
-def test_the_program_version_matches_pyproject() -> None:
-    assert PROJECT["project"]["version"] == VERSION

@@ -131,7 +131,10 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         Correction("node2: GET /", "The index names the version.", "/body"),
         *_TRUE_RESULTS,
     ),
-    "dd3d6ee": _TRUE_RESULTS,
+    "dd3d6ee": (
+        Correction("node2: GET /", "The index names the version.", "/body"),
+        *_TRUE_RESULTS,
+    ),
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""
 

@@ -54,7 +54,7 @@ def test_only_the_settings_that_both_versions_know_are_compared(tmp_path, source
         document = examine(new)
         assert not document["missing"]
         checks = {finding["check"] for finding in problems_in(document)}
-        assert checks - {"versions"} == EXPECTED | {"spare_members"}, problems_in(document)
+        assert checks == EXPECTED | {"versions", "spare_members"}, problems_in(document)
 
         new.stop()
         new.start(ANCHOR_REMOVE_DEAD_AFTER="1h")

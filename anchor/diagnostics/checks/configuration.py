@@ -34,10 +34,7 @@ _UNREPORTED_PROTOCOL = 6  # the newest of 0.4.0, whose report does not state it
 def check_settings(cluster: Cluster) -> list[Finding]:
     """Warn about each member whose settings differ from those that the cluster should have."""
     models = {name: model for name in SHARED_SETTINGS if (model := _model_for(cluster, name))}
-    versions = {  # The released 0.6.0 lacks this field, unlike later builds with that version.
-        member_id: (document["status"]["version"], "history_reach" in document)
-        for member_id, document in cluster.documents.items()
-    }
+    versions = {i: document["status"]["version"] for i, document in cluster.documents.items()}
     if len(set(versions.values())) > 1:
         models.pop("history", None)  # The defaults differ, and the advice would pin the old one.
     problems = []
