@@ -167,7 +167,7 @@ def ca_expiry_warning(directory: Path) -> str:
         return ""
     return (
         f"The CA expires on {expires_at:%Y-%m-%d}, and these certificates stop working then.\n"
-        "Replace the CA before that date: see anchor.pyz help certificates."
+        "Replace the CA before that date: see anchor.pyz help security."
     )
 
 

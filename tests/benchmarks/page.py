@@ -22,16 +22,16 @@ PAGES = [
 ]
 CHART = ROOT / "examples/speed.svg"
 OVERLOAD_PLOT = ROOT / "examples/overload.svg"
-TABLES = {
-    "workloads": tables.rates,
-    "drawn": tables.rates,
-    "apiserver": tables.rates_and_costs,
-    "failover": tables.values,
-    "footprint": tables.values,
-    "growth": tables.growth,
-    "http": tables.rates_and_costs,
-    "distance": tables.latencies,
-    "overload": overload.tabulate,
+TABLES = {  # each section's subject in a sentence, and its formatter
+    "workloads": ("throughput", tables.rates),
+    "drawn": ("random workloads", tables.rates),
+    "apiserver": ("the Kubernetes apiserver", tables.rates_and_costs),
+    "failover": ("failover", tables.values),
+    "footprint": ("resource use", tables.values),
+    "growth": ("large key counts", tables.growth),
+    "http": ("HTTP", tables.rates_and_costs),
+    "distance": ("distant sites", tables.latencies),
+    "overload": ("overload", overload.tabulate),
 }
 MARKED = re.compile(r"(<!-- measured: ([\w-]+) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
 
@@ -39,20 +39,16 @@ MARKED = re.compile(r"(<!-- measured: ([\w-]+) -->\n)(.*?)(<!-- end -->)", re.DO
 def blocks() -> dict[str, str]:
     """Return the text for each marker whose results exist."""
     found, machines = {}, {}
-    for section, tabulate in TABLES.items():
+    for section, (subject, tabulate) in TABLES.items():
         if not (entries := saved.load(section)):
             continue
         rows, setups = zip(*entries, strict=True)
         found[section] = f"{tabulate(rows)}\n\n{tables.origin(rows, setups)}"
         for setup in setups:
-            machines.setdefault(setup.machine, {})[f"`{section}`"] = None
+            machines.setdefault(setup.machine, []).append(subject)
         if section == "workloads":
             found |= {"headline": tables.headline(rows, setups), "costs": tables.costs(rows)}
-    sentences = []
-    for machine, sections in machines.items():
-        which = f" of {', '.join(sections)}" if len(machines) > 1 else ""
-        sentences.append(f"The results{which} come from {machine}.")
-    return found | {"machine": tables.paragraph(" ".join(sentences))}
+    return found | {"machine": tables.machines(machines)}
 
 
 def render() -> dict[Path, str]:

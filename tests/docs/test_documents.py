@@ -34,7 +34,7 @@ def test_every_metric_that_the_manual_names_exists() -> None:
     assert named == {metric.name for metrics in SECTIONS.values() for metric in metrics}
 
 
-def test_every_page_that_a_message_names_exists() -> None:
+def test_help_lists_every_page_that_a_message_names() -> None:
     files = [
         *ROOT.glob("anchor/**/*.py"),
         *ROOT.glob("anchor/**/*.js"),
@@ -42,7 +42,8 @@ def test_every_page_that_a_message_names_exists() -> None:
     ]
     pattern = re.compile(r"(?:['`]|anchor\.pyz |\{program\} )help ([a-z][a-z-]+)")
     named = {name for file in files for name in pattern.findall(file.read_text())}
-    assert {"flags", "witness"} <= named <= {*manual.pages(), *manual.MOVED_PAGES}
+    shortcuts = {"flags", "etcd-tls"}  # `help` mentions one, and TLS errors need the exact section
+    assert named - {*manual.pages()} == shortcuts <= manual.MOVED_PAGES.keys()
 
 
 def test_the_readme_marks_its_start_and_test_commands() -> None:
@@ -51,6 +52,8 @@ def test_the_readme_marks_its_start_and_test_commands() -> None:
     marked = dict(re.findall(pattern, README.read_text(), re.MULTILINE | re.DOTALL))
     assert marked.keys() == {"start", "tests", "client"}
     assert marked["tests"] == "python3 -m tests"
+    first_screen = README.read_text().splitlines()[:24]
+    assert {marked["start"], marked["tests"]} <= {*first_screen}
 
 
 def test_the_readme_links_to_every_page() -> None:

@@ -41,6 +41,11 @@ def commands(heading: str) -> list[str]:
     return "\n".join(blocks).splitlines()
 
 
+def start_command() -> str:
+    """Return the line that builds anchor and starts a cluster."""
+    return README.read_text().partition("<!-- start -->\n```sh\n")[2].splitlines()[0]
+
+
 @contextmanager
 def running(shell: list[str], line: str, log_path: Path) -> Iterator[None]:
     """Run a line in the background, and stop it as Ctrl-C does."""
@@ -74,7 +79,7 @@ def empty_shell(pyz: Path, tmp_path: Path) -> Iterator[list[str]]:
 @pytest.fixture
 def shell(empty_shell: list[str], tmp_path: Path) -> Iterator[list[str]]:
     """Start the README's cluster, and return the prefix to run a line in its network."""
-    build, start = commands("Quick start")[0].split(" && ")
+    build, start = start_command().split(" && ")
     assert build == "python3 build_zipapp.py"  # the fixture has done that
     log_path = tmp_path / "cluster.log"
     with running(empty_shell, start, log_path):
@@ -134,7 +139,7 @@ def check_transcripts(shell: list[str], page: Path) -> None:
 def test_every_command_works_before_and_after_the_leader_is_killed(shell: list[str]) -> None:
     start = README.parent / "anchor/manual/start.md"
     begin = re.findall(r"^```sh\n(.*?)\n```$", start.read_text(), re.MULTILINE | re.DOTALL)
-    assert [" && ".join(begin)] == commands("Quick start")
+    assert " && ".join(begin) == start_command()
     check_transcripts(shell, README)
     check_usage(shell, voters_up=3)
     export = [*shell, "./anchor.pyz export"]

@@ -44,7 +44,7 @@ def check(subcommand: str) -> None:
     if not _BOOTED.is_dir():
         raise StartError(
             f"{subcommand}: requires systemd, which is not running here; use another process "
-            "manager to start the node with the same flags (see: anchor.pyz help containers)"
+            "manager to start the node with the same flags (see: anchor.pyz help deploy)"
         )
     if os.geteuid() != 0:
         raise StartError(f"{subcommand}: requires root: sudo {shlex.join(sys.argv)}")

@@ -1,6 +1,6 @@
 """Classifies a response as a result, a final error, or a reason to retry.
 
-The ``code`` of the RFC 9457 problem details decides (see ``anchor.pyz help errors``). For a write,
+The ``code`` of the RFC 9457 problem details decides (see ``help reference-api``). For a write,
 what matters is whether the attempt certainly had no effect or its outcome is unknown.
 
 A response without such details does not come from a node. If its status says that the service is

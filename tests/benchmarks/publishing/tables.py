@@ -11,7 +11,7 @@ from tests.benchmarks.comparison.results import DISK, ETCD, OURS, number
 from tests.benchmarks.comparison.workloads import GROUPS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from tests.benchmarks.comparison.results import Row
     from tests.benchmarks.publishing.saved import Setup
@@ -67,7 +67,7 @@ def headline(rows: Sequence[Row], setups: Sequence[Setup]) -> str:
 def origin(rows: Sequence[Row], setups: Sequence[Setup]) -> str:
     """State what was measured, and for how long."""
     has_etcd = any(ETCD in row.samples for row in rows)
-    etcd = f" beside etcd {_listed(setup.etcd for setup in setups)}" if has_etcd else ""
+    etcd = f" against etcd {_listed(setup.etcd for setup in setups)}" if has_etcd else ""
     runs = _listed((setup.runs for setup in setups), "or")
     length = ""
     if "rate" in rows[0].samples[OURS][0]:
@@ -75,6 +75,16 @@ def origin(rows: Sequence[Row], setups: Sequence[Setup]) -> str:
     seeds = {row.name.split("/")[0] for row in rows if row.name.startswith("seed-")}
     drawn = "".join(f", drawn with `--{seed.replace('-', ' ')}`" for seed in seeds)
     return paragraph(f"Measured{etcd} in {runs} run{'s' * (runs != '1')}{length}{drawn}.")
+
+
+def machines(subjects: Mapping[str, Sequence[str]]) -> str:
+    """State the machine, or list what was measured on each of several."""
+    if len(subjects) == 1:
+        return paragraph(f"The results come from {_listed(subjects)}.")
+    return "\n\n".join(
+        paragraph(f"The results for {_listed(each)} come from {machine}.")
+        for machine, each in subjects.items()
+    )
 
 
 def rates(rows: Sequence[Row]) -> str:
@@ -96,7 +106,8 @@ def rates(rows: Sequence[Row]) -> str:
         if row.name == "mixed":
             ours, theirs = _both(row, "listings_per_second")
             sentence = (
-                f"Beside those puts, anchor served {ours} listings per second and etcd {theirs}."
+                f'In "{row.title}", other clients list all keys while the puts run. anchor '
+                f"completed {ours} of those listings per second, and etcd {theirs}."
             )
             text += f"\n\n{paragraph(sentence)}"
     return text

@@ -311,7 +311,7 @@ For an installed service, use sudo and --config /etc/anchor/anchor.toml.
 An etcd snapshot keeps its revisions, leases, users and roles. info and restore
 accept a member's db file, which has no hash, only with --skip-hash-check.
 
-LOCATION is the directory or s3://BUCKET/PREFIX of --backup-to ('help archive').
+LOCATION is the directory or s3://BUCKET/PREFIX of --backup-to ('help backups').
 A single backup in S3 is s3://BUCKET/PREFIX/NAME.backup.
 {POINT_HELP}
 

@@ -397,7 +397,7 @@ Run install again to change options, to upgrade to another version of this file,
 or to replace the certificates. Options that you omit keep their values. If a
 running node does not start again, install puts the previous files back.
 
-Details: {program} help systemd"""
+Details: {program} help deploy"""
 
 
 SUBCOMMANDS = {

@@ -152,7 +152,7 @@ SUBCOMMANDS = {
         "all members, and prints a command for each warning or failure. It changes nothing and "
         "needs no leader. Exits with 1 if a check fails or no node responds. The bundle is a "
         ".tar.gz file with the findings and each member's status, settings, metrics and events. "
-        "The default --timeout is 20s (see 'help diagnostics').",
+        "The default --timeout is 20s (see 'help monitoring').",
         options=OPTIONS,
         timeout_ms=20_000,  # it may wait twice for a slow member
     ),
