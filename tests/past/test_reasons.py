@@ -10,13 +10,12 @@ from playwright.sync_api import expect
 
 from tests.conda import require_package
 from tests.console.chromium import running_browser, unpack
-from tests.console.keys.store import submit
-from tests.console.keys.test_history import start_undo
+from tests.console.keys.store import press, submit
 from tests.console.tabs import Tabs
 from tests.debian import require_packages
 from tests.discovery.page import file_text
 from tests.discovery.programs import SERVER, server_pid
-from tests.discovery.test_readers import A, records, running_prometheus, scraped
+from tests.discovery.readers import A, records, running_prometheus, scraped
 from tests.proxies import is_listening
 from tests.waiting import eventually
 
@@ -105,8 +104,9 @@ def test_the_console_undoes_a_change_from_before_the_upgrade(past, admin):
     revision = admin.entry("shop/pool").mod_revision
     token = past.token_file("deployer").read_text().strip()
     with running_browser() as browser, closing(Tabs(browser)) as tabs:
-        page = tabs.open(past.nodes[0], "history", token=token)
-        expect(start_undo(page, revision)).to_contain_text("shop/pool")
+        page = tabs.open(past.nodes[0], f"history?revision={revision}", token=token)
+        press(page, "Undo…")
+        expect(page.get_by_role("dialog")).to_contain_text("shop/pool")
         submit(page, "Change 1 key")
     assert admin.get("shop/pool") == b"11"
 
