@@ -20,6 +20,9 @@ MAX_OPERATIONS = 128
 MAX_TOTAL_OPERATIONS = 8000
 """The limit on all operations, including nested ones, so that their cached counts fit in 64 KiB."""
 
+MAX_NESTING = 48
+"""Protobuf decodes 100 levels of messages. A batch takes four, and each nested transaction two."""
+
 MAX_SCANNED_KEYS = 10_000
 """The most keys that one transaction may scan or delete through ranges."""
 
@@ -137,7 +140,9 @@ def _writes_distinct_keys(operations: tuple[Operation, ...]) -> bool:
     return True
 
 
-def _check_sizes(transaction: Transaction, limit: int, path: _Path) -> None:
+def _check_sizes(transaction: Transaction, limit: int, path: _Path, depth: int = 0) -> None:
+    if depth > MAX_NESTING:
+        raise InvalidTransactionError((), f"more than {MAX_NESTING} levels of nested transactions")
     lists = transaction.comparisons, transaction.success, transaction.failure
     for name, each in zip(("comparisons", "success", "failure"), lists, strict=True):
         if len(each) > limit:
@@ -146,7 +151,7 @@ def _check_sizes(transaction: Transaction, limit: int, path: _Path) -> None:
     for name in ("success", "failure"):
         for number, operation in enumerate(getattr(transaction, name)):
             if isinstance(operation, Transaction):
-                _check_sizes(operation, left, (*path, name, number))
+                _check_sizes(operation, left, (*path, name, number), depth + 1)
 
 
 def _count_operations(transaction: Transaction) -> int:

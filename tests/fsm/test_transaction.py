@@ -153,3 +153,12 @@ def test_both_branches_may_write_one_key_but_a_nested_branch_not_twice() -> None
     check_transaction(Transaction((), (A,), (A,)))
     with pytest.raises(InvalidTransactionError):
         check_transaction(Transaction((), (nested(A, A),), ()))
+
+
+def test_nesting_is_limited() -> None:
+    deepest = nested(A)
+    for _ in range(48):
+        deepest = Transaction(failure=(deepest,))
+    check_transaction(deepest)
+    with pytest.raises(InvalidTransactionError, match="more than 48 levels"):
+        check_transaction(nested(deepest))

@@ -88,7 +88,7 @@ def to_transaction(request: pb.TxnRequest) -> Transaction:
     try:
         check_transaction(transaction)
     except InvalidTransactionError as error:
-        # Each list is within its limit, so an error without a location is about the total.
+        # Each list is within its limit, so an error without a location is about the total or depth.
         problem = "duplicate key given" if error.path else "too many operations"
         raise server_error(Code.INVALID_ARGUMENT, f"{problem} in txn request") from None
     return transaction
