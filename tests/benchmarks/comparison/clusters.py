@@ -193,6 +193,24 @@ class Cluster:
         namespaces = [f"member{next(_numbers)}" for _ in range(MEMBERS)]
         servers = store.servers(directory, list(map(_network().attach, namespaces)))
         self.members = list(map(Member, namespaces, servers))
+        self.learners: list[Member] = []
+        self._directory, self._peers = directory, [server.address for server in servers]
+
+    @contextmanager
+    def with_learners(self, count: int) -> Iterator[None]:
+        """Add learners to a cluster of anchor. The other methods cover only the voters."""
+        with ExitStack() as stack:
+            for name in (f"learner{next(_numbers)}" for _ in range(count)):
+                arguments = name, (_PORTS[0], _PORTS[-1]), self._directory / name, self._peers
+                node = processes.NodeProcess(*arguments, "--learner", host=_network().attach(name))
+                node.sources = self.store.sources
+                learner = Member(name, node)
+                stack.callback(_network().detach, name)
+                stack.callback(learner.kill)
+                learner.start()
+                eventually(f"{name} serves", learner.serves)
+                self.learners.append(learner)
+            yield
 
     def wait_until_ready(self) -> None:
         """Wait until all members vote and serve."""

@@ -1,6 +1,6 @@
 """Measures idle hosts, each with its own client and one key on a lease, on anchor and etcd.
 
-The three members share one core, and the hosts have another. This needs root.
+The members share one core, and the hosts have another. This needs root.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pathlib import Path
 
 from anchor.conventions.instances import PREFIX
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
-from tests.benchmarks.comparison.clusters import Anchor, Etcd, running
+from tests.benchmarks.comparison.clusters import Anchor, Etcd, cpu_seconds, running
 from tests.benchmarks.discovery import registered
 from tests.benchmarks.overload.__main__ import CLIENT_CORE, MEMBER_CORE
 from tests.cluster.processes import command
@@ -89,7 +89,8 @@ class LeaseHolders:
 
 @contextmanager
 def lease_holders(program, cluster, options):
-    endpoints, variables = cluster.endpoints(), {"GOGC": "400"}
+    endpoints = [learner.endpoint for learner in cluster.learners] or cluster.endpoints()
+    variables = {"GOGC": "400"}
     flags = {
         "hosts": options.hosts,
         "ttl": options.ttl,
@@ -123,17 +124,22 @@ def keys_and_revision(member):
 
 
 def idle(cluster, _holders, options):
-    leader = cluster.leader_first()[0]
+    members = [*cluster.leader_first(), *cluster.learners]
 
     def counters():
-        index = int(leader.call("maintenance/status")["raftIndex"])
-        return time.monotonic(), cluster.cpu_seconds(), cluster.written_bytes(), index
+        index = int(members[0].call("maintenance/status")["raftIndex"])
+        cpu = (sum(map(cpu_seconds, member.pids())) for member in members)
+        return time.monotonic(), cluster.written_bytes(), index, *cpu
 
     before = counters()
     time.sleep(options.seconds)
     seconds, *used = (new - old for new, old in zip(counters(), before, strict=True))
-    share, written, entries = (each / seconds for each in used)
-    return f"{share:.1%} of the core, {written / 1000:.0f} KB/s, {entries:.0f} entries/s"
+    written, entries, *shares = (each / seconds for each in used)
+    by_member = ", ".join(f"{share:.1%}" for share in shares)
+    return (
+        f"{sum(shares):.1%} of the core (leader, followers and learners: {by_member}), "
+        f"{written / 1000:.0f} KB/s on the voters, {entries:.0f} entries/s"
+    )
 
 
 def kill(cluster, _holders, options):
@@ -188,7 +194,7 @@ PHASES = {"idle": idle, "kill": kill, "restart": restart}
 
 def measure(program, store, options):
     os.sched_setaffinity(0, {MEMBER_CORE})
-    with running([store]) as [cluster]:
+    with running([store]) as [cluster], cluster.with_learners(options.learners):
         os.sched_setaffinity(0, {CLIENT_CORE})
         if options.register and isinstance(store, Anchor):
             endpoints = ",".join(cluster.endpoints())
@@ -219,6 +225,7 @@ def main():
     client = parser.add_mutually_exclusive_group()
     client.add_argument("--register", action="store_true", help="use client.register on anchor")
     client.add_argument("--secure", action="store_true", help="use TLS and a token, without etcd")
+    client.add_argument("--learners", type=int, default=0, help="serve the hosts, without etcd (0)")
     other = parser.add_mutually_exclusive_group()
     other.add_argument("--alone", action="store_true", help="do not run etcd")
     other.add_argument("--against", metavar="COMMIT", help="run that commit instead of etcd")
@@ -229,7 +236,7 @@ def main():
     stores = [anchor()]
     if options.against:
         stores.append(anchor(options.against, sources_of(options.against)))
-    elif not (options.alone or options.secure):
+    elif not (options.alone or options.secure or options.learners):
         stores.append(Etcd.newest())
     for store in stores:
         measure(program, store, options)
