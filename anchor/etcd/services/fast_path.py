@@ -50,7 +50,6 @@ from anchor.fsm import (
     written_keys,
 )
 from anchor.fsm.commands import make_tuple
-from anchor.fsm.encoding import proposed
 from anchor.fsm.encoding.fast_path import read_plain_put, varint, wrap_put
 from anchor.fsm.reads import MIN_SCAN_KEYS
 from anchor.node.consistency import Consistency
@@ -194,9 +193,7 @@ class FastPathService:
         ):
             return False  # Authorizing that may block.
         on_done = partial(self._on_transacted, call, message, request, transaction)
-        command = encode_command(transaction)
-        proposed.keep(command, transaction)
-        txn = command, keys, self._timeout, self._author_of(call), call
+        txn = encode_command(transaction), keys, self._timeout, self._author_of(call), call
         return self._submit(make_tuple(Txn, txn), call, on_done)
 
     def _needs_scan(self, request: pb.RangeRequest) -> bool:

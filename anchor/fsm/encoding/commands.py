@@ -22,7 +22,6 @@ from anchor.fsm.commands import (
     Write,
     make_tuple,
 )
-from anchor.fsm.encoding import proposed
 from anchor.fsm.encoding.fast_path import (
     DELETE_TAG,
     PUT_TAG,
@@ -123,7 +122,7 @@ def lifetime_of_write(command: bytes) -> Lifetime | None:
 
 def decode_command(command: bytes) -> Command:
     """Decode a command of any type. Raises MalformedPayloadError."""
-    return proposed.find(command) or command_from_message(_Command.FromString(command))
+    return command_from_message(_Command.FromString(command))
 
 
 # A node sees the same renewal every few seconds, with cold CPU caches.
@@ -148,7 +147,7 @@ def takes_space(command: bytes) -> bool:
     """Return whether an encoded command may store a value, and so needs disk space."""
     if command[0] in (PUT_TAG, DELETE_TAG):
         return command[0] == PUT_TAG
-    return stores_value(decode_command(command))
+    return stores_value(command_from_message(_Command.FromString(command)))
 
 
 def stores_value(command: Command) -> bool:

@@ -24,7 +24,6 @@ from itertools import cycle
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from anchor.fsm.commands import SESSION_ID_BYTES, make_tuple
-from anchor.fsm.encoding import proposed
 from anchor.fsm.encoding.fast_path import varint
 from anchor.fsm.transaction import Comparison, Put, Range, Relation, Target, Transaction
 from anchor.fsm.write_options import Lifetime
@@ -145,10 +144,8 @@ def plain_update_key(command: bytes) -> bytes | None:
 def read_updates(batch: bytes, begin: int) -> tuple[list[Transaction | None], bytes]:
     """Decode the updates among the consecutive transactions of a batch from an offset on.
 
-    Return them and those that this member has proposed, with None in the place of each other
-    transaction, and what is left of the batch for protobuf.
-
-    This accepts nothing that protobuf would reject or encode differently.
+    Return them with None in the place of each other transaction, and what is left of the batch for
+    protobuf. This accepts nothing that protobuf would reject or encode differently.
     """
     updates: list[Transaction | None] = []
     left: list[bytes] = []
@@ -170,15 +167,14 @@ def read_updates(batch: bytes, begin: int) -> tuple[list[Transaction | None], by
         if found is None:
             break
         command_length, transaction_length, may_be_update = found.groups()
-        command_start, start = found.end(1), found.end(2)
+        start = found.end(2)
         end = start + _length_of(transaction_length)
-        if end > len(batch) or command_start + _length_of(command_length) != end:
+        if end > len(batch) or found.end(1) + _length_of(command_length) != end:
             break
         update = _decode_update(batch, begin, start, end) if may_be_update else None
-        transaction = update or proposed.take(batch, command_start, end)
-        if transaction is None:
+        if update is None:
             left.append(batch[begin:end])
-        updates.append(transaction)
+        updates.append(update)
         begin = end
     return updates, b"".join((*left, batch[begin:])) if left else batch[begin:]
 
